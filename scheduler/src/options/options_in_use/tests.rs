@@ -1,12 +1,17 @@
 //! Which options hold, start after start and request after request, on a real
 //! store.
 
-use etcd_planner::programs::{EtcdVersion, ExecutorProgram};
-use serde_json::json;
+use etcd_config::load::Origin;
+use etcd_planner::programs::{EtcdVersion, ExecutorProgram, Programs};
+use etcd_planner::record::TargetId;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::stored::under_new_names;
 use super::*;
+use crate::options::target::target;
 use crate::samples;
+use crate::store::StoredTarget;
 
 /// A service whose scheduler is started again and again.
 struct Service {

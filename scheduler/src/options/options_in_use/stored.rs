@@ -1,0 +1,111 @@
+//! Options as the store has them, also as earlier releases wrote them.
+
+use etcd_config::load::{LoadErrors, Origin};
+use etcd_config::{ChangeClass, GivenOptions, OptionRow, Options};
+use etcd_planner::Record;
+use etcd_planner::programs::Programs;
+use etcd_planner::record::TargetId;
+use serde_json::Value;
+
+use crate::options::target::target;
+use crate::store::{Store, StoreError, StoredTarget};
+
+/// The others are about the process, and always come from its start.
+pub(super) fn is_about_the_service(row: &OptionRow) -> bool {
+    !row.change.only_at_start
+}
+
+/// Lets a change reduce the number of members. It counts for the change that it comes with, and
+/// is not stored.
+pub(super) const PERMISSION: &str = "service.allow_scale_in";
+
+fn without_permission(
+    mut options: Options,
+    given: &GivenOptions,
+) -> (Options, GivenOptions) {
+    options.service.allow_scale_in = false;
+    (options, given.only(|row| row.name != PERMISSION))
+}
+
+/// Gives every pod the recipe of its last launch. Records of earlier releases lack it,
+/// and without it all members would be restarted.
+pub(super) fn name_recipes(record: &mut Record, store: &Store) -> Result<(), StoreError> {
+    for pod in record.pods.values_mut().filter(|pod| pod.recipe.is_none()) {
+        if let Some(launch) = &pod.launch
+            && let Some(stored) = store.target(&launch.target)?
+        {
+            pod.recipe = Some(stored.target.recipe(stored.target.tls));
+        }
+    }
+    Ok(())
+}
+
+/// Stored options in a process that was started with others, with the programs that
+/// go with the stored ones.
+pub(super) fn without_new_programs(stored: &Options, started: &Options) -> Options {
+    stored.with(started, |row| {
+        row.change.only_at_start && row.change.class == ChangeClass::Scheduler
+    })
+}
+
+/// The options of a stored target, and which of them were given. None if this release
+/// cannot read them.
+pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions)> {
+    let options = under_new_names(stored.options.clone());
+    let options: Options = serde_json::from_value(options).ok()?;
+    let given = match &stored.given {
+        Some(given) => read_given(given).ok()?,
+        None => GivenOptions::beside_defaults(&options).only(is_about_the_service),
+    };
+    // Earlier releases have stored it.
+    Some(without_permission(options, &given))
+}
+
+/// Options that had other names in the release before.
+const RENAMED: [(&str, &str, &str); 2] = [
+    ("etcd_uri", "etcd", "uri"),
+    ("etcd_sha256", "etcd", "sha256"),
+];
+
+/// Stored options, as this release names them.
+pub(super) fn under_new_names(mut options: Value) -> Value {
+    for (old, section, new) in RENAMED {
+        let scheduler = options.get_mut("scheduler").and_then(Value::as_object_mut);
+        let value = scheduler.and_then(|scheduler| scheduler.remove(old));
+        let section = options.get_mut(section).and_then(Value::as_object_mut);
+        if let (Some(value), Some(section)) = (value, section) {
+            section.entry(new).or_insert(value);
+        }
+    }
+    options
+}
+
+pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
+    GivenOptions::parse(given.to_string().as_bytes(), &Origin::Stored)
+}
+
+pub(super) fn stored_target(
+    options: &Options,
+    given: &GivenOptions,
+    programs: Programs,
+) -> StoredTarget {
+    let (options, given) = without_permission(options.clone(), given);
+    StoredTarget {
+        target: target(&options, programs),
+        // Plain data with string keys.
+        options: serde_json::to_value(&options).unwrap_or_default(),
+        given: Some(given.to_json()),
+    }
+}
+
+pub(super) fn store_target(
+    store: &Store,
+    options: &Options,
+    given: &GivenOptions,
+    programs: Programs,
+) -> Result<(TargetId, StoredTarget), StoreError> {
+    let stored = stored_target(options, given, programs);
+    let id = stored.id();
+    store.put_target(&id, &stored)?;
+    Ok((id, stored))
+}
