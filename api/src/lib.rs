@@ -6,7 +6,7 @@
 //! CLI, Cosmos and years of scripts read them. [`status`] and [`events`] are
 //! our own and have none to keep.
 //!
-//! [`routes`] is the one table of all routes, and [`openapi`] the document that
+//! [`asks`] is the one table of all requests, and [`openapi`] the document that
 //! is made from it and from the types.
 //!
 //! Everything can be written and read: the scheduler writes, the CLI, the
@@ -14,6 +14,7 @@
 //! know, so a newer scheduler may add some.
 
 pub mod agents;
+pub mod asks;
 pub mod backups;
 pub mod configurations;
 pub mod debug;

@@ -1,13 +1,12 @@
-//! The OpenAPI document, made from [`ROUTES`] and the types of this crate.
+//! The OpenAPI document, made from [`crate::asks`] and the types of this crate.
 
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
+use crate::asks::{Argument, Ask, Kind, Sent, routes};
 use crate::debug::InvalidInput;
 use crate::events::{Event, Missed};
-use crate::routes::{
-    Answer, Content, PATH_NAMES, Parameter, ROUTES, Route, Who, refuses,
-};
+use crate::routes::{Answer, Content, Who, refuses};
 
 /// The version of OpenAPI whose schemas are JSON Schema without exceptions.
 const OPENAPI: &str = "3.1.0";
@@ -30,7 +29,7 @@ pub fn document() -> Value {
         .for_serialize()
         .into_generator();
     let mut paths = Map::new();
-    for route in ROUTES {
+    for route in routes() {
         let operations = paths.entry(route.path).or_insert_with(|| json!({}));
         operations[route.method.as_str()] = operation(route, &mut generator);
     }
@@ -68,7 +67,7 @@ pub fn document() -> Value {
     })
 }
 
-fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
+fn operation(route: &Ask, generator: &mut SchemaGenerator) -> Value {
     let mut answers = Map::new();
     for answer in route.answers {
         answers.insert(answer.status.to_owned(), answer_of(answer, generator));
@@ -79,14 +78,16 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
             .or_insert_with(|| json!({"$ref": format!("#/components/responses/{name}")}));
     }
     let mut operation = json!({
-        "tags": [route.group],
-        "summary": route.summary,
+        "tags": [tag(route.path)],
+        "summary": route.summary(),
         "operationId": operation_id(route),
         "responses": answers,
     });
-    let parameters: Vec<Value> = in_path(route.path)
-        .chain(route.query.iter().map(in_query))
-        .collect();
+    if route.description() != route.summary() {
+        operation["description"] = route.description().into();
+    }
+    let in_url = route.arguments.iter().filter(|it| it.sent == Sent::Url);
+    let parameters: Vec<Value> = in_url.map(|it| parameter(route, it)).collect();
     if !parameters.is_empty() {
         operation["parameters"] = parameters.into();
     }
@@ -101,7 +102,7 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
 }
 
 /// `get_v1_pod_pod_status`.
-fn operation_id(route: &Route) -> String {
+fn operation_id(route: &Ask) -> String {
     let words = route
         .path
         .split(|char: char| !char.is_ascii_alphanumeric())
@@ -156,44 +157,31 @@ fn contents(bodies: &[Content], generator: &mut SchemaGenerator) -> Value {
     Value::Object(contents)
 }
 
-/// The names that stand in braces in a path.
-fn names(path: &str) -> impl Iterator<Item = &str> {
-    path.split('/')
-        .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
-}
-
-fn in_path(path: &str) -> impl Iterator<Item = Value> {
-    names(path).map(|name| {
-        let meaning = PATH_NAMES.iter().find(|(known, _)| *known == name);
-        json!({
-            "name": name,
-            "in": "path",
-            "required": true,
-            "description": meaning.map(|(_, meaning)| *meaning),
-            "schema": {"type": "string"},
-        })
-    })
-}
-
-fn in_query(parameter: &Parameter) -> Value {
-    let (schema, name, meaning) = match parameter {
-        Parameter::Text(name, meaning) => (json!({"type": "string"}), name, meaning),
-        Parameter::Whole(name, meaning) => {
-            (json!({"type": "integer", "minimum": 0}), name, meaning)
-        }
-        Parameter::Switch(name, meaning) => (json!({"type": "boolean"}), name, meaning),
-    };
-    let mut described = json!({
-        "name": name,
-        "in": "query",
-        "required": false,
-        "description": meaning,
-        "schema": schema,
-    });
-    if let Parameter::Switch(..) = parameter {
-        described["allowEmptyValue"] = true.into();
+/// What a route is about.
+fn tag(path: &str) -> &str {
+    match path.split('/').collect::<Vec<_>>()[1..] {
+        ["" | "page", ..] => "page",
+        [_, "plan" | "plans", ..] => "plans",
+        [_, "pod" | "agents", ..] => "pods",
+        [_, tag @ ("configurations" | "state" | "debug"), ..] => tag,
+        _ => "service",
     }
-    described
+}
+
+fn parameter(route: &Ask, argument: &Argument) -> Value {
+    let is_in_path = route.has_in_path(argument);
+    json!({
+        "name": argument.sent_name(),
+        "in": if is_in_path { "path" } else { "query" },
+        "required": is_in_path,
+        "description": argument.help,
+        "schema": match argument.kind {
+            Kind::Switch => json!({"type": "boolean"}),
+            Kind::Count | Kind::Since => json!({"type": "integer", "minimum": 0}),
+            Kind::OneOf(words) => json!({"type": "string", "enum": words}),
+            _ => json!({"type": "string"}),
+        },
+    })
 }
 
 /// Links between Rust's documentation lead nowhere from here.
@@ -215,21 +203,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-
-    #[test]
-    fn the_table_is_sound() {
-        let mut seen = BTreeSet::new();
-        for route in ROUTES {
-            let key = (route.path, route.method);
-            assert!(seen.insert(key), "{key:?} is there twice");
-            assert!(!route.answers.is_empty(), "{key:?}");
-            assert!(route.summary.ends_with('.'), "{key:?}");
-            for name in names(route.path) {
-                let known = PATH_NAMES.iter().any(|(known, _)| *known == name);
-                assert!(known, "{{{name}}} of {} is not explained", route.path);
-            }
-        }
-    }
 
     /// Each `$ref` leads to a schema, and each schema is explained.
     #[test]
@@ -257,7 +230,7 @@ mod tests {
             let schema = schema.unwrap_or_else(|| panic!("{reference}"));
             assert!(schema["description"].is_string(), "{reference}");
         }
-        let ids: BTreeSet<String> = ROUTES.iter().map(operation_id).collect();
-        assert_eq!(ids.len(), ROUTES.len());
+        let ids: BTreeSet<String> = routes().map(operation_id).collect();
+        assert_eq!(ids.len(), routes().count());
     }
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, MAY_PASS};
+use etcd_api::asks::Given;
 
-use crate::arguments::pods::GoneArguments;
 use crate::client::Client;
 use crate::failure::{Failure, Refusal};
 use crate::output::{Output, Paint, Tone, one_line};
@@ -52,12 +52,12 @@ fn row(agent: &Agent) -> [Cell; 5] {
 /// `agent gone`: says what it means, and asks.
 pub(crate) async fn gone(
     client: &Client,
-    arguments: &GoneArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let host = &arguments.host;
-    let request = || Request::post(&["v1", "agents", host, "gone"]);
-    if !arguments.yes {
+    let host = given.text("host");
+    let request = || Request::of(given);
+    if !given.is("yes") {
         let tried = request().with(DRY_RUN, Some("true"));
         let means: AgentCommandResult = client.read(&tried).await?;
         confirm(
@@ -72,27 +72,15 @@ pub(crate) async fn gone(
 /// Pause between two commands while another host is emptied. Each of them is an event.
 const DRAIN_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-fn question(host: &str) -> Request {
-    Request::get(&["v1", "agents", host, "may-delete"])
-}
-
-/// `agent may-delete`: an answer is a yes.
-pub(crate) async fn may_delete(
-    client: &Client,
-    host: &str,
-    output: &Output,
-) -> Result<(), Failure> {
-    let answer = client.ask(&question(host)).await?;
-    output.answer(&answer, |yes: AgentCommandResult| yes.message)
-}
-
 /// `agent drain --wait`: until the host may be deleted. Hosts before it come first.
 pub(crate) async fn drain(
     client: &Client,
-    host: &str,
+    given: &Given,
     waiting: &Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
+    let host = given.text("host");
+    let question = Request::get(&["v1", "agents", host, "may-delete"]);
     let late = format!("{host} is not empty. Do not delete it yet");
     // Whether the command was taken, or why not.
     let mut taken: Option<Result<(), Refusal>> = None;
@@ -104,8 +92,7 @@ pub(crate) async fn drain(
             return Ok(Look::Waits(why.clone()));
         }
         if taken.is_none() {
-            let asked = Request::post(&["v1", "agents", host, "drain"]);
-            taken = Some(match client.ask(&asked).await {
+            taken = Some(match client.ask(&Request::of(given)).await {
                 Ok(_) => Ok(()),
                 Err(Failure::Refused(why)) if may_pass(&why) => {
                     let why = one_line(&why.text);
@@ -118,7 +105,7 @@ pub(crate) async fn drain(
             });
             comes_later = None;
         }
-        Ok(match client.ask(&question(host)).await {
+        Ok(match client.ask(&question).await {
             Ok(yes) => Look::Done(yes),
             Err(Failure::Refused(why)) if may_pass(&why) => {
                 Look::Waits(one_line(&why.text))

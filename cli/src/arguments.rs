@@ -1,31 +1,15 @@
-//! The command line's grammar: the DC/OS SDK's verbs and our own.
+//! The command line's grammar, made from the table of requests.
 
-pub(crate) mod data;
-pub(crate) mod plans;
-pub(crate) mod pods;
-
+use std::ffi::OsStr;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::builder::PossibleValuesParser;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, Args, Command, FromArgMatches, value_parser};
+use etcd_api::asks::{self, ASKS, Argument, Ask, Given, Kind, Typed};
 
-use self::data::{
-    BackupCommand, DefragmentArguments, ReseedArguments, RestoreArguments, SaveArguments,
-    SnapshotCommand,
-};
-use self::plans::{PlanCommand, UpdateCommand};
-use self::pods::{
-    AgentCommand, DebugPodCommand, LogsArguments, MemberCommand, PodCommand,
-};
-
-/// Operates an etcd service on Mesos: plans, pods, members, events.
-#[derive(Debug, Parser)]
-#[command(name = "dcos-etcd", version, after_help = WHERE_TO_FIND_IT)]
-pub(crate) struct CommandLine {
-    #[command(flatten, next_help_heading = "Options of all commands")]
-    pub(crate) common: Common,
-    #[command(subcommand)]
-    pub(crate) command: Command,
-}
+use crate::called_as::Call;
 
 const WHERE_TO_FIND_IT: &str = "\
 Environment: ETCDFW_URL, ETCDFW_TOKEN, ETCDFW_CA_FILE and ETCDFW_CERT_FILE, or SCHEDULER_URL and SCHEDULER_TOKEN. The dcos \
@@ -50,9 +34,9 @@ pub(crate) struct Common {
     pub(crate) token: Option<String>,
     /// File with the token. The scheduler's own token file works, too.
     #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) token_file: Option<std::path::PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
     /// The service's name on DC/OS.
-    #[arg(long, global = true, value_name = "SERVICE")]
+    #[arg(id = "app", long = "name", global = true, value_name = "SERVICE")]
     pub(crate) name: Option<String>,
     /// Print answers and errors as JSON.
     #[arg(long, global = true)]
@@ -69,162 +53,115 @@ pub(crate) struct Common {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// Whether a command stays until its plan is complete.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
-pub(crate) struct Wait {
-    /// Wait until it is done, and show the progress.
-    #[arg(long)]
-    pub(crate) wait: bool,
+/// The whole grammar.
+pub(crate) fn grammar() -> Command {
+    let program = Command::new("dcos-etcd").next_help_heading("Options of all commands");
+    with_commands(Common::augment_args(program), "")
+        .about("Operates an etcd service on Mesos: plans, pods, members, events")
+        .version(env!("CARGO_PKG_VERSION"))
+        .after_help(WHERE_TO_FIND_IT)
 }
 
-/// The commands.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Show how the cluster is, its pods, and what they wait for.
-    Status,
-    /// Check each member and the cluster. Exit code 1 if not healthy.
-    Health,
-    /// Show and control plans: deploy, recovery, update and others.
-    #[command(subcommand, alias = "plans")]
-    Plan(PlanCommand),
-    /// Show, restart and replace pods.
-    #[command(subcommand, alias = "pods")]
-    Pod(PodCommand),
-    /// Show what is on each agent, and empty or give up agents.
-    #[command(subcommand, alias = "agents")]
-    Agent(AgentCommand),
-    /// Show the members of the cluster.
-    #[command(subcommand, alias = "members")]
-    Member(MemberCommand),
-    /// Show where clients connect.
-    #[command(alias = "endpoint")]
-    Endpoints {
-        /// Name of the endpoint, for example api. Without it, the names are listed.
-        #[arg(value_parser = name)]
-        endpoint: Option<String>,
-    },
-    /// Show the certificates of members, and make those of clients.
-    #[command(subcommand)]
-    Tls(TlsCommand),
-    /// Show what happened, to which pod, why, and who asked for it.
-    Events(EventsArguments),
-    /// Show the log of a pod's etcd, wherever the pod runs.
-    ///
-    /// Tokens, and the keys of clients, are left out.
-    #[command(alias = "log")]
-    Logs(LogsArguments),
-    /// Take, show and download backups in the service's store.
-    #[command(subcommand, alias = "backups")]
-    Backup(BackupCommand),
-    /// Bring the cluster back to the data of a backup.
-    ///
-    /// The backup is checked first, and the present data is saved as another backup. Then all
-    /// members stop and begin anew. Clients cannot connect meanwhile.
-    Restore(RestoreArguments),
-    /// After a loss of the quorum for good: begin anew with the data of one member.
-    ///
-    /// Writes that this member does not have are lost. All other members must have ended for
-    /// sure, because they could still serve clients.
-    Reseed(ReseedArguments),
-    /// Save a snapshot of the cluster's data.
-    #[command(subcommand)]
-    Snapshot(SnapshotCommand),
-    /// Show present and earlier configurations of the service.
-    #[command(subcommand, alias = "configs")]
-    Config(ConfigCommand),
-    /// Show the options that were set. `update start` merges new options into these.
-    Describe {
-        /// Show all options, also those with default values.
-        #[arg(long)]
-        all: bool,
-    },
-    /// Change options of the service, and control the update.
-    #[command(subcommand)]
-    Update(UpdateCommand),
-    /// Defragment the members' databases, one member after the other, the leader last.
-    ///
-    /// This gives unused disk space back. A member answers no requests while its database
-    /// is defragmented. `plan status maintenance` shows the progress.
-    Defragment(DefragmentArguments),
-    /// Save the state of the service in one archive, for example to send it to support.
-    ///
-    /// Keys and values of clients are not in it. Options that are secret are left out.
-    Diagnostic(SaveArguments),
-    /// Remove the service with all its members, data and reservations.
-    ///
-    /// This cannot be cancelled. `plan status deploy` shows the progress.
-    Uninstall(UninstallArguments),
-    /// Pause pods, and show what the scheduler stores and decides.
-    #[command(subcommand)]
-    Debug(DebugCommand),
-    /// Show the versions of this program, the scheduler and etcd.
-    Version,
-    /// Print the completion for a shell: bash, zsh or fish.
-    Completion {
-        /// The shell.
-        shell: clap_complete::Shell,
-    },
-    /// Write the manual pages.
-    #[command(hide = true)]
-    Manual {
-        /// Directory for the pages. It is made if it is missing.
-        directory: std::path::PathBuf,
-    },
+/// What was typed.
+///
+/// # Errors
+///
+/// What is wrong with it. The help comes this way, too.
+pub(crate) fn understand(call: &Call) -> Result<(Common, Given), clap::Error> {
+    let grammar = grammar().no_binary_name(true).bin_name(call.typed());
+    let all = grammar.try_get_matches_from(&call.arguments)?;
+    let (mut words, mut typed) = (Vec::new(), &all);
+    while let Some((word, below)) = typed.subcommand() {
+        words.push(word);
+        typed = below;
+    }
+    let plain = asks::named(&in_table(&words.join(" ")));
+    let is_typed = |name| typed.value_source(name) == Some(ValueSource::CommandLine);
+    let variant = variants(plain).find(|(_, selector)| is_typed(selector));
+    let mut given = Given::to(variant.map_or(plain, |(ask, _)| ask));
+    for argument in typed_for(given.ask) {
+        let values = typed.get_raw(argument.name).into_iter().flatten();
+        given.set(argument.name, values.map(OsStr::to_owned).collect());
+    }
+    Ok((Common::from_arg_matches(&all)?, given))
 }
 
-/// TLS.
-#[derive(Debug, Subcommand)]
-pub(crate) enum TlsCommand {
-    /// Show the members' certificates, and when they expire.
-    Status,
-    /// Print the certificates of the authorities that sign the members' certificates.
-    ///
-    /// Clients need them to trust the members: `etcdctl --cacert=FILE`.
-    Authority,
-    /// Make a key and a certificate for a client.
-    Issue(IssueArguments),
-    /// Save the certificate authorities with their private keys.
-    ExportCa(ExportArguments),
+/// The SDK has `config` below `debug`.
+fn in_table(words: &str) -> String {
+    words.replace("debug config", "config")
 }
 
-/// `tls export-ca`.
-#[derive(Debug, Args)]
-pub(crate) struct ExportArguments {
-    /// The key that encrypts them in the state store. See `scheduler.ca_key_file`.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) key_file: std::path::PathBuf,
-    /// The directory for the certificates and keys.
-    #[arg(long, value_name = "DIRECTORY")]
-    pub(crate) out: std::path::PathBuf,
+/// The rows that count in place of this one, each with the argument that selects it.
+fn variants(plain: &Ask) -> impl Iterator<Item = (&'static Ask, &'static str)> {
+    let same = ASKS.iter().filter(|it| it.command().0 == plain.words);
+    same.filter_map(|it| Some((it, it.command().1?)))
 }
 
-/// `tls issue`.
-#[derive(Debug, Args)]
-pub(crate) struct IssueArguments {
-    /// The name in the certificate. If etcd's users are on, the client is this user.
-    #[arg(long, value_parser = name)]
-    pub(crate) cn: String,
-    /// The directory for `NAME.crt`, `NAME.key` and `ca.crt`.
-    #[arg(long, value_name = "DIRECTORY")]
-    pub(crate) out: std::path::PathBuf,
-    /// For clients of etcd's JSON gateway (`/v3/...`). If etcd's users are on, the gateway knows
-    /// them only by password, and refuses certificates with a common name.
-    #[arg(long)]
-    pub(crate) json_gateway: bool,
+fn typed_for(ask: &Ask) -> impl Iterator<Item = &'static Argument> + use<> {
+    ask.arguments.iter().filter(|it| it.typed != Typed::Never)
 }
 
-/// `events`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct EventsArguments {
-    /// Show new events as they happen. Ctrl-C ends it.
-    #[arg(long, short)]
-    pub(crate) follow: bool,
-    /// Show only events of this pod, for example etcd-0.
-    #[arg(long, value_name = "POD", value_parser = name)]
-    pub(crate) pod: Option<String>,
-    /// Show only events after this sequence number, or of this time, for example 5m.
-    #[arg(long, value_name = "SEQUENCE|TIME", value_parser = since)]
-    pub(crate) since: Option<Since>,
+/// Adds the rows that have one word more.
+fn with_commands(mut group: Command, words: &str) -> Command {
+    for ask in ASKS.iter().filter(|it| it.command().1.is_none()) {
+        let (before, last) = ask.words.rsplit_once(' ').unwrap_or(("", ask.words));
+        if before == words && !last.is_empty() {
+            group = group.subcommand_required(true).arg_required_else_help(true);
+            group =
+                group.subcommand(with_commands(command(last, ask), &in_table(ask.words)));
+        }
+    }
+    group
+}
+
+fn command(word: &'static str, ask: &Ask) -> Command {
+    let mut command = Command::new(word)
+        .about(ask.summary().trim_end_matches('.'))
+        .args(typed_for(ask).map(argument));
+    if ask.description() != ask.summary() {
+        command = command.long_about(ask.description());
+    }
+    for (variant, selector) in variants(ask) {
+        // Arguments of two rows never mix: one of them would be dropped in silence.
+        for own in typed_for(variant).filter(|it| ask.argument(it.name).is_none()) {
+            let others = typed_for(ask).filter(|it| variant.argument(it.name).is_none());
+            let arg = argument(own).required(false);
+            let arg = arg.requires_all((own.name != selector).then_some(selector));
+            command = command.arg(arg.conflicts_with_all(others.map(|it| it.name)));
+        }
+    }
+    match ask.alias {
+        Some((alias, true)) => command.visible_alias(alias),
+        Some((alias, false)) => command.alias(alias),
+        None => command,
+    }
+}
+
+fn argument(argument: &Argument) -> Arg {
+    let mut arg = Arg::new(argument.name)
+        .help(argument.help.trim_end_matches('.'))
+        .required(argument.is_required)
+        .default_values(argument.default)
+        .requires_all(argument.needs)
+        .conflicts_with_all(argument.excludes);
+    if let Typed::Option(letter) = argument.typed {
+        arg = arg.long(argument.name).short(letter);
+    }
+    if argument.is_repeated {
+        arg = arg.action(ArgAction::Append);
+    }
+    let arg = match argument.kind {
+        Kind::Switch => return arg.action(ArgAction::SetTrue),
+        Kind::Text => arg,
+        Kind::Name => arg.value_parser(name),
+        Kind::Count => arg.value_parser(value_parser!(u64)),
+        Kind::OneOf(words) => arg.value_parser(PossibleValuesParser::new(words)),
+        Kind::Pair => arg.value_parser(pair),
+        Kind::File => arg.value_parser(value_parser!(PathBuf)),
+        Kind::Seconds => arg.value_parser(seconds),
+        Kind::Since => arg.value_parser(since),
+    };
+    arg.value_name(argument.value)
 }
 
 /// From where on events are shown.
@@ -236,11 +173,11 @@ pub(crate) enum Since {
     Seconds(u64),
 }
 
-fn since(text: &str) -> Result<Since, String> {
+pub(crate) fn since(text: &str) -> Result<Since, String> {
     if let Ok(sequence) = text.parse() {
         return Ok(Since::Sequence(sequence));
     }
-    let (number, unit) = text.split_at(text.len().saturating_sub(1));
+    let (number, unit) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
     let seconds = match unit {
         "s" => 1,
         "m" => 60,
@@ -255,104 +192,6 @@ fn since(text: &str) -> Result<Since, String> {
     })
 }
 
-/// `uninstall`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct UninstallArguments {
-    /// The name of the service, to confirm.
-    #[arg(value_parser = name)]
-    pub(crate) service: String,
-    /// Do not wait for lost agents. Reservations and volumes stay there.
-    #[arg(long)]
-    pub(crate) skip_lost_agents: bool,
-    /// Do not ask for confirmation. Without a terminal, nothing is asked.
-    #[arg(long, short)]
-    pub(crate) yes: bool,
-}
-
-/// Configurations.
-#[derive(Debug, Subcommand)]
-pub(crate) enum ConfigCommand {
-    /// List the ids of all configurations.
-    List,
-    /// Show a configuration.
-    Show {
-        /// Id of the configuration.
-        #[arg(value_parser = name)]
-        id: String,
-    },
-    /// Show the target: the configuration that the service is being brought to.
-    Target,
-    /// Show the id of the target.
-    #[command(name = "target_id", alias = "target-id")]
-    TargetId,
-    /// Compare two configurations, and show what each difference means for members.
-    Diff {
-        /// Id of a configuration, or target.
-        #[arg(value_parser = name)]
-        from: String,
-        /// Id of the other configuration.
-        #[arg(value_parser = name, default_value = "target")]
-        to: String,
-    },
-}
-
-/// What is rarely needed.
-#[derive(Debug, Subcommand)]
-pub(crate) enum DebugCommand {
-    /// Pause and resume pods.
-    #[command(subcommand, alias = "pods")]
-    Pod(DebugPodCommand),
-    /// The same as `config`.
-    #[command(subcommand, alias = "configs")]
-    Config(ConfigCommand),
-    /// Show what the scheduler stores.
-    #[command(subcommand)]
-    State(StateCommand),
-    /// Show which offers were accepted or refused, and why.
-    Offers,
-    /// Show the plans and steps that the scheduler is working on.
-    Plans,
-    /// Show the reservations of the service on each agent, and those that no service uses.
-    Reservations(ReservationsArguments),
-    /// Show the task of each step.
-    #[command(name = "task_statuses", alias = "task-statuses")]
-    TaskStatuses,
-}
-
-/// `debug reservations`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct ReservationsArguments {
-    /// Free the reservations that no service uses. This deletes their volumes.
-    #[arg(long)]
-    pub(crate) release: bool,
-    /// Free only these. An ID is that of a reservation, or of the framework that made it. Needed for
-    /// reservations that a service may need.
-    #[arg(value_name = "ID", requires = "release")]
-    pub(crate) ids: Vec<String>,
-    /// Do not ask for confirmation.
-    #[arg(long, short, requires = "release")]
-    pub(crate) yes: bool,
-}
-
-/// What the scheduler keeps.
-#[derive(Debug, Subcommand)]
-pub(crate) enum StateCommand {
-    /// Show the id of the service's Mesos framework.
-    #[command(name = "framework_id", alias = "framework-id")]
-    FrameworkId,
-    /// List the names of the stored properties.
-    Properties,
-    /// Show one property.
-    Property {
-        /// Name of the property.
-        #[arg(value_parser = name)]
-        key: String,
-    },
-    /// Refresh the cache of a DC/OS SDK scheduler. This scheduler has no such cache.
-    #[command(name = "refresh_cache", alias = "refresh-cache")]
-    RefreshCache,
-}
-
 /// A name that can stand in a path.
 fn name(text: &str) -> Result<String, String> {
     match text {
@@ -363,25 +202,23 @@ fn name(text: &str) -> Result<String, String> {
     }
 }
 
-fn parameter(text: &str) -> Result<(String, String), String> {
+fn pair(text: &str) -> Result<(), &'static str> {
     match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() && !value.is_empty() => {
-            Ok((name.to_owned(), value.to_owned()))
-        }
-        _ => Err(
-            "Must have one variable name and one variable value per definition"
-                .to_owned(),
-        ),
+        Some((name, value)) if !name.is_empty() && !value.is_empty() => Ok(()),
+        _ => Err("Must have one variable name and one variable value per definition"),
     }
 }
 
 /// Longer than a day is a typing error for all that we wait for.
 const LONGEST_WAIT_SECONDS: f64 = 86_400.0;
 
-fn seconds(text: &str) -> Result<Duration, String> {
+pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     text.parse()
         .ok()
         .filter(|seconds| *seconds > 0.0 && *seconds <= LONGEST_WAIT_SECONDS)
         .map(Duration::from_secs_f64)
         .ok_or_else(|| "must be more than 0 and at most 86400 seconds".to_owned())
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

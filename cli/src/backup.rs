@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use etcd_api::asks::Given;
 use etcd_api::backups::{Backup, BackupList, BackupState};
 use sha2::{Digest, Sha256};
 
-use crate::arguments::data::{BackupCommand, SaveArguments};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::foreign;
@@ -21,38 +21,39 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often a broken download is resumed.
 const TRIES: u32 = 5;
 
-/// Carries out a command.
+/// `backup create`, `import` and `verify`: each waits for its end, and shows the backup.
 pub(crate) async fn run(
     client: &Client,
-    command: BackupCommand,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let backup = match &command {
-        BackupCommand::List => {
-            let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
-            return output.data(&list, |list| listed(list, output.paint));
+    let backup = match given.ask.words {
+        "backup import" => {
+            import(client, given.text("from"), given.is("plain-copy")).await?
         }
-        BackupCommand::Create => create(client).await?,
-        BackupCommand::Show { id } => client.read(&Request::get(&path(id))).await?,
-        BackupCommand::Delete { id } => client.read(&Request::delete(&path(id))).await?,
-        BackupCommand::Download { id, to } => download(client, id, to).await?,
-        BackupCommand::Save(to) => {
-            // Found out before anything is written.
-            drop(Part::of(to)?);
-            let backup = create(client).await?;
-            download(client, &backup.id, to).await?
-        }
-        BackupCommand::Import { from, plain_copy } => {
-            import(client, from, *plain_copy).await?
-        }
-        BackupCommand::Verify { id } => verify(client, id).await?,
+        "backup verify" => verify(client, given).await?,
+        _ => create(client).await?,
     };
-    output.data(&backup, |backup| match command {
-        BackupCommand::Delete { .. } => format!("Backup {} was deleted.", backup.id),
-        BackupCommand::Download { to, .. } | BackupCommand::Save(to) => {
-            format!("Backup {} is in {}.", backup.id, to.file.display())
+    output.data(&backup, drawn)
+}
+
+/// `backup download`, and `backup save`, which takes the backup first.
+pub(crate) async fn save(
+    client: &Client,
+    given: &Given,
+    output: &Output,
+) -> Result<(), Failure> {
+    let id = match given.get("id") {
+        Some(id) => id.to_owned(),
+        None => {
+            // Found out before anything is written.
+            drop(Part::of(given)?);
+            create(client).await?.id
         }
-        _ => drawn(backup),
+    };
+    let (backup, file) = (download(client, &id, given).await?, given.file("file"));
+    output.data(&backup, |it| {
+        format!("Backup {} is in {}.", it.id, file.display())
     })
 }
 
@@ -123,9 +124,8 @@ pub(crate) async fn import(
 }
 
 /// Begins a verification, and waits for its end.
-async fn verify(client: &Client, id: &str) -> Result<Backup, Failure> {
-    let request = Request::post(&["v1", "backups", id, "verify"]);
-    let begun: Backup = client.read(&request).await?;
+async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
+    let begun: Backup = client.read(&Request::of(given)).await?;
     let request = Request::get(&path(&begun.id));
     let mut backup: Backup = client.read(&request).await?;
     while backup.is_being_verified {
@@ -149,18 +149,14 @@ fn mb(bytes: u64) -> String {
 }
 
 /// Downloads an archive, or the snapshot in it if the file is to end with `.db` or `.db.zst`.
-async fn download(
-    client: &Client,
-    id: &str,
-    to: &SaveArguments,
-) -> Result<Backup, Failure> {
+async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failure> {
     let mut part = Part::of(to)?;
     let backup: Backup = client.read(&Request::get(&path(id))).await?;
     let Some(content) = &backup.content else {
         let why = "is not complete".to_owned();
         return Err(Failure::NoBackup { id: backup.id, why });
     };
-    let name = to.file.to_string_lossy();
+    let name = to.file("file").to_string_lossy();
     // Only archives have a checksum and can be resumed.
     let format = ["db", "db.zst"].into_iter().find(|it| name.ends_with(it));
     let request =
@@ -197,7 +193,7 @@ async fn download(
     }
     progress("");
     let damaged = |why: String| Failure::NotUnderstood {
-        url: to.file.display().to_string(),
+        url: to.file("file").display().to_string(),
         why,
     };
     match format {
@@ -213,7 +209,7 @@ async fn download(
     Ok(backup)
 }
 
-fn drawn(backup: &Backup) -> String {
+pub(crate) fn drawn(backup: &Backup) -> String {
     let mut text = format!("backup: {}\nstate: {}\n", backup.id, word(backup.state));
     text += &format!(
         "begun: {}, by {}\n",
@@ -265,7 +261,7 @@ fn word(state: BackupState) -> &'static str {
     }
 }
 
-fn listed(list: &BackupList, paint: Paint) -> String {
+pub(crate) fn listed(list: &BackupList, paint: Paint) -> String {
     let mut text = format!("Store: {}\n", list.store);
     if list.is_own_disk {
         text += "This is the disk of the scheduler. Set backup.store to keep backups elsewhere.\n";

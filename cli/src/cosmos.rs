@@ -1,15 +1,15 @@
 //! Options and versions of a service that DC/OS keeps: they change through Cosmos.
 
+use etcd_api::asks::Given;
 use etcd_api::configurations::TargetChange;
 use etcd_config::merged;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::arguments::plans::UpdateStart;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{Output, laid_out};
-use crate::request::Request;
+use crate::request::{DRY_RUN, Request};
 use crate::{tree, update};
 
 /// What Cosmos tells of a service.
@@ -75,15 +75,17 @@ pub(crate) fn versions(description: &Description) -> String {
 pub(crate) async fn update(
     client: &Client,
     service: &str,
-    arguments: &UpdateStart,
+    given: &Given,
     typed: &str,
     output: &Output,
 ) -> Result<bool, Failure> {
-    let mut options = match arguments.previous {
-        true => Some(update::previous(client).await?),
-        false => update::given(arguments)?.map(|(_, options)| options),
+    let mut options = match given.is("previous") {
+        true => Some(update::previous(client, given).await?),
+        false => update::options(given)?.map(|(_, options)| options),
     };
-    if options.is_none() && (arguments.package_version.is_none() || arguments.replace) {
+    if options.is_none()
+        && (given.get("package-version").is_none() || given.is("replace"))
+    {
         return Err(Failure::Usage(update::NOTHING_GIVEN.to_owned()));
     }
     let mut told = update::started(typed);
@@ -94,7 +96,7 @@ pub(crate) async fn update(
             .resolved_options
             .iter()
             .for_each(|it| take_types(options, it));
-        let whole = match arguments.replace {
+        let whole = match given.is("replace") {
             true => None,
             // DC/OS may keep options that the scheduler refused. They come again with
             // this change.
@@ -103,31 +105,32 @@ pub(crate) async fn update(
         let whole = whole.unwrap_or_default();
         end_permission(&whole, options);
         let whole = merged(whole, options);
-        let tried = update::request_with(arguments, whole.to_string(), true);
+        let tried =
+            update::request_with(given, whole.to_string()).with(DRY_RUN, Some(true));
         match client.ask(&tried).await {
-            Ok(answer) if arguments.dry_run && output.json => {
+            Ok(answer) if given.is("dry-run") && output.json => {
                 return output.print(&laid_out(&answer)).map(|()| false);
             }
             Ok(answer) => {
                 let mut change: TargetChange = answer.parse()?;
                 restarts =
-                    !change.changes.is_empty() || arguments.package_version.is_some();
-                change.dry_run = arguments.dry_run;
+                    !change.changes.is_empty() || given.get("package-version").is_some();
+                change.dry_run = given.is("dry-run");
                 told = update::told(&change, typed, output.paint);
             }
             // New options may be what a scheduler needs that does not start.
-            Err(failure) if failure.may_pass() && !arguments.dry_run => {
+            Err(failure) if failure.may_pass() && !given.is("dry-run") => {
                 told = format!("{UNCHECKED}\n\n{told}");
             }
             Err(failure) => return Err(failure),
         }
     }
-    if arguments.dry_run {
+    if given.is("dry-run") {
         return output.print(&told).map(|()| false);
     }
     let body = json!({
-        "appId": service, "options": options, "replace": arguments.replace,
-        "packageVersion": arguments.package_version,
+        "appId": service, "options": options, "replace": given.is("replace"),
+        "packageVersion": given.get("package-version"),
     });
     let request = Request::cosmos("update", body.to_string());
     let answer = client.at_cluster().ask(&request).await?;

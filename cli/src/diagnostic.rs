@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
-use etcd_api::routes::{Group, Method, ROUTES, Who};
+use etcd_api::asks::Given;
+use etcd_api::routes::{Method, Who};
 use serde_json::Value;
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
-use crate::arguments::data::SaveArguments;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -27,10 +27,10 @@ const SECRET: [&str; 6] = [
 /// Asks for everything, and saves the answers. An answer that is an error is saved, too.
 pub(crate) async fn save(
     client: &Client,
-    to: &SaveArguments,
+    to: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let cannot = |why| cannot_write(&to.file, why);
+    let cannot = |why| cannot_write(to.file("file"), why);
     let mut part = Part::of(to)?;
     let mut archive = ZipWriter::new(&mut part.file);
     let options = SimpleFileOptions::default();
@@ -56,10 +56,10 @@ pub(crate) async fn save(
 
 /// What readers may ask for without naming anything. The page only shows the same answers.
 fn paths() -> impl Iterator<Item = &'static str> {
-    let routes = ROUTES.iter().filter(|route| {
+    let routes = etcd_api::asks::routes().filter(|route| {
         let is_read = route.method == Method::Get && route.who != Who::Writers;
         is_read
-            && route.group != Group::Page
+            && route.path.starts_with("/v")
             && !route.path.contains('{')
             && route.path != "/v1/openapi.json"
     });

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use etcd_api::asks::Given;
 use etcd_api::events::{Event, EventList, Missed};
 use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
 
-use crate::arguments::{EventsArguments, Since};
+use crate::arguments::{Since, since};
 use crate::client::{Client, chain};
 use crate::event_stream::{EventStream, Sent};
 use crate::failure::Failure;
@@ -36,11 +37,11 @@ const MISSED: &str = "missed";
 /// If the scheduler does not answer, or the output fails.
 pub(crate) async fn list(
     client: &Client,
-    arguments: &EventsArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let after = after(client, arguments).await?;
-    let answer = client.ask(&request(arguments, after)).await?;
+    let after = after(client, given).await?;
+    let answer = client.ask(&Request::of(given).with("since", after)).await?;
     if output.json {
         return output.print(&laid_out(&answer));
     }
@@ -61,11 +62,8 @@ pub(crate) async fn list(
 }
 
 /// The event after which others are shown.
-async fn after(
-    client: &Client,
-    arguments: &EventsArguments,
-) -> Result<Option<u64>, Failure> {
-    let seconds = match arguments.since {
+async fn after(client: &Client, given: &Given) -> Result<Option<u64>, Failure> {
+    let seconds = match given.get("since").and_then(|it| since(it).ok()) {
         Some(Since::Seconds(seconds)) => seconds,
         Some(Since::Sequence(sequence)) => return Ok(Some(sequence)),
         None => return Ok(None),
@@ -76,12 +74,6 @@ async fn after(
     Ok(older.map(|event| event.sequence).max())
 }
 
-fn request(arguments: &EventsArguments, after: Option<u64>) -> Request {
-    Request::get(&["v1", "events"])
-        .with("pod", arguments.pod.as_deref())
-        .with("since", after)
-}
-
 /// Shows new events until the scheduler is away for too long, or refuses.
 ///
 /// # Errors
@@ -89,10 +81,11 @@ fn request(arguments: &EventsArguments, after: Option<u64>) -> Request {
 /// Always, in the end.
 pub(crate) async fn follow(
     client: &Client,
-    arguments: &EventsArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let request = request(arguments, after(client, arguments).await?)
+    let request = Request::of(given)
+        .with("since", after(client, given).await?)
         .with("follow", Some("true"))
         .with_header(ACCEPT, "text/event-stream");
     let mut reader = Reader {

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use etcd_api::asks::Given;
 use etcd_api::logs::Log;
 
-use crate::arguments::pods::LogsArguments;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -23,19 +23,16 @@ const AWAY_FOR: Duration = Duration::from_secs(300);
 /// If the scheduler or the agent does not answer, or the output fails.
 pub(crate) async fn show(
     client: &Client,
-    arguments: &LogsArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let of_executor = arguments.executor.then_some("true");
-    let request = Request::get(&["v1", "pod", &arguments.pod, "logs"])
-        .with("executor", of_executor);
-    let first = request.clone().with("lines", Some(arguments.lines));
-    let mut log: Log = client.read(&first).await?;
+    let mut log: Log = client.read(&Request::of(given)).await?;
+    let request = Request::of(given).with("lines", None::<u64>);
     let mut is_empty = true;
     loop {
         is_empty &= log.lines.is_empty();
         print(&log, output)?;
-        if !log.more && !arguments.follow {
+        if !log.more && !given.is("follow") {
             break;
         }
         if !log.more {
@@ -45,12 +42,13 @@ pub(crate) async fn show(
             }
         }
         let next = request.clone().with("after", Some(&log.next));
-        log = match arguments.follow {
+        log = match given.is("follow") {
             true => read_patiently(client, &next).await?,
             false => client.read(&next).await?,
         };
     }
-    if is_empty && arguments.lines > 0 && !arguments.executor && !output.json {
+    if is_empty && given.count("lines") > Some(0) && !given.is("executor") && !output.json
+    {
         let pod = &log.pod;
         eprintln!(
             "dcos-etcd: etcd has written nothing yet. See `logs {pod} --executor`, and `status` \

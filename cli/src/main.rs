@@ -1,9 +1,8 @@
 //! `dcos-etcd`: the `dcos etcd` subcommand, usable by itself.
 //!
-//! Arguments become an [`action`], then a [`request`] to the scheduler's API. The answer
-//! is printed as operators of DC/OS SDK services know it.
+//! What is typed is a row of `etcd_api::asks`. Most rows are [`plain`]: one [`request`], whose answer is
+//! printed as operators of DC/OS SDK services know it. [`carry_out`] names those that need more.
 
-mod action;
 mod address;
 mod agents;
 mod arguments;
@@ -23,13 +22,13 @@ mod logs;
 mod news;
 mod output;
 mod overview;
+mod plain;
 mod refusal;
 mod request;
 mod reservations;
 mod restore;
 #[cfg(test)]
 mod samples;
-mod show;
 mod snapshot;
 mod table;
 mod terminal;
@@ -47,20 +46,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, FromArgMatches};
+use etcd_api::asks::Given;
 use etcd_api::configurations::ConfigurationOptions;
 
-use crate::action::{Action, Alone, RECOVERY, UPDATE};
-use crate::arguments::plans::UpdateStart;
-use crate::arguments::{Command, CommandLine, Common, UninstallArguments};
+use crate::arguments::{Common, grammar, understand};
 use crate::called_as::Call;
-use crate::client::{Answer, Client, NOTHING_TO_DO};
+use crate::client::Client;
 use crate::failure::{Failure, exit};
 use crate::output::{Output, one_line, pretty};
 use crate::request::Request;
 use crate::snapshot::cannot_write;
 use crate::wait::Waiting;
-use crate::wish::Wish;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -72,27 +68,18 @@ async fn main() -> ExitCode {
     if let Some(description) = call.self_description() {
         return ended(&call, false, output.print(description));
     }
-    let command_line = match understand(&call) {
-        Ok(command_line) => command_line,
+    let (common, given) = match understand(&call) {
+        Ok(typed) => typed,
         Err(error) => return not_understood(&call, &error, &output),
     };
-    let common = &command_line.common;
     output.json = common.json || common.output.as_deref() == Some("json");
-    let done = carry_out(command_line, &call, &output).await;
+    let done = carry_out(&common, &given, &call, &output).await;
     ended(&call, output.json, done)
 }
 
 /// An environment variable. An empty one counts as not set.
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-fn understand(call: &Call) -> Result<CommandLine, clap::Error> {
-    let matches = CommandLine::command()
-        .no_binary_name(true)
-        .bin_name(call.typed())
-        .try_get_matches_from(&call.arguments)?;
-    CommandLine::from_arg_matches(&matches)
 }
 
 /// `--help` and `--version` are answers. Everything else is an error.
@@ -164,106 +151,83 @@ fn connect(common: &Common, call: &Call) -> Result<Client, Failure> {
 }
 
 async fn carry_out(
-    command_line: CommandLine,
+    common: &Common,
+    given: &Given,
     call: &Call,
     output: &Output,
 ) -> Result<(), Failure> {
-    let common = command_line.common;
-    let client = || connect(&common, call);
-    let waiting = |plan| Waiting {
-        plan,
+    let client = || connect(common, call);
+    let waiting = Waiting {
+        plan: given.ask.plan,
         at_most: common.timeout,
         json: output.json,
         ends: None,
     };
-    if let Command::Uninstall(arguments) = &command_line.command {
-        agree_to_uninstall(arguments)?;
-    }
-    match action::of(command_line.command) {
-        Action::Ask(request, show) => {
-            let answer = ask(&client()?, &request).await?;
-            output.print(&show.drawn(&answer, output)?)
-        }
-        Action::AskAndWait(request, show, pod, change) => {
-            let client = client()?;
-            let wish = Wish::note(&client, pod, change).await?;
-            let answer = client.ask(&request).await?;
-            output.print(&show.drawn(&answer, output)?)?;
-            wait::until_so(&client, &waiting(RECOVERY), Some(&wish)).await
-        }
-        Action::Health => show_health(&client()?, output).await,
-        Action::Status => show_status(&client()?, output, common.verbose).await,
-        Action::Members => {
+    let words = match (given.ask.words, given.text("name")) {
+        // As with etcdctl.
+        ("endpoints <name>", word @ ("health" | "status")) => word,
+        (words, _) => words,
+    };
+    match words {
+        "status" => show_status(&client()?, output, common.verbose).await,
+        "health" => show_health(&client()?, output).await,
+        "member list" => {
             let status = client()?.read(&status_request()).await?;
             let drawn = |_: &_| overview::members(&status, output.paint);
             output.data(&overview::member_list(&status), drawn)
         }
-        Action::AgentGone(arguments) => {
-            agents::gone(&client()?, &arguments, output).await
+        "plan watch" => watch::plan(&client()?, given, output).await,
+        "agent gone" => agents::gone(&client()?, given, output).await,
+        "agent drain" if given.is("wait") => {
+            agents::drain(&client()?, given, &waiting, output).await
         }
-        Action::DrainAndWait(host) => {
-            agents::drain(&client()?, &host, &waiting(RECOVERY), output).await
+        "tls issue" => tls::issue(&client()?, given, output).await,
+        "tls export-ca" => tls::export(&client()?, given, output).await,
+        "events" if given.is("follow") => events::follow(&client()?, given, output).await,
+        "events" => events::list(&client()?, given, output).await,
+        "logs" => logs::show(&client()?, given, output).await,
+        "backup create" | "backup import" | "backup verify" => {
+            backup::run(&client()?, given, output).await
         }
-        Action::MayDelete(host) => agents::may_delete(&client()?, &host, output).await,
-        Action::Reservations(arguments) => {
-            reservations::run(&client()?, arguments, output).await
+        "backup download" | "backup save" => {
+            backup::save(&client()?, given, output).await
         }
-        Action::Certificates => {
-            let answer = client()?.ask(&Request::get(&["v1", "tls"])).await?;
-            let drawn = |status| tls::drawn(&status, utc::now(), output.paint);
-            output.answer(&answer, drawn)
-        }
-        Action::Issue(arguments) => tls::issue(&client()?, &arguments, output).await,
-        Action::ExportCa(arguments) => tls::export(&client()?, &arguments, output).await,
-        Action::Update(arguments) => {
+        "restore" => restore::restore(&client()?, given, &waiting, output).await,
+        "reseed" => restore::reseed(&client()?, given, output).await,
+        "snapshot save" => snapshot::save(client, given, output).await,
+        "describe" => describe(&client()?, given.is("all"), output).await,
+        "update start" | "update cancel" => {
             let named = common.name.as_ref().map(|name| format!(" --name={name}"));
-            let waiting = waiting(UPDATE);
-            change_options(&client()?, &arguments, call, named, waiting, output).await
+            change_options(&client()?, given, call, named, waiting, output).await
         }
-        Action::Describe { all } => describe(&client()?, all, output).await,
-        Action::Events(arguments) if arguments.follow => {
-            events::follow(&client()?, &arguments, output).await
+        "update package-versions" => package_versions(&client()?, output).await,
+        "diagnostic" => diagnostic::save(&client()?, given, output).await,
+        "uninstall" => {
+            agree_to_uninstall(given)?;
+            plain::run(&client()?, given, &waiting, output).await
         }
-        Action::Events(arguments) => events::list(&client()?, &arguments, output).await,
-        Action::Logs(arguments) => logs::show(&client()?, &arguments, output).await,
-        Action::Backup(command) => backup::run(&client()?, command, output).await,
-        Action::Restore(arguments) => {
-            let waiting = waiting(restore::PLAN);
-            restore::restore(&client()?, &arguments, &waiting, output).await
+        "debug reservations" => reservations::run(&client()?, given, output).await,
+        "debug state refresh_cache" => output.print(&pretty(&serde_json::json!({
+            "message": "This scheduler has no cache: it reads its state from its store."
+        }))?),
+        "version" => version::show(client(), output).await,
+        "completion" => output.print(&completion(given.text("shell"))?),
+        "manual" => {
+            let directory = given.file("directory");
+            let made = fs::create_dir_all(directory);
+            let written =
+                made.and_then(|()| clap_mangen::generate_to(grammar(), directory));
+            written.map_err(|why| cannot_write(directory, why))
         }
-        Action::Reseed(arguments) => {
-            restore::reseed(&client()?, &arguments, output).await
-        }
-        Action::Diagnostic(to) => diagnostic::save(&client()?, &to, output).await,
-        Action::SaveSnapshot(arguments) => {
-            snapshot::save(client, &arguments, output).await
-        }
-        Action::Watch(arguments) => watch::plan(&client()?, &arguments, output).await,
-        Action::Version => version::show(client(), output).await,
-        Action::PackageVersions => package_versions(&client()?, output).await,
-        Action::Alone(what) => alone(what, output),
+        _ => plain::run(&client()?, given, &waiting, output).await,
     }
 }
 
-fn alone(what: Alone, output: &Output) -> Result<(), Failure> {
-    match what {
-        Alone::RefreshCache => output.print(&pretty(&serde_json::json!({
-            "message": "This scheduler has no cache: it reads its state from its store."
-        }))?),
-        Alone::Completion(shell) => {
-            let mut script = Vec::new();
-            let mut command = CommandLine::command();
-            clap_complete::generate(shell, &mut command, "dcos-etcd", &mut script);
-            output.print(&String::from_utf8_lossy(&script))
-        }
-        Alone::Manual(directory) => {
-            let made = fs::create_dir_all(&directory);
-            let written = made.and_then(|()| {
-                clap_mangen::generate_to(CommandLine::command(), &directory)
-            });
-            written.map_err(|why| cannot_write(&directory, why))
-        }
-    }
+fn completion(shell: &str) -> Result<String, Failure> {
+    let shell: clap_complete::Shell = shell.parse().map_err(Failure::Usage)?;
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut grammar(), "dcos-etcd", &mut script);
+    Ok(String::from_utf8_lossy(&script).into_owned())
 }
 
 async fn show_status(
@@ -289,7 +253,7 @@ async fn show_health(client: &Client, output: &Output) -> Result<(), Failure> {
 /// Changes the options of the service. `named` repeats how the service was named.
 async fn change_options(
     client: &Client,
-    arguments: &UpdateStart,
+    given: &Given,
     call: &Call,
     named: Option<String>,
     mut waiting: Waiting,
@@ -297,18 +261,18 @@ async fn change_options(
 ) -> Result<(), Failure> {
     if let Some(service) = client.dcos_service() {
         let typed = call.typed() + &named.unwrap_or_default();
-        if arguments.wait.wait {
+        if given.is("wait") {
             waiting.ends = wait::connected_since(client).await;
         }
-        let restarts = cosmos::update(client, service, arguments, &typed, output).await?;
+        let restarts = cosmos::update(client, service, given, &typed, output).await?;
         waiting.ends = waiting.ends.filter(|_| restarts);
     } else {
-        let answer = client.ask(&update::request(arguments)?).await?;
+        let answer = client.ask(&update::request(given)?).await?;
         output.answer(&answer, |change| {
             update::told(&change, &call.typed(), output.paint)
         })?;
     }
-    match arguments.wait.wait {
+    match given.is("wait") {
         true => wait::until_complete(client, &waiting).await,
         false => Ok(()),
     }
@@ -339,30 +303,16 @@ async fn package_versions(client: &Client, output: &Output) -> Result<(), Failur
 }
 
 /// Asks before everything is deleted. Scripts go on as they did before there was a question.
-fn agree_to_uninstall(arguments: &UninstallArguments) -> Result<(), Failure> {
-    if arguments.yes || !terminal::can_ask() {
+fn agree_to_uninstall(given: &Given) -> Result<(), Failure> {
+    if given.is("yes") || !terminal::can_ask() {
         return Ok(());
     }
-    let service = &arguments.service;
+    let service = given.text("service");
     let loses = format!(
         "All members of {service} stop, and their data is deleted. This cannot be cancelled.\n\
          To keep the data, run `backup save FILE` first."
     );
     terminal::confirm(&loses, &format!("Uninstall {service}?"))
-}
-
-/// Asks, and finds out why a plan command changes nothing.
-async fn ask(client: &Client, request: &Request) -> Result<Answer, Failure> {
-    let mut refusal = match client.ask(request).await {
-        Err(Failure::Refused(refusal)) if refusal.status == NOTHING_TO_DO => refusal,
-        answered => return answered,
-    };
-    if let [version, plans, plan, _] = request.path.as_slice()
-        && let Ok(plan) = client.read(&Request::get(&[version, plans, plan])).await
-    {
-        refusal.text = refusal::nothing_to_do(request, &plan);
-    }
-    Err(Failure::Refused(refusal))
 }
 
 /// Most of our own commands use this answer.

@@ -1,109 +1,116 @@
-//! How the answer to a request is shown.
+//! Commands that need nothing but their row: one request, whose answer is shown.
 
+use etcd_api::Message;
+use etcd_api::agents::AgentCommandResult;
+use etcd_api::asks::Given;
+use etcd_api::backups::Backup;
 use etcd_api::configurations::ConfigurationDiff;
 
-use crate::client::Answer;
+use crate::client::{Answer, Client, NOTHING_TO_DO};
 use crate::failure::Failure;
 use crate::output::{Output, laid_out, one_line};
-use crate::{agents, tree, update};
+use crate::request::Request;
+use crate::wait::{self, Waiting};
+use crate::wish::Wish;
+use crate::{agents, backup, refusal, tls, tree, update, utc};
 
-/// How an answer is shown.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Show {
-    /// As it came; JSON with two spaces.
-    Raw,
-    /// A plan of this name as a tree.
-    Plan(String),
-    /// What is on each agent, as a table.
-    Agents,
-    /// All pods as a tree.
-    Pods,
-    /// One pod as a tree.
-    Pod,
-    /// What differs between two configurations.
-    Diff,
-    /// Sentences for people at a terminal, with the scheduler's own between them. Elsewhere
-    /// the JSON stays, because scripts read it.
-    Said {
-        /// What is done.
-        before: String,
-        /// What to know next.
-        after: String,
-    },
-    /// The SDK's sentence on a plan command.
-    Sentence {
-        /// What was told something: `"deploy" plan`.
-        subject: String,
-        /// What is done to it now: `paused`.
-        done: &'static str,
-    },
+/// Asks, shows the answer, and with `--wait` follows the plan of the row.
+pub(crate) async fn run(
+    client: &Client,
+    given: &Given,
+    waiting: &Waiting,
+    output: &Output,
+) -> Result<(), Failure> {
+    let wish = Wish::note(client, given).await?;
+    let answer = ask(client, &Request::of(given)).await?;
+    output.print(&drawn(given, &answer, output)?)?;
+    match given.is("wait") {
+        true => wait::until_so(client, waiting, wish.as_ref()).await,
+        false => Ok(()),
+    }
 }
 
-impl Show {
-    /// The text for an answer.
-    ///
-    /// # Errors
-    ///
-    /// When the answer cannot be parsed.
-    pub(crate) fn drawn(
-        &self,
-        answer: &Answer,
-        output: &Output,
-    ) -> Result<String, Failure> {
-        let paint = output.paint;
-        Ok(match self {
-            _ if output.json => laid_out(answer),
-            Show::Raw => laid_out(answer),
-            Show::Said { .. } if !output.is_terminal => laid_out(answer),
-            Show::Said { before, after } => {
-                let answer: serde_json::Value = answer.parse()?;
-                let said = answer["message"].as_str().unwrap_or_default();
-                // The SDK's answer to plan commands repeats the command.
-                let said = match said.starts_with("Received cmd") {
-                    true => String::new(),
-                    false => one_line(said),
-                };
-                let said = format!("{before} {said}");
-                format!("{}\n{after}", said.trim_end())
+/// Asks, and finds out why a plan command changes nothing.
+async fn ask(client: &Client, request: &Request) -> Result<Answer, Failure> {
+    let mut refusal = match client.ask(request).await {
+        Err(Failure::Refused(refusal)) if refusal.status == NOTHING_TO_DO => refusal,
+        answered => return answered,
+    };
+    if let [version, plans, plan, _] = request.path.as_slice()
+        && let Ok(plan) = client.read(&Request::get(&[version, plans, plan])).await
+    {
+        refusal.text = refusal::nothing_to_do(request, &plan);
+    }
+    Err(Failure::Refused(refusal))
+}
+
+/// The text for an answer: a drawing if there is one, else the sentence of the row, else the JSON.
+fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Failure> {
+    let (ask, paint) = (given.ask, output.paint);
+    Ok(match ask.words {
+        _ if output.json => laid_out(answer),
+        "plan status" | "update status" => {
+            tree::plan(given.text("plan"), &answer.parse()?, paint)
+        }
+        "pod status" => tree::pods(&answer.parse()?, paint),
+        "pod status <pod>" => tree::pod(&answer.parse()?, paint),
+        "agent list" => agents::drawn(&answer.parse::<Vec<_>>()?, paint),
+        "agent may-delete" => answer.parse::<AgentCommandResult>()?.message,
+        "tls status" => tls::drawn(&answer.parse()?, utc::now(), paint),
+        "backup list" => backup::listed(&answer.parse()?, paint),
+        "backup show" => backup::drawn(&answer.parse()?),
+        "backup delete" => {
+            format!("Backup {} was deleted.", answer.parse::<Backup>()?.id)
+        }
+        "config diff" => match &answer.parse::<ConfigurationDiff>()?.changes[..] {
+            [] => "The two configurations are the same.".to_owned(),
+            changes => update::changes(changes, paint),
+        },
+        _ if ask.is_said_to_scripts => {
+            let said = given.fill(ask.said);
+            if answer.parse::<Message>()?.message.is_empty() {
+                let why = said.replace("has been", "could not be");
+                let url = answer.url.clone();
+                return Err(Failure::NotUnderstood { url, why });
             }
-            Show::Plan(name) => tree::plan(name, &answer.parse()?, paint),
-            Show::Agents => {
-                let agents: Vec<etcd_api::agents::Agent> = answer.parse()?;
-                agents::drawn(&agents, paint)
-            }
-            Show::Pods => tree::pods(&answer.parse()?, paint),
-            Show::Pod => tree::pod(&answer.parse()?, paint),
-            Show::Diff => {
-                let diff: ConfigurationDiff = answer.parse()?;
-                if diff.changes.is_empty() {
-                    "The two configurations are the same.".to_owned()
-                } else {
-                    update::changes(&diff.changes, paint)
-                }
-            }
-            Show::Sentence { subject, done } => {
-                let told: etcd_api::Message = answer.parse()?;
-                if told.message.is_empty() {
-                    return Err(Failure::NotUnderstood {
-                        url: answer.url.clone(),
-                        why: format!("{subject} could not be {done}"),
-                    });
-                }
-                format!("{subject} has been {done}.")
-            }
-        })
+            said
+        }
+        _ if output.is_terminal && !ask.said.is_empty() => {
+            sentences(given, &answer.parse()?)
+        }
+        _ => laid_out(answer),
+    })
+}
+
+/// What is done, what the scheduler says of it, and what to know next.
+fn sentences(given: &Given, answer: &serde_json::Value) -> String {
+    let (mut said, plan) = (given.fill(given.ask.said), given.fill(given.ask.plan));
+    let mut next = String::new();
+    if given.is("dry-run") {
+        said = said.replace(" is being ", " would be ");
+        next = "Dry run: nothing was changed.".to_owned();
+    } else if !plan.is_empty() && !given.is("wait") {
+        next = format!("See the progress with `plan watch {plan}`.");
+    }
+    match answer["message"].as_str() {
+        // The SDK's answer to plan commands repeats the command.
+        Some(more) if !more.starts_with("Received cmd") => {
+            format!("{said} {}\n{next}", one_line(more))
+        }
+        _ => format!("{said}\n{next}"),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::arguments::tests::given;
     use crate::output::Paint;
 
     #[test]
     fn people_read_sentences_and_programs_read_json() {
         #[track_caller]
-        fn check(show: &Show, body: &str, on: [bool; 2], expected: &str) {
+        fn check(words: &str, body: &str, on: [bool; 2], expected: &str) {
             let [is_terminal, json] = on;
             let output = Output {
                 paint: Paint::Plain,
@@ -115,25 +122,19 @@ mod tests {
                 url: String::new(),
                 body: body.to_owned(),
             };
-            let drawn = show.drawn(&answer, &output).unwrap();
+            let drawn = drawn(&given(words), &answer, &output).unwrap();
             assert_eq!(drawn.trim_end(), expected);
         }
-        let show = Show::Said {
-            before: "etcd-1 would be replaced.".to_owned(),
-            after: "Dry run: nothing was changed.".to_owned(),
-        };
+        let words = "pod replace etcd-1 --dry-run";
         let body = r#"{"pod":"etcd-1","message":"The old member leaves first."}"#;
         let sentences = "etcd-1 would be replaced. The old member leaves first.\n\
                          Dry run: nothing was changed.";
-        check(&show, body, [true, false], sentences);
+        check(words, body, [true, false], sentences);
         let laid_out = "{\n  \"pod\": \"etcd-1\",\n  \"message\": \"The old member leaves first.\"\n}";
-        check(&show, body, [false, false], laid_out);
-        check(&show, body, [true, true], laid_out);
-        let show = Show::Said {
-            before: "\"x\" plan has been stopped.".to_owned(),
-            after: String::new(),
-        };
+        check(words, body, [false, false], laid_out);
+        check(words, body, [true, true], laid_out);
+        let words = "plan stop x";
         let body = r#"{"message":"Received cmd: stop"}"#;
-        check(&show, body, [true, false], "\"x\" plan has been stopped.");
+        check(words, body, [true, false], "\"x\" plan has been stopped.");
     }
 }

@@ -1,9 +1,13 @@
 //! One request to the scheduler's API.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use etcd_api::asks::{Given, Kind, Sent};
+use etcd_api::routes;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, IF_MATCH, RANGE};
 use reqwest::{Method, Url};
+use serde_json::json;
 
 /// A request: what is asked for, and not yet of whom.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,7 +17,7 @@ pub(crate) struct Request {
     /// The parts of the path, not encoded.
     pub(crate) path: Vec<String>,
     /// Names and values, not encoded.
-    pub(crate) query: Vec<(&'static str, String)>,
+    pub(crate) query: Vec<(String, String)>,
     /// A JSON document, if there is a body.
     pub(crate) body: Option<String>,
     /// Headers beside those of all requests.
@@ -24,6 +28,46 @@ pub(crate) struct Request {
 pub(crate) const DRY_RUN: &str = "dry_run";
 
 impl Request {
+    /// What a row of the table sends for these values.
+    pub(crate) fn of(given: &Given) -> Self {
+        let ask = given.ask;
+        let method = match ask.method {
+            routes::Method::Get => Method::GET,
+            routes::Method::Post => Method::POST,
+            routes::Method::Put => Method::PUT,
+            routes::Method::Delete => Method::DELETE,
+        };
+        let mut request = Request::new(method, &[]);
+        let parts = ask.path.split('/').skip(1);
+        request.path.extend(parts.map(|part| given.fill(part)));
+        let mut variables = BTreeMap::new();
+        for argument in ask.arguments.iter().filter(|it| !ask.has_in_path(it)) {
+            let name = argument.name;
+            let is_off = argument.kind == Kind::Switch && !given.is(name);
+            let Some(value) = given.get(name).filter(|_| !is_off) else {
+                continue;
+            };
+            match argument.sent {
+                Sent::Never => {}
+                Sent::Url => request = request.with(&argument.sent_name(), Some(value)),
+                Sent::ValueOf(parameter) => request = request.with(parameter, Some(name)),
+                Sent::List => request = request.with_body(json!(given.all(name))),
+                Sent::Variable if argument.kind == Kind::Pair => {
+                    let pairs = given
+                        .all(name)
+                        .into_iter()
+                        .filter_map(|it| it.split_once('='));
+                    variables.extend(pairs.map(|(name, value)| (name.to_owned(), value)));
+                }
+                Sent::Variable => variables.extend([(argument.sent_name(), value)]),
+            }
+        }
+        match ask.arguments.iter().any(|it| it.sent == Sent::Variable) {
+            true => request.with_body(json!(variables)),
+            false => request,
+        }
+    }
+
     /// Whether the command gives the cluster other data. If it came twice, writes between the
     /// two would be lost.
     pub(crate) fn replaces_data(&self) -> bool {
@@ -76,23 +120,15 @@ impl Request {
         }
     }
 
-    /// A change of a whole.
-    pub(crate) fn put(path: &[&str]) -> Self {
-        Request::new(Method::PUT, path)
-    }
-
     /// Takes a command back.
     pub(crate) fn delete(path: &[&str]) -> Self {
         Request::new(Method::DELETE, path)
     }
 
-    /// With this in the query, if there is a value.
-    pub(crate) fn with(
-        mut self,
-        name: &'static str,
-        value: Option<impl fmt::Display>,
-    ) -> Self {
-        let value = value.map(|value| (name, value.to_string()));
+    /// With this value in the query, or with none, in place of the one so far.
+    pub(crate) fn with(mut self, name: &str, value: Option<impl fmt::Display>) -> Self {
+        let value = value.map(|value| (name.to_owned(), value.to_string()));
+        self.query.retain(|(known, _)| known != name);
         self.query.extend(value);
         self
     }

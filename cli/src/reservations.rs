@@ -1,8 +1,8 @@
 //! `debug reservations`: those of the service, those that no service uses, and those that one may need.
 
+use etcd_api::asks::Given;
 use etcd_api::debug::UnusedReservation;
 
-use crate::arguments::ReservationsArguments;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{Output, Paint, laid_out};
@@ -22,17 +22,16 @@ const NAME_THEM: &str = "Mesos does not list their framework as removed. If thei
 /// Shows or frees reservations.
 pub(crate) async fn run(
     client: &Client,
-    arguments: ReservationsArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
     let idle = Request::get(&["v1", "debug", "reservations", "unused"]);
     let idle = idle.with("in_doubt", Some(true));
-    if arguments.release {
+    if given.is("release") {
         let found = client.read(&idle).await?;
-        return release(client, found, &arguments, output).await;
+        return release(client, found, given, output).await;
     }
-    let own = Request::get(&["v1", "debug", "reservations"]);
-    output.print(&laid_out(&client.ask(&own).await?))?;
+    output.print(&laid_out(&client.ask(&Request::of(given)).await?))?;
     // Programs read the output as it was before there was more to say.
     match client.read::<Vec<UnusedReservation>>(&idle).await {
         Ok(found) => {
@@ -67,10 +66,10 @@ fn tell_doubt(in_doubt: &[UnusedReservation]) {
 async fn release(
     client: &Client,
     found: Vec<UnusedReservation>,
-    arguments: &ReservationsArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let chosen = match arguments.ids.is_empty() {
+    let chosen = match given.all("ids").is_empty() {
         true => {
             let (in_doubt, unused) = parted(found);
             tell_doubt(&in_doubt);
@@ -79,14 +78,14 @@ async fn release(
             }
             unused
         }
-        false => named(found, &arguments.ids)?,
+        false => named(found, &given.all("ids"))?,
     };
     if chosen.is_empty() {
         return output
             .print("There is nothing to free. A service uses each reservation.");
     }
     let table = drawn(&chosen, utc::now());
-    if !arguments.yes {
+    if !given.is("yes") {
         let what = match chosen.iter().any(|it| it.in_doubt) {
             true => IN_DOUBT,
             false => UNUSED,
@@ -106,10 +105,10 @@ async fn release(
 /// The reservations with these ids, and those of frameworks with these ids.
 fn named(
     found: Vec<UnusedReservation>,
-    ids: &[String],
+    ids: &[&str],
 ) -> Result<Vec<UnusedReservation>, Failure> {
-    let has = |it: &UnusedReservation, id: &String| {
-        it.id == *id || it.framework_id.as_ref() == Some(id)
+    let has = |it: &UnusedReservation, id: &str| {
+        it.id == *id || it.framework_id.as_deref() == Some(id)
     };
     if let Some(unknown) = ids.iter().find(|id| !found.iter().any(|it| has(it, id))) {
         return Err(Failure::Usage(format!(
@@ -224,8 +223,7 @@ AGENT     ROLE       MADE FOR     VOLUME   AGE  RESERVATION  FRAMEWORK
     fn what_an_operator_names() {
         let chosen = |ids: &[&str]| -> Result<String, String> {
             let found = ["r1", "r2", "r3"].map(|id| made(id, "10.0.0.2", None));
-            let ids: Vec<String> = ids.iter().copied().map(str::to_owned).collect();
-            let chosen = named(found.to_vec(), &ids).map_err(|why| why.to_string())?;
+            let chosen = named(found.to_vec(), ids).map_err(|why| why.to_string())?;
             let ids: Vec<String> = chosen.into_iter().map(|it| it.id).collect();
             Ok(ids.join(" "))
         };

@@ -1,16 +1,15 @@
 //! `restore` and `reseed`: the cluster begins anew with other data.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::time::Instant;
 
+use etcd_api::asks::Given;
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
 use etcd_api::{Message, PlanInfo, ServiceStatus};
 
-use crate::arguments::data::{ReseedArguments, RestoreArguments};
 use crate::backup::{import, path};
 use crate::client::Client;
 use crate::failure::Failure;
@@ -24,16 +23,16 @@ use crate::watch::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
 use crate::{status_request, utc};
 
 /// The plan that restores data.
-pub(crate) const PLAN: &str = "restore";
+const PLAN: &str = "restore";
 
 /// Brings the cluster back to a backup, after a confirmation.
 pub(crate) async fn restore(
     client: &Client,
-    arguments: &RestoreArguments,
+    given: &Given,
     waiting: &Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    let wanted = &arguments.backup;
+    let wanted = given.text("backup");
     // Ids have neither.
     let is_elsewhere = wanted.contains(['/', '.'])
         || (wanted != "latest" && fs::exists(wanted).unwrap_or_default());
@@ -53,36 +52,28 @@ pub(crate) async fn restore(
     let loses = format!(
         "{notes}All members stop, and the cluster goes back to its data from {from}.\n\
          Clients lose everything that they have written since then. {}",
-        match arguments.without_saving_present_data {
+        match given.is("without-saving-present-data") {
             true =>
                 "IT IS LOST FOR GOOD if the scheduler\ncannot save it as another backup.",
             false => "The scheduler saves it as\nanother backup first.",
         }
     );
-    if !arguments.yes {
+    if !given.is("yes") {
         confirm(&loses, &format!("Restore {id}?"))?;
     }
     let id = match is_elsewhere {
         true => import(client, wanted, false).await?.id,
         false => id,
     };
-    let mut parameters = vec![("BACKUP", id.as_str())];
-    parameters.extend(
-        arguments
-            .delete_old_data
-            .then_some(("DELETE_OLD_DATA", "true")),
-    );
-    let without = arguments.without_saving_present_data;
-    parameters.extend(without.then_some(("WITHOUT_SAVING_PRESENT_DATA", "true")));
-    parameters.extend(arguments.fenced.as_deref().map(|pods| ("FENCED", pods)));
-    let told = begin(client, &parameters).await?;
+    let request = Request::of(&given.clone().with("backup", &id));
+    let told: Message = client.read(&request).await?;
     until_members_stop(client, &id, output).await?;
     output.data(&told, |_| {
         format!(
             "The members go back to backup {id}. See the progress with `plan watch restore`."
         )
     })?;
-    match arguments.wait.wait {
+    match given.is("wait") {
         true => wait::until_complete(client, waiting).await,
         false => Ok(()),
     }
@@ -148,11 +139,11 @@ fn preparing(status: &ServiceStatus) -> (bool, String) {
 /// Lets the cluster begin anew with the data of a member, after a confirmation.
 pub(crate) async fn reseed(
     client: &Client,
-    arguments: &ReseedArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let pod = &arguments.pod;
-    if !arguments.yes {
+    let pod = given.text("pod");
+    if !given.is("yes") {
         let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
         let loses = format!(
             "{}\n{pod} stops, and a new cluster begins with its data. Writes that only the other \
@@ -161,20 +152,10 @@ pub(crate) async fn reseed(
         );
         confirm(&loses, &format!("Restore {pod}?"))?;
     }
-    let mut parameters = vec![("POD", pod.as_str())];
-    parameters.extend(arguments.fenced.as_deref().map(|pods| ("FENCED", pods)));
-    let told = begin(client, &parameters).await?;
+    let told: Message = client.read(&Request::of(given)).await?;
     output.data(&told, |_| {
         "The restore has started. See the progress with `plan watch restore`.".into()
     })
-}
-
-async fn begin(client: &Client, parameters: &[(&str, &str)]) -> Result<Message, Failure> {
-    let parameters: BTreeMap<&str, &str> = parameters.iter().copied().collect();
-    let request = Request::post(&["v1", "plans", PLAN, "start"]);
-    client
-        .read(&request.with_body(serde_json::json!(parameters)))
-        .await
 }
 
 /// What a backup has, and what the service has now.

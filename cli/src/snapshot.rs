@@ -6,13 +6,13 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use etcd_api::asks::Given;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use crate::arguments::data::SaveArguments;
 use crate::client::{Client, Download};
 use crate::failure::Failure;
 use crate::output::Output;
@@ -49,12 +49,12 @@ struct Saved {
 /// it is left.
 pub(crate) async fn save(
     client: impl FnOnce() -> Result<Client, Failure>,
-    arguments: &SaveArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
     let whole = async {
-        let part = Part::of(arguments)?;
-        let request = Request::get(&["v1", "snapshot"]);
+        let part = Part::of(given)?;
+        let request = Request::of(given);
         receive(client()?.download(&request).await?, part).await
     };
     let saved = tokio::select! {
@@ -123,16 +123,16 @@ pub(crate) fn cannot_write(target: &Path, why: io::Error) -> Failure {
 /// An unfinished file next to its target. Deleted when dropped.
 #[derive(Debug)]
 pub(crate) struct Part<'a> {
-    to: &'a SaveArguments,
+    to: &'a Given,
     path: PathBuf,
     pub(crate) file: File,
 }
 
 impl<'a> Part<'a> {
     /// Fails if the target exists, before gigabytes are sent.
-    pub(crate) fn of(to: &'a SaveArguments) -> Result<Self, Failure> {
-        let target = &to.file;
-        if !to.force && fs::symlink_metadata(target).is_ok() {
+    pub(crate) fn of(to: &'a Given) -> Result<Self, Failure> {
+        let target = to.file("file");
+        if !to.is("force") && fs::symlink_metadata(target).is_ok() {
             return Err(exists(target));
         }
         let Some(name) = target.file_name() else {
@@ -155,18 +155,15 @@ impl<'a> Part<'a> {
 
     pub(crate) fn write(&mut self, piece: &[u8]) -> Result<(), Failure> {
         let written = self.file.write_all(piece);
-        written.map_err(|why| cannot_write(&self.to.file, why))
+        written.map_err(|why| cannot_write(self.to.file("file"), why))
     }
 
     /// Renames the file to its target, after it is safely on the disk. Returns the target's name.
     pub(crate) fn put_in_place(self) -> Result<String, Failure> {
-        let SaveArguments {
-            file: target,
-            force,
-        } = self.to;
+        let (target, force) = (self.to.file("file"), self.to.is("force"));
         let cannot = |why: io::Error| cannot_write(target, why);
         self.file.sync_all().map_err(cannot)?;
-        if *force {
+        if force {
             fs::rename(&self.path, target).map_err(cannot)?;
         } else {
             match renameat_with(CWD, &self.path, CWD, target, RenameFlags::NOREPLACE) {

@@ -5,11 +5,11 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use etcd_api::asks::Given;
 use etcd_api::sealed;
 use etcd_api::tls::{ClientCertificate, ClientRequest, LATE_DAYS, TlsStatus};
 use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
 
-use crate::arguments::{ExportArguments, IssueArguments};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{Output, Paint, Tone};
@@ -82,10 +82,10 @@ fn request_to_sign(key: &KeyPair) -> Result<CertificateSigningRequest, rcgen::Er
 /// machine.
 pub(crate) async fn issue(
     client: &Client,
-    arguments: &IssueArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (name, directory) = (&arguments.cn, &arguments.out);
+    let (name, directory) = (given.text("cn"), given.file("out"));
     let stem = file_stem(name);
     let [certificate, key, authority] = [
         format!("{stem}.crt"),
@@ -101,12 +101,11 @@ pub(crate) async fn issue(
     let pair = KeyPair::generate().map_err(no_key)?;
     let request = request_to_sign(&pair);
     let request = ClientRequest {
-        name: name.clone(),
+        name: name.to_owned(),
         signing_request: request.and_then(|it| it.pem()).map_err(no_key)?,
-        for_json_gateway: arguments.json_gateway,
+        for_json_gateway: given.is("json-gateway"),
     };
-    let request = Request::post(&["v1", "tls", "certificate"])
-        .with_body(serde_json::json!(request));
+    let request = Request::of(given).with_body(serde_json::json!(request));
     let signed: ClientCertificate = client.read(&request).await?;
     write_all(
         directory,
@@ -116,7 +115,7 @@ pub(crate) async fn issue(
             (&authority, &signed.authority, 0o644),
         ],
     )?;
-    let (program, flag) = match arguments.json_gateway {
+    let (program, flag) = match given.is("json-gateway") {
         true => ("curl", ' '),
         false => ("etcdctl", '='),
     };
@@ -133,15 +132,13 @@ pub(crate) async fn issue(
 /// key can read them.
 pub(crate) async fn export(
     client: &Client,
-    arguments: &ExportArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (file, directory) = (&arguments.key_file, &arguments.out);
+    let (file, directory) = (given.file("key-file"), given.file("out"));
     let wrong = |why: &str| Failure::Usage(format!("{}: {why}", file.display()));
     let key = fs::read(file).map_err(|why| wrong(&why.to_string()))?;
-    let answer = client
-        .ask(&Request::get(&["v1", "tls", "authorities"]))
-        .await?;
+    let answer = client.ask(&Request::of(given)).await?;
     let kept = sealed::open(&answer.body, &key);
     let kept = kept.ok_or_else(|| wrong("this is not the key of the authorities"))?;
     for (number, pair) in kept {

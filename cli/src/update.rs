@@ -4,11 +4,11 @@ use std::fs;
 use std::io::Read;
 use std::path::Path;
 
+use etcd_api::asks::Given;
 use etcd_api::configurations::{OptionChange, TargetChange};
 use etcd_config::load::{Origin, read_document};
 use serde_json::{Value, json};
 
-use crate::arguments::plans::UpdateStart;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{Paint, one_line};
@@ -28,45 +28,33 @@ pub(crate) const NOTHING_GIVEN: &str =
 /// # Errors
 ///
 /// When the options cannot be read.
-pub(crate) fn request(arguments: &UpdateStart) -> Result<Request, Failure> {
-    if arguments.previous {
-        return Ok(step_back(arguments.dry_run));
+pub(crate) fn request(given: &Given) -> Result<Request, Failure> {
+    if given.is("previous") {
+        return Ok(Request::of(given));
     }
-    if arguments.package_version.is_some() {
+    if given.get("package-version").is_some() {
         return Err(Failure::Usage(
             "--package-version works only for services that DC/OS installed. To change the \
              version, stop this scheduler and start the other version."
                 .to_owned(),
         ));
     }
-    let Some(options) = given(arguments)? else {
+    let Some(options) = options(given)? else {
         return Err(Failure::Usage(NOTHING_GIVEN.to_owned()));
     };
-    Ok(request_with(arguments, options.0, arguments.dry_run))
+    Ok(request_with(given, options.0))
 }
 
 /// The same with options that were read.
-pub(crate) fn request_with(
-    arguments: &UpdateStart,
-    options: String,
-    dry_run: bool,
-) -> Request {
-    let on = |switch: bool| switch.then_some("true");
-    let request = Request::put(&["v1", "configurations", "target"])
-        .with("replace", on(arguments.replace))
-        .with(DRY_RUN, on(dry_run))
+pub(crate) fn request_with(given: &Given, options: String) -> Request {
+    // Through DC/OS, `update cancel` sends the previous options themselves.
+    let request = Request::of(given)
+        .with("previous", None::<bool>)
         .with_body(options);
-    match &arguments.if_match {
+    match given.get("if-match") {
         Some(id) => request.only_if(id),
         None => request,
     }
-}
-
-/// Asks for the options that counted before the last change.
-fn step_back(dry_run: bool) -> Request {
-    Request::put(&["v1", "configurations", "target"])
-        .with("previous", Some("true"))
-        .with(DRY_RUN, dry_run.then_some("true"))
 }
 
 /// The options that a step back changes, as an options file. Where DC/OS keeps the options, they have
@@ -75,8 +63,9 @@ fn step_back(dry_run: bool) -> Request {
 /// # Errors
 ///
 /// When there are no previous options, or the scheduler does not show them.
-pub(crate) async fn previous(client: &Client) -> Result<Value, Failure> {
-    let change: TargetChange = client.read(&step_back(true)).await?;
+pub(crate) async fn previous(client: &Client, given: &Given) -> Result<Value, Failure> {
+    let tried = Request::of(given).with(DRY_RUN, Some(true));
+    let change: TargetChange = client.read(&tried).await?;
     as_file(&change.changes)
 }
 
@@ -101,13 +90,14 @@ fn as_file(changes: &[OptionChange]) -> Result<Value, Failure> {
 /// # Errors
 ///
 /// When they cannot be read.
-pub(crate) fn given(arguments: &UpdateStart) -> Result<Option<(String, Value)>, Failure> {
-    let file = arguments.options.as_deref().map(read).transpose()?;
-    if arguments.set.is_empty() {
+pub(crate) fn options(given: &Given) -> Result<Option<(String, Value)>, Failure> {
+    let file = Some(given.file("options")).filter(|it| *it != Path::new(""));
+    let (file, set) = (file.map(read).transpose()?, given.all("set"));
+    if set.is_empty() {
         return Ok(file);
     }
     let mut options = file.map_or_else(|| json!({}), |(_, options)| options);
-    for (name, text) in &arguments.set {
+    for (name, text) in set.iter().filter_map(|it| it.split_once('=')) {
         let Some((section, key)) = name.split_once('.') else {
             let why = format!("{name} is no option. An example is node.count=5");
             return Err(Failure::Usage(why));

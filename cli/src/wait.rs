@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use etcd_api::{PlanInfo, ServiceStatus};
 
-use crate::action::UPDATE;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::news::Told;
@@ -16,6 +15,10 @@ use crate::terminal::progress;
 use crate::watch::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
 use crate::wish::Wish;
 use crate::{status_request, utc};
+
+/// The plan that takes changes through the members. Until there is one, a scheduler
+/// takes the name for that of the deployment.
+const UPDATE: &str = "update";
 
 /// Which plan is waited for, and how.
 #[derive(Debug)]

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use etcd_api::PlanInfo;
+use etcd_api::asks::Given;
 
-use crate::arguments::plans::WatchArguments;
+use crate::arguments::seconds;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::news::News;
@@ -37,11 +38,12 @@ pub(crate) const NOT_STARTED: &str = "not started";
 /// When the plan has errors or was not started, the time is over, or the scheduler stays away.
 pub(crate) async fn plan(
     client: &Client,
-    arguments: &WatchArguments,
+    given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let name = &arguments.plan;
-    let request = Request::get(&["v1", "plans", name]);
+    let name = given.text("plan");
+    let request = Request::of(given);
+    let at_most = given.get("for").and_then(|it| seconds(it).ok());
     let started = Instant::now();
     let mut screen = match (output.json, output.redraws) {
         (true, _) => Screen::Json { last: None },
@@ -58,7 +60,7 @@ pub(crate) async fn plan(
             Ok(plan) => {
                 screen.show(output, name, &plan, &progress(started, None))?;
                 if !plan.errors.is_empty() {
-                    return Err(Failure::PlanHasErrors(name.clone()));
+                    return Err(Failure::PlanHasErrors(name.to_owned()));
                 }
                 let waiting = plan.waiting.as_deref().unwrap_or_default();
                 let is_idle = waiting.starts_with(NOT_STARTED);
@@ -92,10 +94,7 @@ pub(crate) async fn plan(
                 _ => return Err(failure),
             },
         }
-        if let Some(limit) = arguments
-            .at_most
-            .filter(|limit| started.elapsed() >= *limit)
-        {
+        if let Some(limit) = at_most.filter(|limit| started.elapsed() >= *limit) {
             let seconds = limit.as_secs_f64();
             return Err(Failure::GaveUp(format!(
                 "plan {name} is not complete after {seconds} s"

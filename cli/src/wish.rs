@@ -1,6 +1,7 @@
 //! What a command asked of a pod. Its plan is also complete if the pod was left as it was.
 
 use etcd_api::ServiceStatus;
+use etcd_api::asks::Given;
 use etcd_api::status::PodStatus;
 
 use crate::client::Client;
@@ -27,18 +28,24 @@ pub(crate) struct Wish {
 }
 
 impl Wish {
-    /// Looks how the pod is before the command.
+    /// Looks how the pod is before a command that waits for it.
     ///
     /// # Errors
     ///
     /// If the scheduler does not answer.
     pub(crate) async fn note(
         client: &Client,
-        pod: String,
-        change: Change,
-    ) -> Result<Self, Failure> {
+        given: &Given,
+    ) -> Result<Option<Self>, Failure> {
+        let change = match given.ask.words {
+            _ if !given.is("wait") => return Ok(None),
+            "pod replace" | "pod reset" => Change::Replaced,
+            "pod replace --cancel" => Change::Kept,
+            "pod restart" => Change::Restarted,
+            _ => return Ok(None),
+        };
         let status: ServiceStatus = client.read(&status_request()).await?;
-        Ok(Wish::of(&status, pod, change))
+        Ok(Some(Wish::of(&status, given.text("pod").into(), change)))
     }
 
     fn of(status: &ServiceStatus, pod: String, change: Change) -> Self {

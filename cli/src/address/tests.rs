@@ -1,17 +1,12 @@
 //! From arguments and environment to an address.
 
-use clap::{CommandFactory, Parser};
-
 use super::*;
-use crate::arguments::CommandLine;
+use crate::arguments::{grammar, understand};
 
 fn found(typed: &str, variables: &str) -> Result<Address, Failure> {
     let words = typed.split_whitespace().map(std::ffi::OsString::from);
     let call = Call::new(words);
-    let program = std::iter::once(std::ffi::OsString::from("dcos-etcd"));
-    let common = CommandLine::try_parse_from(program.chain(call.arguments.clone()))
-        .unwrap()
-        .common;
+    let (common, _) = understand(&call).unwrap();
     let environment = |name: &str| {
         let mut pairs = variables.split_whitespace();
         pairs.find_map(|pair| pair.strip_prefix(&format!("{name}=")).map(str::to_owned))
@@ -165,7 +160,7 @@ fn whose_certificates_are_believed() {
 /// A scheduler takes no variable of them for an option.
 #[test]
 fn variables_are_listed_in_one_place() {
-    let help = CommandLine::command().render_help().to_string();
+    let help = grammar().render_help().to_string();
     let is_name = |c: char| c.is_ascii_uppercase() || c == '_';
     let named = help.split(|c| !is_name(c));
     let named: Vec<&str> = named.filter(|it| it.starts_with("ETCDFW_")).collect();

@@ -1,26 +1,39 @@
 //! The request that each command line leads to.
 
-use clap::Parser;
-
 use super::*;
-use crate::arguments::{CommandLine, Since};
+use crate::request::Request;
 
-fn action(typed: &str) -> Action {
-    let words = std::iter::once("dcos-etcd").chain(typed.split_whitespace());
-    of(CommandLine::try_parse_from(words).unwrap().command)
+fn understood<'a>(words: impl Iterator<Item = &'a str>) -> Result<Given, clap::Error> {
+    let words = std::iter::once("dcos-etcd").chain(words);
+    Ok(understand(&Call::new(words.map(Into::into)))?.1)
+}
+
+pub(crate) fn given(typed: &str) -> Given {
+    understood(typed.split_whitespace()).unwrap()
 }
 
 #[test]
 fn every_verb_asks_what_the_sdk_asked() {
     #[track_caller]
     fn check(typed: &str, expected: &str) {
-        match action(typed) {
-            Action::Ask(request, _) | Action::AskAndWait(request, ..) => {
-                assert_eq!(request.to_string(), expected, "{typed}");
-            }
-            other => panic!("{typed}: {other:?}"),
-        }
+        assert_eq!(Request::of(&given(typed)).to_string(), expected, "{typed}");
     }
+    check(
+        "agent drain {host} --dry-run",
+        "POST /v1/agents/{host}/drain?dry_run=true",
+    );
+    check(
+        "reseed etcd-0 --fenced etcd-2-leaving -y",
+        r#"POST /v1/plans/restore/start {"FENCED":"etcd-2-leaving","POD":"etcd-0"}"#,
+    );
+    check(
+        "restore 7 --delete-old-data --wait",
+        r#"POST /v1/plans/restore/start {"BACKUP":"7","DELETE_OLD_DATA":"true"}"#,
+    );
+    check(
+        "update cancel",
+        "PUT /v1/configurations/target?previous=true",
+    );
     check("plan list", "GET /v1/plans");
     check("plans list", "GET /v1/plans");
     check("plan status deploy", "GET /v1/plans/deploy");
@@ -130,12 +143,9 @@ fn every_verb_asks_what_the_sdk_asked() {
 fn plan_commands_have_the_sdks_sentences() {
     #[track_caller]
     fn check(typed: &str, expected: &str) {
-        match action(typed) {
-            Action::Ask(_, Show::Sentence { subject, done }) => {
-                assert_eq!(format!("{subject} has been {done}."), expected);
-            }
-            other => panic!("{typed}: {other:?}"),
-        }
+        let given = given(typed);
+        assert!(given.ask.is_said_to_scripts);
+        assert_eq!(given.fill(given.ask.said), expected);
     }
     check("plan pause deploy", r#""deploy" plan has been paused."#);
     check(
@@ -156,8 +166,7 @@ fn plan_commands_have_the_sdks_sentences() {
 fn what_cannot_be_meant_is_refused() {
     #[track_caller]
     fn check(typed: &[&str], expected: &str) {
-        let words = std::iter::once("dcos-etcd").chain(typed.iter().copied());
-        let error = CommandLine::try_parse_from(words).unwrap_err().to_string();
+        let error = understood(typed.iter().copied()).unwrap_err().to_string();
         assert!(error.contains(expected), "{typed:?}: {error}");
     }
     check(&["plna", "list"], "unrecognized subcommand 'plna'");
@@ -170,6 +179,11 @@ fn what_cannot_be_meant_is_refused() {
         &["agent", "drain", "x", "--wait", "--dry-run"],
         "cannot be used",
     );
+    check(
+        &["pod", "replace", "x", "--cancel", "--dry-run"],
+        "cannot be used",
+    );
+    check(&["events", "--since", "5ч"], "such as 5m");
     check(&["plan", "show", ".."], "cannot be used as a name");
     check(&["pod", "info", ""], "cannot be empty");
     check(
@@ -196,41 +210,56 @@ fn what_cannot_be_meant_is_refused() {
 
 #[test]
 fn times_and_options_are_understood() {
-    let Action::Events(events) = action("events --since 2h") else {
-        panic!("no events");
-    };
-    assert_eq!(events.since, Some(Since::Seconds(7200)));
+    assert_eq!(since("2h"), Ok(Since::Seconds(7200)));
 
     let typed = "update start --set node.count=5 --set service.role=a-role";
-    let Action::Update(arguments) = action(typed) else {
-        panic!("no update");
-    };
-    let (text, _) = crate::update::given(&arguments).unwrap().unwrap();
+    let arguments = given(typed);
+    let (text, _) = crate::update::options(&arguments).unwrap().unwrap();
     let expected = r#"{"node":{"count":5},"service":{"role":"a-role"}}"#;
     assert_eq!(text, expected);
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
     std::io::Write::write_all(&mut file, br#"{"node": 3}"#).unwrap();
     let typed = format!("{typed} --options={}", file.path().display());
-    let Action::Update(arguments) = action(&typed) else {
-        panic!("no update");
-    };
-    let why = crate::update::given(&arguments).unwrap_err().to_string();
+    let arguments = given(&typed);
+    let why = crate::update::options(&arguments).unwrap_err().to_string();
     assert!(why.contains("node is no section"), "{why}");
 }
 
 #[test]
 fn the_grammar_is_sound() {
-    use clap::CommandFactory;
-    CommandLine::command().debug_assert();
+    grammar().debug_assert();
+    // An argument with the id of a common option would take its place.
+    for common in grammar().get_arguments().map(|it| it.get_id().as_str()) {
+        let mut all = ASKS.iter().flat_map(typed_for);
+        assert!(all.all(|it| it.name != common), "{common}");
+    }
 }
 
-/// Schedulers of the SDK had a cache. Scripts may still ask for it.
+/// A row is all that a command needs.
 #[test]
-fn no_cache_is_asked_for() {
-    for typed in ["debug state refresh_cache", "debug state refresh-cache"] {
-        let action = action(typed);
-        let is_alone = matches!(action, Action::Alone(Alone::RefreshCache));
-        assert!(is_alone, "{typed}: {action:?}");
+fn every_row_can_be_typed() {
+    let is_group = |ask: &Ask| {
+        let words = in_table(ask.words) + " ";
+        ASKS.iter().any(|it| it.command().0.starts_with(&words))
+    };
+    for ask in ASKS
+        .iter()
+        .filter(|it| !it.words.is_empty() && !is_group(it))
+    {
+        let (words, selector) = ask.command();
+        let mut typed = words.to_owned();
+        for it in typed_for(ask).filter(|it| it.is_required || selector == Some(it.name))
+        {
+            if it.typed != Typed::Word {
+                typed += &format!(" --{}", it.name);
+            }
+            match it.kind {
+                Kind::Switch => {}
+                Kind::OneOf(words) => typed += &format!(" {}", words[0]),
+                _ => typed += " 1",
+            }
+        }
+        assert_eq!(given(&typed).ask.words, ask.words);
     }
 }

@@ -326,3 +326,11 @@ fn a_step_back_through_dcos() {
     let sent = r#""options":{"etcd":{"heartbeat_interval":200}}"#;
     assert!(asked[3].contains(sent), "{}", asked[3]);
 }
+
+/// Schedulers of the SDK had a cache. Scripts may still ask for it.
+#[test]
+fn no_cache_is_asked_for() {
+    for words in ["debug state refresh_cache", "debug state refresh-cache"] {
+        assert!(run(words, &[]).out.contains("has no cache"), "{words}");
+    }
+}

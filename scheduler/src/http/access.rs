@@ -12,7 +12,8 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use etcd_api::routes::{ROUTES, Who};
+use etcd_api::asks;
+use etcd_api::routes::Who;
 use etcd_config::load::nearest_word;
 use etcd_config::text_file;
 use sha2::{Digest, Sha256};
@@ -203,7 +204,7 @@ fn needed_scope(method: &Method, route: Option<&str>) -> Who {
         Method::HEAD => "get",
         _ => method.as_str(),
     };
-    let rows = || ROUTES.iter().filter(|row| Some(row.path) == route);
+    let rows = || asks::routes().filter(|row| Some(row.path) == route);
     match rows().find(|row| row.method.as_str().eq_ignore_ascii_case(method)) {
         Some(row) => row.who,
         None if route.is_some() && rows().next().is_none() => Who::Writers,

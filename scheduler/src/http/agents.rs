@@ -1,11 +1,9 @@
-//! `/v1/agents`: what the service has on each agent, and the commands for a whole agent.
+//! `/v1/agents`: what the service has on each agent, and whether a host may be deleted.
 
 use std::collections::BTreeMap;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Extension, Path, Query, State};
+use axum::extract::{Extension, Path, State};
 use axum::response::Response;
-use serde::Deserialize;
 
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
 use etcd_launch::PodIndex;
@@ -13,25 +11,16 @@ use etcd_planner::changes::agents::HostNeeded;
 use etcd_planner::offer::{AgentId, Hostname};
 use etcd_planner::record::Placement;
 
-use super::asking::Asked;
-use super::refusal::{Answer, Refusal, Refused};
+use super::refusal::{Answer, Refusal};
 use super::routes::Routes;
 use super::{ApiState, answer, asking};
-use crate::cycle::commands::{Command, CommandRefusal};
+use crate::cycle::commands::{Actor, Command, CommandRefusal};
 use crate::cycle::published::Published;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/agents", list)
-        .post("/v1/agents/{host}/gone", |asked: Asked, wanted: Wanted| {
-            let command = |host, dry_run| Command::AgentGone { host, dry_run };
-            tell(asked, wanted, command)
-        })
         .get("/v1/agents/{host}/may-delete", may_delete)
-        .post("/v1/agents/{host}/drain", |asked: Asked, wanted: Wanted| {
-            let command = |host, dry_run| Command::DrainAgent { host, dry_run };
-            tell(asked, wanted, command)
-        })
 }
 
 async fn list(State(state): State<ApiState>) -> Response {
@@ -100,7 +89,11 @@ fn state_by_pod(published: &Published, pod: PodIndex) -> Option<AgentState> {
 }
 
 /// Refuses as long as the host is not known to be empty, so that no client mistakes the answer.
-async fn may_delete((State(state), Extension(by), Path(host)): Asked) -> Answer {
+async fn may_delete(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(host): Path<String>,
+) -> Answer {
     let command = Command::MayDeleteHost {
         host: Hostname(host.clone()),
     };
@@ -114,30 +107,5 @@ async fn may_delete((State(state), Extension(by), Path(host)): Asked) -> Answer 
     Ok(answer::ok(&AgentCommandResult {
         host,
         message: said?.unwrap_or_default(),
-    }))
-}
-
-#[derive(Debug, Deserialize)]
-struct Manner {
-    #[serde(default)]
-    dry_run: bool,
-}
-
-type Wanted = Result<Query<Manner>, QueryRejection>;
-
-/// Hands a command for an agent to the loop.
-async fn tell(
-    (State(state), Extension(by), Path(host)): Asked,
-    wanted: Wanted,
-    command: impl FnOnce(Hostname, bool) -> Command,
-) -> Answer {
-    let Ok(Query(Manner { dry_run })) = wanted else {
-        return Err(Refused::bad_request("`dry_run` must be true or false."));
-    };
-    let command = command(Hostname(host.clone()), dry_run);
-    let said = asking::ask_loop(&state, by, command).await?;
-    Ok(answer::ok(&AgentCommandResult {
-        host,
-        message: said.unwrap_or_default(),
     }))
 }

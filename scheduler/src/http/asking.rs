@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::extract::{Extension, Path, State};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 
@@ -12,9 +11,6 @@ use crate::cycle::commands::{Actor, Command, Order};
 
 /// The loop takes a command within milliseconds, storing included.
 const LOOP_ANSWERS_WITHIN: Duration = Duration::from_secs(10);
-
-/// Who asks for something, and what the path names.
-pub(super) type Asked = (State<ApiState>, Extension<Actor>, Path<String>);
 
 /// Hands a command to the event loop and waits until it is stored. Returns what the operator
 /// should know.

@@ -6,12 +6,13 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | who may do what? | the table in `api/src/routes.rs`; `access.rs` and `admin_router.rs` find out who asks |
+//! | who may do what? | the table in `api/src/asks/table.rs`; `access.rs` and `admin_router.rs` find out who asks |
 //! | which connections, how many, for how long? | `server.rs`, `silence.rs` |
 //! | how are answers written? | `answer.rs` |
 //! | how does the API refuse, and in which words? | `refusal.rs` |
+//! | which command does a request become? | `orders.rs` |
 //! | how does the event loop learn of a command? | `asking.rs` |
-//! | which routes are there? | `routes()` below, and `api/src/routes.rs` in words |
+//! | which routes are there? | `routes()` below, and `api/src/asks/table.rs` in words |
 //! | how does a snapshot get out? | `snapshot.rs` |
 //! | what do operators see in a browser? | `page/` |
 //! | plans, pods, configurations, debug, endpoints, events, state, health, status, metrics | one file each |
@@ -34,6 +35,7 @@ mod health;
 mod logs;
 mod metrics;
 mod openapi;
+mod orders;
 mod page;
 mod plan_commands;
 mod plans;
@@ -48,7 +50,6 @@ mod state;
 mod status;
 pub mod tls;
 mod token_keys;
-mod uninstall;
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -142,7 +143,7 @@ impl ApiState {
 
 /// All routes.
 fn routes() -> Routes {
-    programs()
+    let own = programs()
         .merge(agents::routes())
         .merge(plans::routes())
         .merge(pods::routes())
@@ -166,12 +167,12 @@ fn routes() -> Routes {
         .get("/v1/tls/authority", certificates::authority)
         .get("/v1/tls/authorities", certificates::sealed)
         .post("/v1/tls/certificate", certificates::issue)
-        .post("/v1/uninstall", uninstall::uninstall)
         .get("/v1/events", events::events)
         .get("/v1/openapi.json", openapi::document)
         .get("/v1/snapshot", snapshot::take)
         .get("/v1/metrics", metrics::codahale)
-        .get("/v1/metrics/prometheus", metrics::openmetrics)
+        .get("/v1/metrics/prometheus", metrics::openmetrics);
+    orders::beside(own)
 }
 
 /// Only what agents fetch. Mesos' fetcher cannot check the certificate of the API, so

@@ -9,8 +9,8 @@ use axum::extract::{Extension, Path, Query, State};
 use serde::Deserialize;
 
 use etcd_api::Message;
+use etcd_api::asks::{self, Given, Kind, Sent};
 use etcd_api::routes::Who;
-use etcd_launch::PodIndex;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::plans::PlanView;
@@ -18,8 +18,8 @@ use etcd_planner::plans::PlanView;
 use super::access::judge_scope;
 use super::plans::{DEPLOY, plan_info};
 use super::refusal::{Answer, Refusal, Refused};
-use super::{ApiState, answer, asking};
-use crate::cycle::commands::{Actor, Command, CommandRefusal};
+use super::{ApiState, answer, orders};
+use crate::cycle::commands::{Actor, Command};
 use crate::cycle::published::Published;
 
 /// The query of a plan command.
@@ -50,11 +50,7 @@ pub(super) async fn command(
     body: Bytes,
 ) -> Answer {
     let (mut command, message) =
-        understand(&state.published(), &named, &selection, &body)?;
-    if matches!(command, Command::Restore { .. } | Command::Reseed { .. }) {
-        // They replace the data of all clients.
-        judge_scope(scope, Who::Writers)?;
-    }
+        understand(&state.published(), scope, &named, &selection, &body)?;
     let mut fetched = None;
     if let Command::Restore { backup, .. } = &mut command
         && backup.contains("://")
@@ -63,8 +59,7 @@ pub(super) async fn command(
         let begun = state.backups.fetch(backup, &by.to_string())?;
         *backup = fetched.insert(begun.id).clone();
     }
-    look_for_authorities(&state, &command).await?;
-    let answer = asking::ask_loop(&state, by, command).await;
+    let answer = orders::carry_out(&state, by, command).await;
     if let Some(id) = fetched.filter(|_| answer.is_err()) {
         // If this fails, there is only a backup more.
         let _ = state.backups.delete(&id).await;
@@ -73,23 +68,10 @@ pub(super) async fn command(
     Ok(answer::ok(&Message { message }))
 }
 
-/// The exchange of authorities may need files that operators have put somewhere.
-pub(super) async fn look_for_authorities(
-    state: &ApiState,
-    command: &Command,
-) -> Result<(), Refusal> {
-    if let Command::TellPlan { part, .. } = command
-        && part.plan == PlanName::RotateCa
-        && let Err(why) = state.certificates.look_for_given().await
-    {
-        return Err(CommandRefusal::NoAuthorities(why.to_string()).into());
-    }
-    Ok(())
-}
-
 /// The command, and the answer if it is accepted.
 fn understand(
     published: &Published,
+    scope: Who,
     named: &Named,
     selection: &Selection,
     body: &[u8],
@@ -105,8 +87,13 @@ fn understand(
     let mut asks_for = None;
     let message = match verb {
         PlanVerb::Start => {
-            let (found, parameters) = parameters(plan, body)?;
-            asks_for = found;
+            let bad =
+                |why| Refused::bad_request(format!("Couldn't parse parameters: {why}"));
+            let parameters = read_parameters(body).map_err(bad)?;
+            let given = request_to_start(plan, &parameters).map_err(bad)?;
+            asks_for = Some(orders::command(&given).map_err(bad)?);
+            judge_scope(scope, given.ask.who)?;
+            let parameters = serde_json::json!(parameters);
             format!("start {} with parameters: {parameters}", named.plan)
         }
         PlanVerb::Restart | PlanVerb::ForceComplete => {
@@ -122,9 +109,9 @@ fn understand(
             verb.as_str().to_owned()
         }
     };
-    // The SDK starts and stops whole plans.
+    // The SDK stops whole plans.
     let part = match verb {
-        PlanVerb::Start | PlanVerb::Stop => PlanPart::plan(plan),
+        PlanVerb::Stop => PlanPart::plan(plan),
         _ => part,
     };
     let command = asks_for.unwrap_or(Command::TellPlan { verb, part });
@@ -161,22 +148,33 @@ fn selected(
     })
 }
 
-/// What the parameters of a start ask for, where they ask for something, and the
-/// parameters as the SDK's answer repeats them.
-fn parameters(plan: PlanName, body: &[u8]) -> Result<(Option<Command>, String), Refused> {
-    let bad = |why| Refused::bad_request(format!("Couldn't parse parameters: {why}"));
-    let parameters = read_parameters(body).map_err(bad)?;
-    // Plain data with string keys.
-    let repeated = serde_json::to_string(&parameters).unwrap_or_default();
-    let command = match plan {
-        PlanName::Maintenance => Some(maintenance(parameters).map_err(bad)?),
-        PlanName::Restore => Some(restore(parameters).map_err(bad)?),
-        _ => {
-            takes_no_more(&parameters).map_err(bad)?;
-            None
+/// Some requests are sent as the start of a plan, with their arguments as its parameters.
+fn request_to_start(
+    plan: PlanName,
+    parameters: &BTreeMap<String, String>,
+) -> Result<Given, String> {
+    let has = |name| parameters.contains_key(name);
+    let ask = asks::named(match plan {
+        PlanName::Maintenance => "defragment",
+        PlanName::Restore if has("BACKUP") == has("POD") => {
+            let why =
+                "set BACKUP to the id of a backup, latest or a URL, or POD to a pod";
+            return Err(why.to_owned());
         }
-    };
-    Ok((command, repeated))
+        PlanName::Restore if has("BACKUP") => "restore",
+        PlanName::Restore => "reseed",
+        _ => "plan start",
+    });
+    let mut given = Given::to(ask).with("plan", plan.as_str());
+    for (name, text) in parameters {
+        let mut all = ask.arguments.iter().filter(|it| it.kind != Kind::Pair);
+        // To drop parameters in silence would be worse than to refuse them.
+        match all.find(|it| it.sent == Sent::Variable && it.sent_name() == *name) {
+            Some(argument) => given.receive(argument, text)?,
+            None => return Err(format!("this plan has no parameter {name}")),
+        }
+    }
+    Ok(given)
 }
 
 /// The SDK's rule for parameters: a JSON object of environment variables.
@@ -192,78 +190,6 @@ fn read_parameters(body: &[u8]) -> Result<BTreeMap<String, String>, String> {
     }
 }
 
-/// To drop parameters in silence would be worse than to refuse them.
-fn takes_no_more(parameters: &BTreeMap<String, String>) -> Result<(), String> {
-    match parameters.keys().next() {
-        None => Ok(()),
-        Some(name) => Err(format!("this plan has no parameter {name}")),
-    }
-}
-
-/// What the plan `restore` brings back: `BACKUP`, or the data of `POD`.
-fn restore(mut parameters: BTreeMap<String, String>) -> Result<Command, String> {
-    let (backup, pod) = (parameters.remove("BACKUP"), parameters.remove("POD"));
-    let fenced = parameters.remove("FENCED");
-    let names = fenced.iter().flat_map(|names| names.split(','));
-    let fenced = names.map(|name| match name.strip_suffix("-leaving") {
-        // The status calls the old member of a pod so.
-        Some(pod) => pod_named(pod.to_owned()).map(PodIndex::leaving),
-        None => pod_named(name.to_owned()),
-    });
-    let fenced = fenced.collect::<Result<_, _>>()?;
-    let command = match (backup, pod) {
-        (Some(backup), None) => Command::Restore {
-            backup,
-            deletes_old: switch(&mut parameters, "DELETE_OLD_DATA")?,
-            without_saving: switch(&mut parameters, "WITHOUT_SAVING_PRESENT_DATA")?,
-            fenced,
-        },
-        (None, Some(pod)) => {
-            let pod = pod_named(pod)?;
-            Command::Reseed { pod, fenced }
-        }
-        _ => {
-            let why =
-                "set BACKUP to the id of a backup, latest or a URL, or POD to a pod";
-            return Err(why.to_owned());
-        }
-    };
-    takes_no_more(&parameters)?;
-    Ok(command)
-}
-
-fn switch(parameters: &mut BTreeMap<String, String>, name: &str) -> Result<bool, String> {
-    match parameters.remove(name).as_deref() {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(word) => Err(format!("{name} must be true or false, not {word:?}")),
-    }
-}
-
-fn pod_named(name: String) -> Result<PodIndex, String> {
-    let pod: Result<PodIndex, _> = name.parse();
-    pod.map_err(|_| format!("{name:?} is not the name of a pod such as etcd-0"))
-}
-
-/// What the plan `maintenance` is to do: `POD`, `FREE_SPACE` and `KEEP_REVISIONS`.
-fn maintenance(mut parameters: BTreeMap<String, String>) -> Result<Command, String> {
-    let pod = parameters.remove("POD").map(pod_named);
-    let frees_space = switch(&mut parameters, "FREE_SPACE")?;
-    let keep = parameters.remove("KEEP_REVISIONS").map(|text| {
-        let count: Result<u64, _> = text.parse();
-        count.map_err(|_| format!("KEEP_REVISIONS must be a whole number, not {text:?}"))
-    });
-    let keep = keep.transpose()?;
-    takes_no_more(&parameters)?;
-    if keep.is_some() && !frees_space {
-        return Err("KEEP_REVISIONS needs FREE_SPACE=true".to_owned());
-    }
-    Ok(Command::Maintain {
-        pod: pod.transpose()?,
-        keep_revisions: frees_space.then(|| keep.unwrap_or(0)),
-    })
-}
-
 fn is_variable_name(name: &str) -> bool {
     let may_begin = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
     let mut bytes = name.bytes();
@@ -273,14 +199,19 @@ fn is_variable_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use etcd_launch::PodIndex;
+
     use super::*;
+
+    fn start(plan: PlanName, body: &str) -> Result<Command, String> {
+        orders::command(&request_to_start(plan, &read_parameters(body.as_bytes())?)?)
+    }
 
     /// `status` calls the old member of a pod so.
     #[test]
     fn leaving_members_may_be_fenced() {
-        let parameters = [("POD", "etcd-0"), ("FENCED", "etcd-1,etcd-2-leaving")];
-        let parameters = parameters.map(|(name, value)| (name.into(), value.into()));
-        let Ok(Command::Reseed { fenced, .. }) = restore(parameters.into()) else {
+        let body = r#"{"POD": "etcd-0", "FENCED": "etcd-1,etcd-2-leaving"}"#;
+        let Ok(Command::Reseed { fenced, .. }) = start(PlanName::Restore, body) else {
             panic!("refused");
         };
         assert_eq!(fenced, [PodIndex(1), PodIndex(2).leaving()]);
@@ -290,8 +221,7 @@ mod tests {
     fn parameters() {
         #[track_caller]
         fn check(body: &str, expected: Result<(), &str>) {
-            let found = read_parameters(body.as_bytes())
-                .and_then(|parameters| takes_no_more(&parameters));
+            let found = start(PlanName::Deploy, body).map(drop);
             match expected {
                 Ok(()) => assert_eq!(found, Ok(()), "{body}"),
                 Err(words) => {
@@ -315,7 +245,7 @@ mod tests {
     fn parameters_of_maintenance() {
         #[track_caller]
         fn check(body: &str, expected: &str) {
-            let found = read_parameters(body.as_bytes()).and_then(maintenance);
+            let found = start(PlanName::Maintenance, body);
             let found = found.map_or_else(|why| why, |command| command.to_string());
             assert_eq!(found, expected, "{body}");
         }

@@ -1,29 +1,22 @@
-//! `/v1/pod`: what runs, and the commands for one pod.
+//! `/v1/pod`: what runs.
 
 use std::time::Duration;
 
-use axum::body::Bytes;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Extension, Path, Query, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 
 use etcd_api::pods::{
-    Command as CommandShape, ContainerStatus, Label, Labels, Resource, ResourceValue,
-    TaskInfo, TaskStatus, Wrapped,
+    Command, ContainerStatus, Label, Labels, Resource, ResourceValue, TaskInfo,
+    TaskStatus, Wrapped,
 };
-use etcd_api::{
-    PodCommandResult, PodInstance, PodTask, PodType, ServicePods, TaskRecord,
-};
+use etcd_api::{PodInstance, PodTask, PodType, ServicePods, TaskRecord};
 use etcd_launch::PodIndex;
-use etcd_planner::record::{HowToReplace, Launch, NewPlace, Placement};
-use serde::Deserialize;
+use etcd_planner::record::{Launch, Placement};
 
-use super::asking::Asked;
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, asking};
-use crate::cycle::commands::Command;
+use super::{ApiState, answer};
 use crate::cycle::published::Published;
 
 /// The one kind of pod that we have.
@@ -35,20 +28,6 @@ pub(super) fn routes() -> Routes {
         .get("/v1/pod/status", all_status)
         .get("/v1/pod/{pod}/status", one_status)
         .get("/v1/pod/{pod}/info", info)
-        .post("/v1/pod/{pod}/restart", |asked: Asked| {
-            tell(asked, Bytes::new(), |pod| Command::RestartPod { pod })
-        })
-        .post("/v1/pod/{pod}/replace", replace)
-        .delete("/v1/pod/{pod}/replace", |asked: Asked| {
-            tell(asked, Bytes::new(), |pod| Command::CancelReplace { pod })
-        })
-        .post("/v1/pod/{pod}/reset", reset)
-        .post("/v1/pod/{pod}/pause", |asked: Asked, tasks: Bytes| {
-            tell(asked, tasks, |pod| Command::PausePod { pod })
-        })
-        .post("/v1/pod/{pod}/resume", |asked: Asked, tasks: Bytes| {
-            tell(asked, tasks, |pod| Command::ResumePod { pod })
-        })
 }
 
 async fn list(State(state): State<ApiState>) -> Response {
@@ -82,90 +61,6 @@ async fn info(State(state): State<ApiState>, Path(pod): Path<String>) -> Answer 
     let published = state.published();
     let pod = known_pod(&published, &pod)?;
     Ok(answer::ok(&task_records(&published, pod)))
-}
-
-/// The query of `replace`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ReplaceQuery {
-    #[serde(with = "PlaceWord")]
-    place: NewPlace,
-    force: bool,
-    dry_run: bool,
-}
-
-/// The words for places.
-#[derive(Deserialize)]
-#[serde(remote = "NewPlace", rename_all = "kebab-case")]
-enum PlaceWord {
-    Any,
-    InPlace,
-    Elsewhere,
-}
-
-async fn replace(
-    asked: Asked,
-    how: Result<Query<ReplaceQuery>, QueryRejection>,
-) -> Answer {
-    let Ok(Query(how)) = how else {
-        return Err(Refused::bad_request(
-            "`place` must be any, in-place or elsewhere. `force` and `dry_run` must be \
-             true or false.",
-        ));
-    };
-    let ReplaceQuery {
-        place,
-        force,
-        dry_run,
-    } = how;
-    let how = HowToReplace { place, force };
-    tell(asked, Bytes::new(), |pod| Command::ReplacePod {
-        pod,
-        how,
-        dry_run,
-    })
-    .await
-}
-
-/// Another name for `replace?place=in-place`.
-async fn reset(asked: Asked) -> Answer {
-    let place = NewPlace::InPlace;
-    let query = ReplaceQuery {
-        place,
-        ..ReplaceQuery::default()
-    };
-    replace(asked, Ok(Query(query))).await
-}
-
-/// Hands a command for a pod to the loop, and answers as the SDK does.
-async fn tell(
-    (State(state), Extension(by), Path(pod)): Asked,
-    tasks: Bytes,
-    command: impl FnOnce(PodIndex) -> Command,
-) -> Answer {
-    let pod = known_pod(&state.published(), &pod)?;
-    check_tasks(pod, &tasks)?;
-    let said = asking::ask_loop(&state, by, command(pod)).await?;
-    Ok(answer::ok(&PodCommandResult {
-        pod: pod.to_string(),
-        tasks: vec![pod.task_name()],
-        message: said,
-    }))
-}
-
-/// As with the SDK, a body may name the pod's tasks. A pod of ours has one, `node`.
-fn check_tasks(pod: PodIndex, tasks: &[u8]) -> Result<(), Refused> {
-    if tasks.is_empty() {
-        return Ok(());
-    }
-    let names: Vec<String> = serde_json::from_slice(tasks).map_err(|_| {
-        Refused::bad_request("The body must be a JSON list of task names.")
-    })?;
-    let mut names = names.iter();
-    match names.find(|name| **name != "node" && **name != pod.task_name()) {
-        Some(name) => Err(Refused::not_found("Task", &format!("{name} of pod {pod}"))),
-        None => Ok(()),
-    }
 }
 
 pub(super) fn known_pod(published: &Published, name: &str) -> Result<PodIndex, Refused> {
@@ -225,7 +120,7 @@ fn task_records(published: &Published, pod: PodIndex) -> Vec<TaskRecord> {
         task_id: wrapped(&launch.task_id.0),
         slave_id: wrapped(&launch.agent_id.0),
         resources: placement.map(resources).unwrap_or_default(),
-        command: CommandShape::default(),
+        command: Command::default(),
         labels: placement.map(labels).unwrap_or_default(),
     };
     vec![TaskRecord {

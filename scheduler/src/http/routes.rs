@@ -70,7 +70,6 @@ impl Routes {
     }
 
     /// Every method and path.
-    #[cfg(test)]
     pub(super) fn known(&self) -> &[(Method, String)] {
         &self.known
     }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use etcd_api::routes::{Method, ROUTES, Who};
+use etcd_api::asks;
+use etcd_api::routes::{Method, Who};
 
 use super::*;
 
 #[test]
 fn every_route_is_described_and_every_description_has_a_route() {
-    let described: BTreeSet<(Method, String)> = ROUTES
-        .iter()
+    let described: BTreeSet<(Method, String)> = asks::routes()
         .map(|route| (route.method, route.path.to_owned()))
         .collect();
     let routes = routes();
@@ -18,7 +18,7 @@ fn every_route_is_described_and_every_description_has_a_route() {
     let undescribed: Vec<_> = known.difference(&described).collect();
     assert!(
         undescribed.is_empty(),
-        "not in etcd_api::routes: {undescribed:?}"
+        "not in etcd_api::asks: {undescribed:?}"
     );
     let without_route: Vec<_> = described.difference(&known).collect();
     assert!(without_route.is_empty(), "no such route: {without_route:?}");
@@ -28,7 +28,7 @@ fn every_route_is_described_and_every_description_has_a_route() {
 #[tokio::test]
 async fn whom_routes_answer() {
     let service = healthy();
-    for route in ROUTES {
+    for route in asks::routes() {
         let method = route.method.as_str().to_uppercase();
         let path = route.path.replace(['{', '}'], "");
         let nobody = service.ask(&method, &path, None).await;

@@ -274,6 +274,74 @@ async fn an_action_is_shown_before_it_is_done() {
     assert_eq!(unknown.status, 404);
 }
 
+/// Each row with a button is the same command on the page and in the API.
+#[tokio::test]
+async fn buttons_and_routes_come_from_the_table() {
+    let mut service = healthy();
+    let notes = taken(&mut service);
+    let token = Some("write-write-write");
+    let writer = Browser {
+        service: &service,
+        token,
+    };
+    let orders = [
+        ("restart", "etcd-1", "", "restart etcd-1 in place"),
+        ("replace", "etcd-1", "", "replace etcd-1"),
+        ("reset", "etcd-1", "", "replace etcd-1 in place"),
+        ("keep", "etcd-1", "", "cancel the replacement of etcd-1"),
+        ("pause", "etcd-1", "", "pause etcd-1"),
+        ("resume", "etcd-1", "", "resume etcd-1"),
+        ("drain", "h", "", "drain agent h"),
+        ("start", "deploy", "", "start plan deploy"),
+        ("interrupt", "deploy", "", "interrupt plan deploy"),
+        ("continue", "deploy", "", "continue plan deploy"),
+        ("defragment", "", "", "defragment all members"),
+        (
+            "free-space",
+            "",
+            r#"{"FREE_SPACE": "true"}"#,
+            "free space and keep 0 revisions",
+        ),
+        ("restore", "7", r#"{"BACKUP": "7"}"#, "restore backup 7"),
+    ];
+    for (name, on, body, expected) in orders {
+        let mut rows = etcd_api::asks::ASKS.iter();
+        let ask = rows
+            .find(|it| it.button.is_some_and(|it| it.0 == name))
+            .unwrap();
+        writer
+            .post("/page/do", &format!("do={name}&on={on}&sure=yes"))
+            .await;
+        let path = ask
+            .path
+            .replace(&format!("{{{}}}", ask.arguments[0].name), on);
+        let method = ask.method.as_str().to_uppercase();
+        service
+            .ask_with(&method, &path, Some(WRITE), body.into())
+            .await;
+        let taken = std::mem::take(&mut *notes.lock().unwrap());
+        assert_eq!(taken, vec![(expected.to_owned(), false); 2]);
+    }
+    for (path, status) in [
+        ("/v1/uninstall?service=etcd&skip_lost_agents=true", 200),
+        ("/v1/agents/h/gone?dry_run=true&host=other", 200),
+        ("/v1/agents/h/gone?dry_run", 400),
+        ("/v1/agents/h/gone?dry_run=true&dry_run=false", 400),
+        ("/v1/pod/etcd-1/replace?place=here", 400),
+    ] {
+        assert_eq!(
+            service.ask("POST", path, Some(WRITE)).await.status,
+            status,
+            "{path}"
+        );
+    }
+    let expected = ["uninstall etcd", "dry run: give up agent h"];
+    assert_eq!(
+        *notes.lock().unwrap(),
+        expected.map(|it| (it.to_owned(), false))
+    );
+}
+
 /// Notes that the present options have a heartbeat of 200 ms, and the ones before had 150 ms.
 fn note_a_change(service: &Service) {
     let before = TargetId("before".to_owned());

@@ -1,0 +1,407 @@
+//! The rows, in the order of the help. A group stands before its commands.
+
+use serde_json::Value;
+
+use super::Kind::{Count, File, OneOf, Pair, Seconds, Since, Switch, Text};
+use super::Sent::{List, ValueOf, Variable};
+use super::argument::{flag, option, parameter, word};
+use super::{Argument, Ask, Typed, api, ask};
+use crate::agents::Agent;
+use crate::backups::{Backup, BackupList};
+use crate::configurations::{ConfigurationDiff, ConfigurationOptions};
+use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
+use crate::diagnostic::Diagnostic;
+use crate::routes::Method::{Delete, Get, Post, Put};
+use crate::routes::Who::{Anyone, Operators, Readers, Writers};
+use crate::routes::*;
+use crate::tls::{ClientCertificate, ClientRequest, TlsStatus};
+use crate::{
+    Endpoint, Health, Message, PodInstance, ScrapeTarget, ServicePods, ServiceStatus,
+    TaskRecord,
+};
+
+/// Everything that operators can ask for.
+#[rustfmt::skip]
+pub static ASKS: &[Ask] = {
+    const POD: Argument = word("pod", "POD", "A pod, for example etcd-0.");
+    const HOST: Argument = word("host", "HOST", "The agent's host name or address.");
+    const PLAN: Argument = word("plan", "PLAN", "A plan, for example deploy.");
+    const UPDATE: Argument = PLAN.typed(Typed::Never).or("update");
+    const PHASE: Argument = word("phase", "PHASE", "A phase or its id, for example agents.").required(false);
+    const STEP: Argument =
+        word("step", "STEP", "A step of that phase or its id, for example etcd-0:[node].").required(false);
+    const VERB: Argument =
+        parameter("command", Text, "`start`, `stop`, `continue`, `interrupt`, `forceComplete` or `restart`.");
+    const ID: Argument = word("id", "ID", "An id from `backup list`, or latest.");
+    const FILE: Argument = word("file", "FILE", "The file to write.").of(File).local();
+    const OVERWRITE: Argument = flag("force", "Replace the file if it exists.").local();
+    const DRY_RUN: Argument = flag("dry-run", "Show what would be done, and change nothing.");
+    const WAIT: Argument = flag("wait", "Wait until it is done, and show the progress.").local();
+    const YES: Argument = flag("yes", "Do not ask for confirmation.").short('y').local();
+    const FENCED: Argument = option("fenced", "PODS", "Pods whose hosts are off and never come back, for \
+        example etcd-1,etcd-2. If one comes back, its member is stopped.").sent(Variable);
+    const TASKS: Argument = option("tasks", "TASK", "A task of the pod. Repeat the option for several tasks. \
+        Without it, all tasks.").of(Text).short('t').repeated().sent(List);
+    const FREE_SPACE: Argument = flag("free-space", "For a database that has reached its quota (alarm \
+        NOSPACE). Old revisions are deleted first, and the alarm is cleared at the end. Watches that need a \
+        deleted revision fail.").sent(Variable);
+    const KEEP: Argument = option("keep-revisions", "COUNT", "Keep this many of the newest revisions.")
+        .of(Count).sent(Variable).needs("free-space");
+    const IN_DOUBT: Argument = parameter("in-doubt", Switch, "Also reservations that a service may need.");
+    const FILE_NAME: Argument = parameter("file", Text, "The file's name.");
+    const PART: &[Argument] = &[PLAN.typed(Typed::Never), PHASE.typed(Typed::Never), STEP.typed(Typed::Never)];
+    const REPLACED: &str = "The data of the old member is deleted once the new member votes.";
+&[
+    ask("status", "Show how the cluster is, its pods, and what they wait for.")
+        .reads("/v1/status", &[gives::<ServiceStatus>("200", "The service.")]),
+    ask("health", "Check each member and the cluster. Exit code 1 if not healthy."),
+    api("The state of the service as one number.").with(&[parameter("verbose", Switch, "With reasons.")])
+        .reads("/v1/health", &[gives::<Health>("default", "The status is the number.")]),
+    api("Whether the scheduler lives.").at(Get, "/v1/livez", Anyone)
+        .answers(&[says("200", "It does."), says("503", "Its event loop hangs; restart it.")]),
+
+    ask("plan", "Show and control plans: deploy, recovery, update and others.").alias("plans"),
+    ask("plan list", "List the names of the plans.").reads("/v1/plans", NAMES),
+    ask("plan status", "Show a plan with its phases and steps, and what they wait for.").shown_alias("show")
+        .reads("/v1/plans/{plan}", A_PLAN).with(&[PLAN]),
+    ask("plan watch", "Show the progress of a plan until it is complete.").at(Get, "/v1/plans/{plan}", Readers)
+        .with(&[PLAN, option("for", "SECONDS", "Stop watching after this many seconds (exit code 75). \
+            Without it, watch until the plan is complete.").of(Seconds).local()]),
+    ask("plan start", "Start a plan. A complete plan starts again.")
+        .at(Post, "/v1/plans/{plan}/start", Operators)
+        .with(&[PLAN, option("params", "NAME=VALUE", "A parameter of the plan. Repeat the option for several \
+            parameters.").of(Pair).short('p').repeated().sent(Variable)])
+        .said("{part} has been started.").follows("{plan}").button("start", "Start plan {plan}"),
+    ask("plan stop", "Stop a plan. `plan start` begins it again from its first step.")
+        .at(Post, "/v1/plans/{plan}/stop", Operators).with(&[PLAN]).said("{part} has been stopped."),
+    ask("plan pause", "Pause a plan, a phase or a step. Steps that have begun are finished.")
+        .at(Post, "/v1/plans/{plan}/interrupt", Operators).with(&[PLAN, PHASE, STEP]).shown_alias("interrupt")
+        .said_to_all("{part} has been paused.").button("interrupt", "Pause plan {plan}"),
+    ask("plan resume", "Resume after a pause, or approve the next stage of a canary.")
+        .at(Post, "/v1/plans/{plan}/continue", Operators).with(&[PLAN, PHASE, STEP]).shown_alias("continue")
+        .said_to_all("{part} has been resumed.").button("continue", "Continue plan {plan}"),
+    ask("plan force-restart", "Repeat a plan, a phase or a step. Running members are restarted one at a \
+            time, and the cluster keeps its quorum.")
+        .at(Post, "/v1/plans/{plan}/restart", Operators).with(&[PLAN, PHASE, STEP]).shown_alias("restart")
+        .said_to_all("{part} has been restarted."),
+    ask("plan force-complete", "Mark a plan, a phase or a step as complete. Members are not changed.")
+        .at(Post, "/v1/plans/{plan}/forceComplete", Operators).with(&[PLAN, PHASE, STEP]).shown_alias("force")
+        .said_to_all("{part} has been forced to complete."),
+    api("A command to a plan.").at(Post, "/v1/plans/{plan}/{command}", Operators)
+        .with(&[PLAN, VERB, PHASE, STEP]).takes(VARIABLES).answers(PLAN_COMMAND),
+    api("Old name of `/v1/plans/deploy`.").reads("/v1/plan", A_PLAN),
+    api("Old name of `/v1/plans/deploy/{command}`.").at(Post, "/v1/plan/{command}", Operators)
+        .with(&[VERB, PHASE, STEP]).takes(VARIABLES).answers(PLAN_COMMAND),
+
+    ask("pod", "Show, restart and replace pods.").alias("pods"),
+    ask("pod list", "List the names of the pods.").reads("/v1/pod", NAMES),
+    ask("pod status", "Show the tasks of pods, with their status.")
+        .reads("/v1/pod/status", &[gives::<ServicePods>("200", "The pods.")]),
+    ask("pod status <pod>", "Show the tasks of one pod.").with(&[POD])
+        .reads("/v1/pod/{pod}/status", &[gives::<PodInstance>("200", "The pod."), POD_NOT_FOUND]),
+    ask("pod info", "Show a pod's tasks as Mesos describes them.").with(&[POD])
+        .reads("/v1/pod/{pod}/info", &[gives::<Vec<TaskRecord>>("200", "The tasks."), POD_NOT_FOUND]),
+    ask("pod restart", "Restart a pod on the same agent. Refused if the cluster would lose quorum.")
+        .at(Post, "/v1/pod/{pod}/restart", Operators).answers(POD_COMMAND).with(&[POD, WAIT])
+        .said("{pod} is being restarted.").follows("recovery").button("restart", "Restart {pod}"),
+    ask("pod replace", "Replace a pod's member with a new one.\n\n\
+            If another agent has room, the new member joins there. A healthy old member leaves after that. If \
+            no other agent has room, the old member leaves first, and the new one starts on the same volume.")
+        .at(Post, "/v1/pod/{pod}/replace", Operators).answers(POD_COMMAND)
+        .with(&[POD,
+            parameter("place", OneOf(&["any", "in-place", "elsewhere"]), "Where the new member may be."),
+            flag("in-place", "Keep the agent and the volume.").sent(ValueOf("place")).excludes("elsewhere"),
+            flag("elsewhere", "Use another agent. If none has room, a healthy member stays.")
+                .sent(ValueOf("place")),
+            flag("force", "Let the old member leave before the new one has joined. Until then the cluster \
+                has one member less."),
+            DRY_RUN.excludes("wait"), WAIT])
+        .said("{pod} is being replaced.").follows("recovery").risk(REPLACED).button("replace", "Replace {pod}"),
+    ask("pod replace --cancel", "Cancel a replacement. Possible until the old member is being removed.")
+        .at(Delete, "/v1/pod/{pod}/replace", Operators).answers(POD_COMMAND)
+        .with(&[POD, WAIT, flag("cancel", "Keep the old member. Possible until it is being removed.").local()])
+        .said("{pod} keeps its old member.").follows("recovery").button("keep", "Keep the old member of {pod}"),
+    ask("pod reset", "Replace a damaged member on the same volume.\n\nThe same as `pod replace --in-place`.")
+        .at(Post, "/v1/pod/{pod}/reset", Operators).answers(POD_COMMAND).with(&[POD, WAIT])
+        .said("{pod} is being reset.").follows("recovery").risk(REPLACED).button("reset", "Reset {pod}"),
+
+    ask("agent", "Show what is on each agent, and empty or give up agents.").alias("agents"),
+    ask("agent list", "List the agents with pods, volumes or reservations of the service.")
+        .reads("/v1/agents", &[gives::<Vec<Agent>>("200", "The agents, by host name.")]),
+    ask("agent gone", "A host is gone for good: let its pods go to other agents.\n\n\
+            If the quorum is lost, too, `reseed` and `restore` then count these pods as fenced.")
+        .at(Post, "/v1/agents/{host}/gone", Operators).answers(AGENT_COMMAND)
+        .with(&[HOST, YES, DRY_RUN.typed(Typed::Never)]).risk("The data on this host counts as lost."),
+    ask("agent drain", "Empty an agent before its maintenance, or before its host is deleted. The cluster \
+            keeps its quorum.\n\n\
+            Each pod there moves to another agent. If no other agent can hold it, its etcd stops until \
+            `debug pod resume`. Only with --wait, exit code 0 means that the host may be deleted.")
+        .at(Post, "/v1/agents/{host}/drain", Operators).answers(AGENT_COMMAND)
+        .with(&[HOST, DRY_RUN.excludes("wait"), WAIT]).said("{host} is being emptied.").follows("recovery")
+        .risk(REPLACED).button("drain", "Drain agent {host}"),
+    ask("agent may-delete", "Ask whether a host may be deleted.\n\n\
+            Exit code 0 means yes: nothing of this service is there, and all members are healthy.")
+        .reads("/v1/agents/{host}/may-delete", MAY_DELETE).with(&[HOST]),
+
+    ask("member", "Show the members of the cluster.").alias("members"),
+    ask("member list", "List all members: id, pod, role, URL, version."),
+    ask("endpoints", "Show where clients connect.").alias("endpoint").reads("/v1/endpoints", NAMES),
+    ask("endpoints <name>", "Show the addresses of an endpoint.")
+        .with(&[word("name", "ENDPOINT", "The endpoint: api. Without it, the names are listed.")])
+        .reads("/v1/endpoints/{name}", &[gives::<Endpoint>("200", "Addresses and names."),
+            says("404", "No such endpoint, or the cluster has not formed.")]),
+
+    ask("tls", "Show the certificates of members, and make those of clients."),
+    ask("tls status", "Show the members' certificates, and when they expire.")
+        .reads("/v1/tls", &[gives::<TlsStatus>("200", "The certificates.")]),
+    ask("tls authority", "Print the certificates of the authorities that sign the members' certificates.\n\n\
+            Clients need them to trust the members: `etcdctl --cacert=FILE`.")
+        .reads("/v1/tls/authority", &[says("200", "The certificates, as PEM."), NO_TLS, CERTIFICATE_REFUSED]),
+    ask("tls issue", "Make a certificate for a client.\n\nIts key is made on the client's side, and stays there.")
+        .at(Post, "/v1/tls/certificate", Writers).takes(json::<ClientRequest>())
+        .answers(&[gives::<ClientCertificate>("200", "The certificate."), NO_TLS, CERTIFICATE_REFUSED])
+        .with(&[
+            option("cn", "CN", "The name in the certificate. If etcd's users are on, the client is this user.")
+                .required(true).local(),
+            option("out", "DIRECTORY", "The directory for `NAME.crt`, `NAME.key` and `ca.crt`.")
+                .of(File).required(true).local(),
+            flag("json-gateway", "For clients of etcd's JSON gateway (`/v3/...`). If etcd's users are on, the \
+                gateway knows them only by password, and refuses certificates with a common name.").local()]),
+    ask("tls export-ca", "Save the certificate authorities with their private keys.")
+        .at(Get, "/v1/tls/authorities", Writers)
+        .answers(&[says("200", "Encrypted, as the state store has them."), NO_TLS, CERTIFICATE_REFUSED])
+        .with(&[
+            option("key-file", "FILE", "The key that encrypts them in the state store. See \
+                `scheduler.ca_key_file`.").of(File).required(true).local(),
+            option("out", "DIRECTORY", "The directory for the certificates and keys.")
+                .of(File).required(true).local()]),
+
+    ask("events", "Show what happened, to which pod, why, and who asked for it.").reads("/v1/events", EVENTS)
+        .with(&[option("pod", "POD", "Show only events of this pod, for example etcd-0."),
+            option("since", "SEQUENCE|TIME", "Show only events after this sequence number. The command line \
+                also takes a time, for example 5m.").of(Since),
+            flag("follow", "Show new events as they happen.").short('f')]),
+    ask("logs", "Show the log of a pod's etcd, wherever the pod runs.\n\n\
+            Tokens, and the keys of clients, are left out.").alias("log").reads("/v1/pod/{pod}/logs", LOG)
+        .with(&[POD,
+            flag("follow", "Show new lines as they come, also after a restart of the pod. Ctrl-C ends it.")
+                .short('f').local(),
+            flag("executor", "Show what the executor and Mesos write, in place of etcd. Read this if etcd \
+                does not start."),
+            option("lines", "COUNT", "Begin so many lines before the end, at most 4 MB.")
+                .of(Count).short('n').or("100"),
+            parameter("after", Text, "Continue after an earlier answer: its `next`.")]),
+
+    ask("backup", "Take, show and download backups in the service's store.").alias("backups"),
+    ask("backup create", "A backup of all data is written into the store.\n\nThe command line waits until it is complete.")
+        .at(Post, "/v1/backups", Operators).button("back-up", "Back up")
+        .answers(&[gives::<Backup>("202", "The backup that was begun."),
+            refuses("409", "Another backup is under way.")]),
+    ask("backup list", "List all backups.")
+        .reads("/v1/backups", &[gives::<BackupList>("200", "The backups."), NO_STORE]),
+    ask("backup show", "Show a backup, and its progress.").reads("/v1/backups/{id}", BACKUP).with(&[ID]),
+    ask("backup download", "Download a backup, and check it.\n\n\
+            The file is a tar.gz archive, or the snapshot itself if its name ends with .db.")
+        .at(Get, "/v1/backups/{id}/archive", Writers)
+        .with(&[ID, FILE, OVERWRITE, parameter("format", OneOf(&["tar.gz", "db", "db.zst"]),
+            "The archive, the snapshot itself, or the snapshot compressed.")])
+        .answers(&[answer("200", "A tar file with `etcd_snapshot.db`, compressed with gzip.", BYTES),
+            answer("206", "The rest of it, for the header `Range: bytes=N-`.", BYTES),
+            refuses("400", "The query is wrong."), NO_BACKUP, NO_STORE]),
+    ask("backup save", "Take a backup, and download it.").with(&[FILE, OVERWRITE]),
+    ask("backup import", "Store a snapshot or an archive from elsewhere as a backup.")
+        .at(Post, "/v1/backups/import", Operators).takes(BYTES[0])
+        .with(&[word("from", "FILE", "A file or a URL.").of(Text).local(),
+            parameter("bytes", Count, "The size of the snapshot. Archives tell it themselves."),
+            flag("plain-copy", "The file is a copy of member/snap/db, made while etcd did not run.")])
+        .answers(&[gives::<Backup>("200", "The backup."),
+            refuses("409", "Another backup is under way, or the snapshot is damaged."), NO_STORE]),
+    ask("backup verify", "Restore a backup into an etcd of its own, and compare the data.\n\n\
+            The cluster is not touched. It takes as many resources of an agent as a member.")
+        .at(Post, "/v1/backups/{id}/verify", Operators).with(&[ID])
+        .answers(&[gives::<Backup>("202", "The backup, whose verification has begun."),
+            refuses("409", "Another backup is being verified."), NO_BACKUP, NO_STORE]),
+    ask("backup delete", "Delete a backup.").at(Delete, "/v1/backups/{id}", Writers).answers(BACKUP).with(&[ID]),
+    ask("restore", "Bring the cluster back to the data of a backup.\n\n\
+            The backup is checked first, and the present data is saved as another backup. Then all members \
+            stop and begin anew. Clients cannot connect meanwhile.")
+        .at(Post, "/v1/plans/restore/start", Writers)
+        .with(&[
+            word("backup", "BACKUP", "For example latest, or an id from `backup list`. Also the file or URL \
+                of a snapshot.").sent(Variable),
+            flag("delete-old-data", "Delete the present data of members whose volume cannot hold both. It is \
+                saved as a backup before. `plan stop restore` then cannot bring it back.").sent(Variable),
+            flag("without-saving-present-data", "Go on if the present data of members cannot be saved as a \
+                backup before. That data is lost.").sent(Variable).excludes("delete-old-data"),
+            FENCED, YES, WAIT])
+        .risk("All present data is replaced by that of the backup. Later writes are lost.")
+        .follows("restore").button("restore", "Restore backup {backup}"),
+    ask("reseed", "After a loss of the quorum for good: begin anew with the data of one member.\n\n\
+            All other members must have ended for sure, because they could still serve clients.")
+        .at(Post, "/v1/plans/restore/start", Writers).risk("Writes that this member does not have are lost.")
+        .with(&[word("pod", "POD", "The pod whose member still runs, for example etcd-0.").sent(Variable),
+            FENCED, YES]),
+    ask("snapshot", "Save a snapshot of the cluster's data."),
+    ask("snapshot save", "Take a snapshot from a follower, check it and save it to a file.\n\n\
+            The file appears only when the snapshot is complete and correct. It contains all data of the \
+            cluster, so only its owner may read it.")
+        .at(Get, "/v1/snapshot", Writers).answers(SNAPSHOT).with(&[FILE, OVERWRITE]),
+
+    ask("config", "Show present and earlier configurations of the service.").alias("configs"),
+    ask("config list", "List the ids of all configurations.").reads("/v1/configurations", NAMES),
+    ask("config show", "Show a configuration.").reads("/v1/configurations/{id}", SPEC)
+        .with(&[word("id", "ID", "Id of the configuration.")]),
+    ask("config target", "Show the target: the configuration that the service is being brought to.")
+        .reads("/v1/configurations/target", &[THE_SPEC]),
+    ask("config target_id", "Show the id of the target.").alias("target-id")
+        .reads("/v1/configurations/targetId", &[LIST_OF_ONE]),
+    ask("config diff", "Compare two configurations, and show what each difference means for members.")
+        .with(&[word("id", "FROM", "Id of a configuration, or target."),
+            word("other", "TO", "Id of the other configuration, or target.").or("target")])
+        .reads("/v1/configurations/{id}/diff/{other}", &[gives::<ConfigurationDiff>("200", "What differs."),
+            says("400", "That is no id."), says("404", "There is no such configuration."),
+            refuses("409", "A configuration of another release, which this one cannot read.")]),
+    ask("describe", "Show the options that were set. `update start` merges new options into these.")
+        .with(&[flag("all", "Show all options, also those with default values.").local()])
+        .reads("/v1/configurations/target/options",
+            &[gives::<ConfigurationOptions>("200", "All options, and those that somebody gave.")]),
+
+    ask("update", "Change options of the service, and control the update."),
+    ask("update start", "Change options of the service.").follows("update")
+        .at(Put, "/v1/configurations/target", Writers).takes(json::<Value>()).answers(TARGET_CHANGE)
+        .with(&[
+            option("options", "FILE", "JSON file with the options to change. Use `stdin` or `-` for the \
+                standard input.").of(File).local(),
+            option("set", "OPTION=VALUE", "An option to change. Repeat it for several options.")
+                .of(Pair).repeated().local(),
+            flag("replace", "Replace all options that were set before. Without it, new options are merged \
+                into them."),
+            parameter("previous", Switch, "The options before the last change. A body does not count."),
+            option("if-match", "ID", "Change options only if the target still has this id.").of(Text).local(),
+            option("package-version", "VERSION", "Another version of the DC/OS package. Only for services \
+                that DC/OS installed.").of(Text).local(),
+            DRY_RUN.excludes("wait"), WAIT]),
+    ask("update cancel", "Go back to the options before the last change.\n\n\
+            Members that already have the new options restart once more.")
+        .at(Put, "/v1/configurations/target", Writers).follows("update")
+        .with(&[parameter("previous", Switch, "").or("true"), DRY_RUN.excludes("wait"), WAIT]),
+    ask("update package-versions", "Show to which versions DC/OS can change the package."),
+    ask("update status", "Show the progress of the update.").shown_alias("show")
+        .at(Get, "/v1/plans/{plan}", Readers).with(&[UPDATE]),
+    ask("update pause", "Pause the update. No further member is changed until you resume it.")
+        .at(Post, "/v1/plans/{plan}/interrupt", Operators).with(&[UPDATE, PHASE, STEP]).shown_alias("interrupt")
+        .said_to_all("{part} has been paused."),
+    ask("update resume", "Resume the update after a pause, or approve what follows a canary.")
+        .at(Post, "/v1/plans/{plan}/continue", Operators).with(&[UPDATE, PHASE, STEP]).shown_alias("continue")
+        .said_to_all("{part} has been resumed."),
+    ask("update force-complete", "Mark a step, a phase or the whole update as complete.")
+        .at(Post, "/v1/plans/{plan}/forceComplete", Operators).with(&[UPDATE, PHASE, STEP]).shown_alias("force")
+        .said_to_all("{part} has been forced to complete."),
+    ask("update force-restart", "Repeat a step, a phase or the whole update.")
+        .at(Post, "/v1/plans/{plan}/restart", Operators).with(&[UPDATE, PHASE, STEP]).shown_alias("restart")
+        .said_to_all("{part} has been restarted."),
+
+    ask("defragment", "Give unused space of the databases back to the disks. A member serves no requests \
+            meanwhile.\n\nOne member comes after the other, the leader last. `plan status maintenance` shows \
+            the progress.")
+        .at(Post, "/v1/plans/maintenance/start", Operators)
+        .with(&[
+            word("pod", "POD", "Defragment only this pod, for example etcd-0.")
+                .required(false).sent(Variable).excludes("free-space"),
+            FREE_SPACE, KEEP])
+        .said_to_all("\"maintenance\" plan has been started.").button("defragment", "Defragment {pod|all members}"),
+    ask("defragment --free-space", "Delete old revisions, defragment all members, and clear the alarm NOSPACE.")
+        .at(Post, "/v1/plans/maintenance/start", Operators).with(&[FREE_SPACE, KEEP])
+        .risk("Old revisions are deleted. Watches that need one of them fail.")
+        .said_to_all("\"maintenance\" plan has been started.").button("free-space", "Free space"),
+    ask("diagnostic", "Save the state of the service in one archive, for example to send it to support.\n\n\
+            Keys and values of clients are not in it. Options that are secret are left out.")
+        .with(&[FILE, OVERWRITE]),
+    api("How all members are at this moment. Each of them is asked.")
+        .reads("/v1/diagnostic", &[gives::<Diagnostic>("200", "What they answer.")]),
+    ask("uninstall", "Remove the service with all its members, data and reservations.\n\n\
+            This cannot be cancelled. `plan status deploy` shows the progress.")
+        .at(Post, "/v1/uninstall", Writers).said_to_all("Uninstalling {service} has been started.")
+        .with(&[word("service", "SERVICE", "The name of the service, to confirm."),
+            flag("skip-lost-agents", "Do not wait for lost agents. Reservations and volumes stay there."),
+            flag("yes", "Do not ask for confirmation. Without a terminal, nothing is asked.").short('y').local()])
+        .answers(&[gives::<Message>("200", "Accepted. `/v1/plans/deploy` shows the progress."),
+            refuses("409", "The service has another name.")]),
+
+    ask("debug", "Pause pods, and show what the scheduler stores and decides."),
+    ask("debug pod", "Pause and resume pods.").alias("pods"),
+    ask("debug pod pause", "Stop a pod's etcd and keep its container, so that you can work inside it.")
+        .at(Post, "/v1/pod/{pod}/pause", Operators).answers(POD_COMMAND).with(&[POD, TASKS])
+        .said("{pod} is being paused: its etcd stops, and its container stays.\n\
+            `pod status {pod}` says PAUSED when etcd has stopped.").button("pause", "Pause {pod}"),
+    ask("debug pod resume", "Start a paused pod's etcd again.")
+        .at(Post, "/v1/pod/{pod}/resume", Operators).answers(POD_COMMAND).with(&[POD, TASKS])
+        .said("{pod} starts again.").follows("recovery").button("resume", "Resume {pod}"),
+    ask("debug config", "The same as `config`.").alias("configs"),
+    ask("debug state", "Show what the scheduler stores."),
+    ask("debug state framework_id", "Show the id of the service's Mesos framework.").alias("framework-id")
+        .reads("/v1/state/frameworkId", &[LIST_OF_ONE, says("404", "Mesos has given no id yet.")]),
+    ask("debug state properties", "List the names of the stored properties.").reads("/v1/state/properties", NAMES),
+    ask("debug state property", "Show one property.").with(&[word("key", "KEY", "Name of the property.")])
+        .reads("/v1/state/properties/{key}",
+            &[gives::<Value>("200", "Its value."), says("404", "There is no such property.")]),
+    ask("debug state refresh_cache", "Refresh the cache of a DC/OS SDK scheduler. This scheduler has no such \
+            cache.").alias("refresh-cache"),
+    ask("debug offers", "Show which offers were accepted or refused, and why.").reads("/v2/debug/offers", OFFERS),
+    api("The same as `/v2/debug/offers`.").reads("/v1/debug/offers", OFFERS),
+    ask("debug plans", "Show the plans and steps that the scheduler is working on.").with(PART)
+        .reads("/v1/debug/plans",
+            &[gives::<DebugPlans>("200", "The plans, or (as with the SDK) an `InvalidInput`.")]),
+    ask("debug reservations", "Show the reservations of the service on each agent.\n\n\
+            The command line also shows those that no service uses.")
+        .reads("/v1/debug/reservations", &[gives::<Reservations>("200", "Their ids, by host name.")])
+        .with(&[flag("release", "Free the reservations that no service uses. This deletes their volumes.").local(),
+            word("ids", "ID", "Free only these. An ID is that of a reservation, or of the framework that made \
+                it. Needed for reservations that a service may need.").of(Text).repeated().needs("release").local(),
+            YES.needs("release")]),
+    api("Reservations that removed services like this one have left on agents.").with(&[IN_DOUBT])
+        .reads("/v1/debug/reservations/unused", &[gives::<Vec<UnusedReservation>>("200", "The reservations."),
+            says("400", "The query is wrong."), NO_MASTER]),
+    api("Free such a reservation. Its volume is deleted.").at(Delete, "/v1/debug/reservations/{id}", Writers)
+        .with(&[parameter("id", Text, "The id of the reservation."), IN_DOUBT])
+        .answers(&[gives::<UnusedReservation>("200", "The reservation, which is free now."),
+            says("400", "The query is wrong."), refuses("404", "It does not exist, or a service may need it."),
+            refuses("409", "This service uses it."), NO_MASTER]),
+    ask("debug task_statuses", "Show the task of each step.").alias("task-statuses").with(PART)
+        .reads("/v1/debug/taskStatuses",
+            &[gives::<Vec<PlanTasks>>("200", "The plans, or (as with the SDK) an `InvalidInput`.")]),
+
+    ask("version", "Show the versions of this program, the scheduler and etcd."),
+    ask("completion", "Print the completion for a shell: bash, zsh or fish.")
+        .with(&[word("shell", "SHELL", "The shell.").of(OneOf(&["bash", "elvish", "fish", "powershell", "zsh"]))]),
+    ask("manual", "Write the manual pages.")
+        .with(&[word("directory", "DIRECTORY", "Directory for the pages. It is made if it is missing.").of(File)]),
+
+    api("Metrics, as Codahale's JSON.").reads("/v1/metrics", &[gives::<Value>("200", "The metrics.")]),
+    api("Metrics, as OpenMetrics.").reads("/v1/metrics/prometheus",
+        &[answer("200", "The metrics.", &[Content::Other("application/openmetrics-text")])]),
+    api("The members, for Prometheus.")
+        .reads("/v1/metrics/targets", &[gives::<Vec<ScrapeTarget>>("200", "One entry for each voter.")]),
+    api("This document.").reads("/v1/openapi.json", &[gives::<Value>("200", "The document.")]),
+    api("Programs that agents fetch for a launch.").at(Get, "/artifacts/{path}/{file}", Anyone)
+        .with(&[parameter("path", Text, "The secret that a launch was given."), FILE_NAME])
+        .answers(&[answer("200", "The file.", BYTES), refuses("404", "No such file, or its launch is long past.")]),
+
+    api("Leads to the page for operators.").at(Get, "/", Anyone).answers(LEADS),
+    api("The service in a browser.").reads("/page/", HTML),
+    api("Tells an open page when to look again.").reads("/page/news",
+        &[answer("200", "Events, as they happen.", &[Content::Other("text/event-stream")]),
+            says("429", "Too many pages follow. This one has to look by itself.")]),
+    api("A pod in a browser.").reads("/page/pod", HTML).with(&[parameter("name", Text, "The name of the pod.")]),
+    api("The backups in a browser.").reads("/page/backups", HTML),
+    api("A form with the options.").reads("/page/options", HTML),
+    api("Shows what a change of options means. The form in the answer starts it.")
+        .at(Post, "/page/options", Writers).takes(FORM).answers(DONE),
+    api("Shows what would come of an action.").at(Get, "/page/ask", Operators).answers(HTML)
+        .with(&[parameter("do", Text, "The action."), parameter("on", Text, "A pod, an agent, a plan or a backup.")]),
+    api("Does what was shown.").at(Post, "/page/do", Operators).takes(FORM).answers(DONE),
+    api("Styles, script and icon of the page.").at(Get, "/page/files/{file}", Anyone).with(&[FILE_NAME])
+        .answers(&[answer("200", "The file.", &[Content::Other("text/css")])]),
+    api("Takes the token of a form into a cookie.").at(Post, "/page/sign-in", Anyone).takes(FORM).answers(LEADS),
+    api("Deletes the cookie.").at(Post, "/page/sign-out", Anyone).answers(LEADS),
+]};
