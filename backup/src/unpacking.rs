@@ -1,7 +1,7 @@
 //! Unpacks snapshots, also as other tools pack them: as they are, with gzip, and in a tar file with any
 //! name. Only the content counts, not what the file is called.
 
-use std::io::{self, Write};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::path::Path;
 
 use etcd_launch::SNAPSHOT_FILE;
@@ -16,11 +16,16 @@ const FILLED_AT_MOST: u64 = 1 << 20;
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 
 /// What is not unpacked: how it begins, what it is, and the command that unpacks it.
-const OTHERS: [(&[u8], &str, &str); 4] = [
+const OTHERS: [(&[u8], &str, &str); 5] = [
     (b"PK\x03\x04", "a zip archive", "unzip -p FILE > etcd.db"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd", "zstd -d FILE"),
     (b"\xfd7zXZ", "compressed with xz", "xz -d FILE"),
     (b"BZh", "compressed with bzip2", "bzip2 -d FILE"),
+    (
+        b"age-encryption.org/",
+        "encrypted",
+        "age -d -i KEY FILE > etcd.tar.gz",
+    ),
 ];
 
 /// The longest of these beginnings, and the end of the names of zip's first file.
@@ -236,6 +241,42 @@ impl Unpacker {
     }
 }
 
+/// The same for a reader.
+pub struct Unpacked<R> {
+    packed: BufReader<R>,
+    unpacker: Option<Unpacker>,
+    ready: Cursor<Vec<u8>>,
+}
+
+impl<R: Read> Unpacked<R> {
+    /// Reads small pieces, because each can become a thousand times as large.
+    pub fn new(packed: R) -> Self {
+        Unpacked {
+            packed: BufReader::with_capacity(8 << 10, packed),
+            unpacker: Some(Unpacker::default()),
+            ready: Cursor::default(),
+        }
+    }
+}
+
+impl<R: Read> Read for Unpacked<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.ready.fill_buf()?.is_empty()
+            && let Some(unpacker) = &mut self.unpacker
+        {
+            let piece = self.packed.fill_buf()?;
+            let length = piece.len();
+            self.ready = Cursor::new(match length {
+                0 => unpacker.finish()?,
+                _ => unpacker.unpack(piece)?,
+            });
+            self.packed.consume(length);
+            self.unpacker.take_if(|_| length == 0);
+        }
+        self.ready.read(into)
+    }
+}
+
 /// A log beside a database has newer writes than that.
 const DATA_DIRECTORY: &str = "the archive has a data directory of etcd, whose log may have newer writes than its \
                               database. Unpack it, and start an etcd on it: `etcd --data-dir=DIRECTORY \
@@ -334,6 +375,9 @@ mod tests {
                     let found = unpacked(packed, size);
                     assert_eq!(found.as_ref(), Ok(&data), "{form} {length} {size}");
                 }
+                let mut read = Vec::new();
+                Unpacked::new(&packed[..]).read_to_end(&mut read).unwrap();
+                assert_eq!(read, data, "{form} {length}");
                 if form > 0 && length > 600 {
                     let cut = &packed[..packed.len() / 2];
                     assert!(unpacked(cut, 700).is_err(), "{form}");

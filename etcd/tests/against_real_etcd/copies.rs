@@ -7,7 +7,7 @@ use etcd_client::Client;
 
 use crate::servers::{START_LIMIT, TestCluster, etcd_version};
 
-async fn copied(cluster: &TestCluster) -> Vec<u8> {
+pub(crate) async fn copied(cluster: &TestCluster) -> Vec<u8> {
     let client = cluster.members[0].client().await;
     let mut stream = client.snapshot().await.unwrap();
     let mut copy = Vec::new();

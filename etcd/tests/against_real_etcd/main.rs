@@ -9,6 +9,7 @@ mod birth;
 mod calls;
 mod copies;
 mod downgrade;
+mod keys;
 mod log_ends;
 mod lost_quorum;
 mod maintenance;

@@ -31,7 +31,7 @@ fn meta(number: u64, pages: usize) -> Vec<u8> {
 }
 
 /// Writes pairs into a page. Buckets have another flag than keys.
-fn write(page: &mut [u8], pairs: &[(&str, Vec<u8>)], flag: u64) {
+fn write(page: &mut [u8], pairs: &[(impl AsRef<[u8]>, Vec<u8>)], flag: u64) {
     put(page, 10, pairs.len() as u64, 2);
     let mut free = HEADER + pairs.len() * ELEMENT;
     for (element, (name, value)) in pairs.iter().enumerate() {
@@ -39,13 +39,13 @@ fn write(page: &mut [u8], pairs: &[(&str, Vec<u8>)], flag: u64) {
         let numbers = [
             flag,
             (free - at) as u64,
-            name.len() as u64,
+            name.as_ref().len() as u64,
             value.len() as u64,
         ];
         for (place, number) in numbers.into_iter().enumerate() {
             put(page, at + 4 * place, number, 4);
         }
-        for data in [name.as_bytes(), value] {
+        for data in [name.as_ref(), value] {
             page[free..free + data.len()].copy_from_slice(data);
             free += data.len();
         }
@@ -82,4 +82,27 @@ pub fn database(live: usize, free: usize, has_users: bool) -> Vec<u8> {
         vec![7; free * PAGE],
     ];
     pages.concat()
+}
+
+/// A database whose keys have one leaf for each of these pairs, from page 4 on.
+#[cfg(test)]
+pub(crate) fn with_leaves(pairs: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
+    let mut file = database(5, 0, false);
+    file.truncate(4 * PAGE);
+    put(&mut file, 3 * PAGE + 10, pairs.len() as u64, 2);
+    for (element, pair) in pairs.iter().enumerate() {
+        let number = (file.len() / PAGE) as u64;
+        put(
+            &mut file,
+            3 * PAGE + HEADER + element * ELEMENT + 8,
+            number,
+            8,
+        );
+        let mut leaf = page(number, LEAF, (pair.1.len() + 100) / PAGE);
+        write(&mut leaf, std::slice::from_ref(pair), 0);
+        file.extend(leaf);
+    }
+    let newest = meta(1, file.len() / PAGE);
+    file[PAGE..2 * PAGE].copy_from_slice(&newest);
+    file
 }

@@ -1,0 +1,45 @@
+//! Writes keys that nobody else has changed.
+
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use etcd_keys::report::KeyRemark;
+use etcd_keys::restoring::Write;
+
+use crate::{EtcdError, MemberClient};
+
+impl MemberClient {
+    /// Carries out all writes, or none of them and says why.
+    ///
+    /// # Errors
+    ///
+    /// Whatever is not about one key; see [`EtcdError::may_have_happened`].
+    pub async fn write_unchanged(
+        &self,
+        writes: &[Write],
+    ) -> Result<Result<(), KeyRemark>, EtcdError> {
+        let parts = writes.iter().map(|write| {
+            let key = &write.key[..];
+            let lease = PutOptions::new().with_lease(write.lease);
+            let operation = match &write.value {
+                Some(value) => TxnOp::put(key, &value[..], Some(lease)),
+                None => TxnOp::delete(key, None),
+            };
+            (
+                Compare::mod_revision(key, CompareOp::Equal, write.mod_revision),
+                operation,
+            )
+        });
+        let (conditions, operations): (Vec<_>, Vec<_>) = parts.unzip();
+        let mut kv = self.client.kv_client();
+        let written = kv.txn(Txn::new().when(conditions).and_then(operations));
+        let says = |why: &EtcdError, words| why.to_string().contains(words);
+        match self.bounded("txn", self.limits.quorum, written).await {
+            Ok(answer) if answer.succeeded() => Ok(Ok(())),
+            Ok(_) => Ok(Err(KeyRemark::Changed)),
+            Err(why) if says(&why, "lease not found") => Ok(Err(KeyRemark::LeaseEnded)),
+            Err(why) if says(&why, "is too large") || says(&why, "larger than max") => {
+                Ok(Err(KeyRemark::TooLarge))
+            }
+            Err(why) => Err(why),
+        }
+    }
+}

@@ -1,0 +1,368 @@
+//! The reader of database files, and the restore of a prefix, held against etcd's own answers.
+
+use std::io;
+
+use etcd_client::{
+    Client, CompactionOptions, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp,
+};
+use etcd_keys::report::{KeyRemark, PrefixOrder, Tally};
+use etcd_keys::restoring::{Restore, Write};
+use etcd_keys::{Database, Scratch, Wanted};
+use fastrand::Rng;
+use tokio::runtime::Handle;
+
+use crate::copies::copied;
+use crate::servers::TestCluster;
+
+async fn start() -> (TestCluster, Client) {
+    let mut cluster = TestCluster::prepare("keys", 1);
+    // Many commits leave many free pages with old keys.
+    let flags = [
+        "--backend-batch-limit=5",
+        "--unsafe-no-fsync",
+        "--bcrypt-cost=4",
+    ];
+    cluster.members[0].extra_flags = flags.map(str::to_owned).into();
+    cluster.start_all().await;
+    let client = Client::connect([&cluster.members[0].client_url], None).await;
+    (cluster, client.unwrap())
+}
+
+async fn read(cluster: &TestCluster, prefix: &str) -> Database {
+    let wanted = Wanted {
+        prefix: prefix.into(),
+        values: true,
+        ..Wanted::default()
+    };
+    let scratch = Scratch {
+        directory: cluster.directory.path().to_owned(),
+        stays_free: 0,
+    };
+    Database::read(&mut &copied(cluster).await[..], &wanted, &scratch).unwrap()
+}
+
+async fn revision(client: &mut Client) -> i64 {
+    client
+        .get("x", None)
+        .await
+        .unwrap()
+        .header()
+        .unwrap()
+        .revision()
+}
+
+fn leased(lease: i64) -> Option<PutOptions> {
+    Some(PutOptions::new().with_lease(lease))
+}
+
+/// What a history has left beside its keys.
+#[derive(Default)]
+struct History {
+    leases: Vec<(i64, i64)>,
+    compacted: i64,
+}
+
+impl History {
+    async fn step(&mut self, client: &mut Client, random: &mut Rng) {
+        let key = vec![b'/', random.u8(..12), b'/', random.u8(240..)];
+        let longest = random.choice([1, 50, 50, 900, 5000, 40_000]).unwrap();
+        let mut value = vec![0; random.usize(..longest)];
+        random.fill(&mut value);
+        match random.u8(..100) {
+            0..45 => drop(client.put(key, value, None).await.unwrap()),
+            45..55 => {
+                let lease = random.choice(&self.leases).map_or(0, |it| it.0);
+                client.put(key, value, leased(lease)).await.unwrap();
+            }
+            55..65 => drop(client.delete(key, None).await.unwrap()),
+            65..68 => {
+                let all = DeleteOptions::new().with_prefix();
+                client
+                    .delete(&key[..random.usize(1..4)], Some(all))
+                    .await
+                    .unwrap();
+            }
+            68..80 => {
+                let operations = (0..random.u8(1..30)).map(|last| {
+                    let key = [&key[..3], &[last]].concat();
+                    match random.bool() {
+                        true => TxnOp::put(key, &value[..value.len() / 20], None),
+                        false => TxnOp::delete(key, None),
+                    }
+                });
+                client
+                    .txn(Txn::new().and_then(operations.collect::<Vec<_>>()))
+                    .await
+                    .unwrap();
+            }
+            80..92 => {
+                let lease = client
+                    .lease_grant(random.i64(3000..9000), None)
+                    .await
+                    .unwrap();
+                self.leases.push((lease.id(), lease.ttl()));
+            }
+            92..96 if !self.leases.is_empty() => {
+                let (id, _) = self.leases.remove(random.usize(..self.leases.len()));
+                client.lease_revoke(id).await.unwrap();
+            }
+            96 => drop(client.defragment().await.unwrap()),
+            _ => {
+                let to = revision(client).await - random.choice([0, 5, 40]).unwrap();
+                if to > self.compacted {
+                    let waits = random
+                        .bool()
+                        .then(|| CompactionOptions::new().with_physical());
+                    client.compact(to, waits).await.unwrap();
+                    self.compacted = to;
+                }
+            }
+        }
+    }
+}
+
+/// Whether the reader and etcd have the same keys at a revision.
+async fn agree(database: &Database, client: &Client, at: i64) -> bool {
+    let mut seen = Vec::new();
+    let listed = database.keys(at, &mut |name, key| {
+        assert!(at < database.revision || key.now == key.then);
+        if let Some(it) = key.then {
+            let numbers = [it.create_revision, it.mod_revision, it.version, it.lease];
+            seen.push((name.to_vec(), numbers, database.value(&it)?.unwrap()));
+        }
+        Ok(())
+    });
+    listed.unwrap();
+    let all = GetOptions::new().with_all_keys().with_revision(at);
+    let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
+    let answer = kv.get("", Some(all)).await.unwrap();
+    let given = answer.kvs().iter().map(|it| {
+        let numbers = [
+            it.create_revision(),
+            it.mod_revision(),
+            it.version(),
+            it.lease(),
+        ];
+        (it.key().to_vec(), numbers, it.value().to_vec())
+    });
+    given.eq(seen)
+}
+
+#[tokio::test]
+async fn the_reader_sees_what_etcd_gives_after_random_histories() {
+    let seeds = std::env::var("ETCD_HISTORY_SEEDS").map_or(2, |it| it.parse().unwrap());
+    for seed in 0..seeds {
+        let (cluster, mut client) = start().await;
+        let (mut history, mut random) = (History::default(), Rng::with_seed(seed));
+        for round in 0..40 {
+            for _ in 0..round {
+                history.step(&mut client, &mut random).await;
+            }
+            let (database, place) = (
+                read(&cluster, "").await,
+                format!("seed {seed}, round {round}"),
+            );
+            let newest = revision(&mut client).await;
+            assert_eq!(
+                (database.revision, database.compacted),
+                (newest, history.compacted),
+                "{place}"
+            );
+            history.leases.sort_unstable();
+            assert_eq!(database.leases, history.leases, "{place}");
+            for at in [newest, random.i64(history.compacted.max(1)..=newest)] {
+                assert!(agree(&database, &client, at).await, "{place}, at {at}");
+            }
+        }
+        // A few users lie inside of the root, more have pages. Their names look like revisions.
+        client.role_add("reader").await.unwrap();
+        for numbers in [0..1, 1..50] {
+            for name in numbers.map(|it| format!("somebody_{it:08}t")) {
+                client.user_add(&*name, "secret", None).await.unwrap();
+                client.user_grant_role(name, "reader").await.unwrap();
+            }
+            let users = read(&cluster, "").await.users;
+            assert!(users.iter().all(|it| it.roles == ["reader"]));
+            let names: Vec<_> = users.into_iter().map(|it| it.name).collect();
+            assert_eq!(names, client.user_list().await.unwrap().users());
+        }
+    }
+}
+
+/// One pass, which never hears the answer to the transaction with the number `dies_at`.
+async fn pass(
+    cluster: &TestCluster,
+    order: &PrefixOrder,
+    [backup, now]: [&Database; 2],
+    dies_at: usize,
+) -> io::Result<Tally> {
+    let (member, mut sent) = (cluster.members[0].client().await, 0);
+    let mut transact = |writes: &[Write]| {
+        let answer = Handle::current()
+            .block_on(member.write_unchanged(writes))
+            .unwrap();
+        sent += 1;
+        (sent != dies_at)
+            .then_some(answer)
+            .ok_or(io::Error::other("killed"))
+    };
+    let restore = Restore {
+        order,
+        backup,
+        cluster: now,
+    };
+    tokio::task::block_in_place(|| restore.carry_out(&mut transact, &mut |_| {}))
+}
+
+fn named(tally: &Tally, why: KeyRemark) -> String {
+    let of_it = tally.named.iter().filter(|it| it.why == why);
+    let mut keys: Vec<_> = of_it.flat_map(|it| it.keys.clone()).collect();
+    keys.sort();
+    keys.join(" ")
+}
+
+/// `key=value`, with a star for a lease.
+async fn all(client: &mut Client) -> String {
+    let answer = client
+        .get("", Some(GetOptions::new().with_all_keys()))
+        .await
+        .unwrap();
+    let pairs = answer.kvs().iter().map(|it| {
+        let star = if it.lease() == 0 { "" } else { "*" };
+        format!(
+            "{}={}{star}",
+            it.key_str().unwrap(),
+            it.value_str().unwrap()
+        )
+    });
+    pairs.collect::<Vec<_>>().join(" ")
+}
+
+async fn delete_prefix(client: &mut Client, prefix: &str) {
+    client
+        .delete(prefix, Some(DeleteOptions::new().with_prefix()))
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_minds_leases_and_other_writers() {
+    let (cluster, mut client) = start().await;
+    for is_thorough in [false, true] {
+        delete_prefix(&mut client, "/").await;
+        for key in [
+            "/changed", "/d-early", "/d-late", "/d-plain", "/same", "/went", "out",
+        ] {
+            client.put(key, "old", None).await.unwrap();
+        }
+        // A put of this size is allowed, but not with a condition.
+        let long = format!("/d-{}", "l".repeat(2000));
+        client.put(&*long, vec![0; 1_570_000], None).await.unwrap();
+        let mut leases = Vec::new();
+        for key in ["/d-ended", "/d-ends", "/d-lives"] {
+            let lease = client.lease_grant(3000, None).await.unwrap().id();
+            client.put(key, "old", leased(lease)).await.unwrap();
+            leases.push(lease);
+        }
+        let backup = read(&cluster, "/").await;
+        delete_prefix(&mut client, "/d-").await;
+        client.lease_revoke(leases[0]).await.unwrap();
+        for key in ["/changed", "/new", "out"] {
+            client.put(key, "new", None).await.unwrap();
+        }
+        let order = PrefixOrder {
+            delete_new: is_thorough,
+            drop_ended_leases: is_thorough,
+            revision: revision(&mut client).await,
+            ..PrefixOrder::default()
+        };
+        client.put("/d-early", "theirs", None).await.unwrap();
+        client.delete("/went", None).await.unwrap();
+        let now = read(&cluster, "/").await;
+        client.put("/d-late", "theirs", None).await.unwrap();
+        client.lease_revoke(leases[1]).await.unwrap();
+
+        let tally = pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        let (ended, new, remark, counts) = match is_thorough {
+            true => (
+                " /d-ended=old /d-ends=old",
+                "",
+                KeyRemark::LeaseDropped,
+                [4, 1, 1, 0, 1],
+            ),
+            false => ("", " /new=new", KeyRemark::LeaseEnded, [2, 1, 0, 1, 1]),
+        };
+        let expected = format!(
+            "/changed=old /d-early=theirs{ended} /d-late=theirs /d-lives=old* /d-plain=old{new} \
+             /same=old out=new"
+        );
+        assert_eq!(all(&mut client).await, expected);
+        assert_eq!(
+            [
+                tally.added,
+                tally.overwritten,
+                tally.deleted,
+                tally.kept,
+                tally.same
+            ],
+            counts
+        );
+        assert_eq!(named(&tally, remark), "/d-ended /d-ends");
+        assert_eq!(named(&tally, KeyRemark::Changed), "/d-early /d-late /went");
+        assert_eq!(named(&tally, KeyRemark::TooLarge), long);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
+    let (cluster, mut client) = start().await;
+    for number in 0..250 {
+        client
+            .put(format!("/{number:03}"), "old", None)
+            .await
+            .unwrap();
+    }
+    let backup = read(&cluster, "/").await;
+    for (dies_at, compacts) in [(1, false), (2, false), (3, false), (2, true)] {
+        delete_prefix(&mut client, "/").await;
+        let now = read(&cluster, "/").await;
+        let order = PrefixOrder {
+            revision: now.revision,
+            ..PrefixOrder::default()
+        };
+        pass(&cluster, &order, [&backup, &now], dies_at)
+            .await
+            .unwrap_err();
+        assert_eq!(client.delete("/000", None).await.unwrap().deleted(), 1);
+        client.put("/001", "theirs", None).await.unwrap();
+        if compacts {
+            let (newest, waits) = (
+                revision(&mut client).await,
+                CompactionOptions::new().with_physical(),
+            );
+            client.compact(newest, Some(waits)).await.unwrap();
+        }
+        let now = read(&cluster, "/").await;
+        let tally = pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        let expected = if compacts {
+            (198, 51, "/001")
+        } else {
+            (248, 0, "/000 /001")
+        };
+        assert_eq!(
+            (
+                tally.added,
+                tally.missing(),
+                &*named(&tally, KeyRemark::Changed)
+            ),
+            expected
+        );
+        let all = all(&mut client).await;
+        assert!(all.starts_with("/001=theirs /002=old"), "{all}");
+        assert_eq!(all.matches("=old").count() as u64, tally.added);
+        assert_eq!(
+            client.get("/002", None).await.unwrap().kvs()[0].version(),
+            1
+        );
+    }
+}

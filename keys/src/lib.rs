@@ -1,0 +1,60 @@
+//! Reads etcd's database file without etcd, once from its first byte to its last. So the file can
+//! also come out of an archive, or from a member.
+//!
+//! | question | file |
+//! |---|---|
+//! | which pages are in use, and by which bucket? | `pages.rs` |
+//! | what has etcd written into them? | `reading.rs` |
+//! | which keys are there, in one database or in two? | `database.rs` |
+//! | how does memory stay small? | `sorting.rs`, `scratch.rs` |
+//! | what do `backup keys`, `get` and `diff` answer? | `looks.rs`, in the forms of `report.rs` |
+//! | which prefix fills the database? | `usage.rs` |
+//! | what does the restore of a prefix do with each key? | `restoring.rs` |
+//! | how are keys and values written as text? | `text.rs` |
+//!
+//! This crate knows no network. It is small, so that it can be optimised in every profile.
+
+mod database;
+pub mod looks;
+pub mod pages;
+mod reading;
+pub mod report;
+pub mod restoring;
+mod scratch;
+mod sorting;
+pub mod text;
+pub mod usage;
+
+pub use database::{Database, Key, Version};
+pub use reading::Wanted;
+pub use scratch::Scratch;
+
+/// Why a database cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum KeysError {
+    /// The first page is not one of etcd.
+    #[error("it is no database of etcd")]
+    NoDatabase,
+    /// A page in use is not as etcd writes it.
+    #[error("page {page} of its database, at byte {byte}, {what}")]
+    Damaged {
+        /// The number of the page.
+        page: u64,
+        /// Where the page begins in the unpacked file.
+        byte: u64,
+        /// What is wrong.
+        what: &'static str,
+    },
+    /// Pages have no checksums of their own, so the place is not known.
+    #[error("its first {0} bytes do not match the checksum that follows them")]
+    Checksum(u64),
+    /// The data broke off.
+    #[error("after {0} bytes: {1}")]
+    BrokenOff(u64, std::io::Error),
+    /// A temporary file failed, or the receiver of the answer.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+#[cfg(test)]
+mod tests;

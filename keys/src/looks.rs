@@ -1,0 +1,92 @@
+//! The keys of a database, and how two databases differ: counts first, then each key.
+
+use std::io;
+
+use crate::report::{Differences, KeyCounts, KeyLine, ShownKey};
+use crate::{Database, Version, text};
+
+/// Takes the lines of an answer.
+pub type Tell<'a> = &'a mut dyn FnMut(KeyLine) -> io::Result<()>;
+
+fn shown(database: &Database, name: &[u8], it: &Version) -> io::Result<ShownKey> {
+    Ok(ShownKey {
+        key: text::written(name),
+        create_revision: it.create_revision,
+        mod_revision: it.mod_revision,
+        version: it.version,
+        lease: (it.lease != 0).then(|| format!("{:016x}", it.lease)),
+        lease_seconds: database.lease(it.lease),
+        value_bytes: it.value_bytes,
+        value: database.value(it)?.map(|value| text::written(&value)),
+    })
+}
+
+/// Counts all keys, and tells the first `limit` of them.
+///
+/// # Errors
+///
+/// Those of `tell`, and if a temporary file cannot be read.
+pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<()> {
+    let mut keys = 0;
+    database.keys(0, &mut |_, key| {
+        keys += u64::from(key.now.is_some());
+        Ok(())
+    })?;
+    tell(KeyLine::Contents(KeyCounts {
+        revision: database.revision,
+        keys,
+        leases: database.leases.len(),
+        users: database.users.clone(),
+    }))?;
+    database.keys(0, &mut |name, key| match key.now {
+        Some(version) if limit > 0 => {
+            limit -= 1;
+            tell(KeyLine::Key(shown(database, name, &version)?))
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Counts all differences, and tells the first `limit` of them. Revisions make no difference.
+///
+/// # Errors
+///
+/// As [`keys`].
+pub fn diff(
+    from: &Database,
+    to: &Database,
+    mut limit: u64,
+    tell: Tell<'_>,
+) -> io::Result<()> {
+    let differ =
+        |old: &Version, new: &Version| !old.has_value_of(new) || old.lease != new.lease;
+    let mut counts = Differences {
+        from_revision: from.revision,
+        to_revision: to.revision,
+        ..Differences::default()
+    };
+    from.beside(to, 0, &mut |_, (old, new)| {
+        match (old, new.now) {
+            (None, Some(_)) => counts.added += 1,
+            (Some(_), None) => counts.deleted += 1,
+            (Some(old), Some(new)) if differ(&old, &new) => counts.changed += 1,
+            (Some(_), Some(_)) => counts.same += 1,
+            (None, None) => {}
+        }
+        Ok(())
+    })?;
+    tell(KeyLine::Differences(counts))?;
+    from.beside(to, 0, &mut |name, (old, new)| {
+        let line = match (old, new.now) {
+            _ if limit == 0 => return Ok(()),
+            (None, Some(new)) => KeyLine::Added(shown(to, name, &new)?),
+            (Some(old), None) => KeyLine::Deleted(shown(from, name, &old)?),
+            (Some(old), Some(new)) if differ(&old, &new) => {
+                KeyLine::Changed([shown(from, name, &old)?, shown(to, name, &new)?])
+            }
+            _ => return Ok(()),
+        };
+        limit -= 1;
+        tell(line)
+    })
+}

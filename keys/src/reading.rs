@@ -1,0 +1,247 @@
+//! What etcd writes into the pages (etcd: `server/storage/schema`, `mvccpb`, `leasepb`, `authpb`).
+//!
+//! Free pages look like those in use, and only the end of the file tells them apart. So everything is
+//! noted with its page, and judged later.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Read};
+use std::sync::LazyLock;
+
+use prost::Message;
+use sha2::{Digest, Sha256};
+
+use crate::database::{Revision, Version};
+use crate::pages::{Bucket, Pages, Pair};
+use crate::report::User;
+use crate::scratch::Tape;
+use crate::sorting::Sorter;
+use crate::{Database, KeysError, Scratch};
+
+/// A multiple of each page size, so the checksum is never split.
+const PIECE: usize = 256 << 10;
+const SMALLEST_PAGE: usize = 512;
+
+/// Values are compared by a hash. No client knows its key, so none can make two values look alike.
+static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// What is kept of a database.
+#[derive(Clone, Debug, Default)]
+pub struct Wanted {
+    /// Only keys that begin so.
+    pub prefix: Vec<u8>,
+    /// Only the key that is the prefix.
+    pub is_exact: bool,
+    /// Also values. They take room in a temporary file.
+    pub values: bool,
+    /// Whether the source compares the checksum itself.
+    pub is_checked: bool,
+}
+
+impl Wanted {
+    /// The keys with a prefix, or one key with its value. Both are written as [`crate::text`] says.
+    pub fn of(prefix: &str, key: Option<&str>, values: bool) -> Self {
+        Wanted {
+            prefix: crate::text::bytes(key.unwrap_or(prefix)),
+            is_exact: key.is_some(),
+            values: values || key.is_some(),
+            is_checked: false,
+        }
+    }
+}
+
+#[derive(Message)]
+pub(crate) struct StoredKey {
+    #[prost(bytes, tag = 1)]
+    pub(crate) key: Vec<u8>,
+    #[prost(int64, tag = 2)]
+    pub(crate) create_revision: i64,
+    #[prost(int64, tag = 3)]
+    pub(crate) mod_revision: i64,
+    #[prost(int64, tag = 4)]
+    pub(crate) version: i64,
+    #[prost(bytes, tag = 5)]
+    pub(crate) value: Vec<u8>,
+    #[prost(int64, tag = 6)]
+    pub(crate) lease: i64,
+}
+
+#[derive(Message)]
+struct StoredLease {
+    #[prost(int64, tag = 1)]
+    id: i64,
+    #[prost(int64, tag = 2)]
+    ttl: i64,
+}
+
+#[derive(Message)]
+struct StoredUser {
+    #[prost(string, repeated, tag = 3)]
+    roles: Vec<String>,
+}
+
+/// A revision, the place in its transaction, and whether it deletes the key.
+fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
+    let (main, rest) = name.split_first_chunk()?;
+    let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+    // The name of a user can have the same shape, but begins with a letter.
+    let is_one = main[0] < b' ' && matches!(mark, b"" | b"t");
+    is_one.then(|| {
+        (
+            i64::from_be_bytes(*main),
+            i64::from_be_bytes(*sub),
+            mark == b"t",
+        )
+    })
+}
+
+/// What was seen in all pages, also in free ones.
+struct Notes<'a> {
+    wanted: &'a Wanted,
+    revisions: Sorter,
+    values: Tape,
+    /// The pairs of other buckets, and the newest revision of each page.
+    others: Tape,
+}
+
+impl Notes<'_> {
+    fn note(&mut self, pair: &Pair<'_>) -> io::Result<()> {
+        let (page, inside) = (pair.page as i64, pair.inside as i64);
+        let read = revision(pair.key).and_then(|(main, sub, deletes)| {
+            let stored = StoredKey::decode(pair.value).ok()?;
+            let fits = match deletes {
+                true => stored.version == 0,
+                false => stored.version > 0 && stored.mod_revision == main,
+            };
+            (fits && main > 0 && !stored.key.is_empty()).then_some((main, sub, stored))
+        });
+        let Some((main, sub, stored)) = read else {
+            let numbers = [page, inside, 0, pair.key.len() as i64];
+            return self
+                .others
+                .record(&numbers, &[pair.key, pair.value].concat());
+        };
+        if pair.is_last {
+            self.others.record(&[page, inside, main, 0], &[])?;
+        }
+        let rest = stored.key.strip_prefix(&self.wanted.prefix[..]);
+        if !rest.is_some_and(|rest| rest.is_empty() || !self.wanted.is_exact) {
+            return Ok(());
+        }
+        let version = Version {
+            mod_revision: main,
+            create_revision: stored.create_revision,
+            version: stored.version,
+            lease: stored.lease,
+            value_bytes: stored.value.len() as u64,
+            stored_bytes: pair.bytes(),
+            hash: HASH.hash_one(&stored.value),
+            value_at: self.values.length(),
+        };
+        if self.wanted.values {
+            self.values.append(&stored.value)?;
+        }
+        let revision = Revision {
+            version,
+            sub,
+            page: pair.page,
+        };
+        self.revisions.add((stored.key, revision.numbers()))
+    }
+}
+
+impl Database {
+    /// Reads a snapshot, or a copy of `member/snap/db`.
+    ///
+    /// # Errors
+    ///
+    /// If it is damaged or breaks off, or there is no room for temporary files.
+    pub fn read(
+        data: &mut dyn Read,
+        wanted: &Wanted,
+        scratch: &Scratch,
+    ) -> Result<Self, KeysError> {
+        let mut notes = Notes {
+            wanted,
+            revisions: Sorter::new(scratch),
+            values: Tape::new(scratch),
+            others: Tape::new(scratch),
+        };
+        let (mut pages, mut sum, mut length) = (Pages::default(), Sha256::new(), 0);
+        let mut piece = Vec::with_capacity(PIECE);
+        let checksum = loop {
+            piece.clear();
+            let read = data.take(PIECE as u64).read_to_end(&mut piece);
+            read.map_err(|why| KeysError::BrokenOff(length + piece.len() as u64, why))?;
+            let (whole, rest) = piece.split_at(piece.len() - piece.len() % SMALLEST_PAGE);
+            length += whole.len() as u64;
+            if !wanted.is_checked {
+                sum.update(whole);
+            }
+            pages.visit(whole, Some(&mut |pair| notes.note(pair)))?;
+            if piece.len() < PIECE || pages.is_other {
+                break rest;
+            }
+        };
+        notes.revisions.end_run()?;
+        let mut database = Database {
+            // That of a cluster to which nothing was written.
+            revision: 1,
+            compacted: 0,
+            file_bytes: length,
+            leases: Vec::new(),
+            users: Vec::new(),
+            tree: pages.tree()?,
+            revisions: notes.revisions,
+            values: wanted.values.then_some(notes.values),
+        };
+        database.take_in(&notes.others)?;
+        match wanted.is_checked || checksum.is_empty() || *checksum == sum.finalize()[..]
+        {
+            true => Ok(database),
+            false => Err(KeysError::Checksum(length)),
+        }
+    }
+
+    /// Takes those notes that are from pages in use.
+    fn take_in(&mut self, others: &Tape) -> Result<(), KeysError> {
+        let mut records = others.records(0..others.length());
+        while let Some(([page, inside, newest, split], pair)) = records.next()? {
+            let (key, value) = pair.split_at(split as usize);
+            let damaged = |what| self.tree.damaged(page as u64, what);
+            let bucket = match self.tree.bucket(page as u64) {
+                Bucket::Root => Bucket::numbered(inside),
+                bucket => bucket,
+            };
+            match (bucket, key) {
+                (Bucket::Keys, _) if newest == 0 => {
+                    return Err(damaged("has a damaged key"));
+                }
+                (Bucket::Keys, _) => self.revision = self.revision.max(newest),
+                (Bucket::Meta, b"scheduledCompactRev" | b"finishedCompactRev") => {
+                    let (main, ..) = revision(value)
+                        .ok_or_else(|| damaged("has a damaged revision"))?;
+                    self.compacted = self.compacted.max(main);
+                }
+                (Bucket::Leases, _) => {
+                    let lease = StoredLease::decode(value)
+                        .map_err(|_| damaged("has a damaged lease"))?;
+                    self.leases.push((lease.id, lease.ttl));
+                }
+                (Bucket::Users, _) => {
+                    let user = StoredUser::decode(value)
+                        .map_err(|_| damaged("has a damaged user"))?;
+                    self.users.push(User {
+                        name: crate::text::written(key),
+                        roles: user.roles,
+                    });
+                }
+                _ => {}
+            }
+        }
+        // A compaction can remove the newest revision, if that deleted a key.
+        self.revision = self.revision.max(self.compacted);
+        self.leases.sort_unstable();
+        self.users.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(())
+    }
+}

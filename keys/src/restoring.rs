@@ -1,0 +1,258 @@
+//! What the restore of a prefix does with each key.
+//!
+//! It keeps no list of what it has written. The revisions in the cluster's database tell what each key
+//! was at the preview, and whether it has changed since. A key that has changed is never written,
+//! whoever changed it. So after any failure, the restore runs again with a new snapshot.
+
+use std::io;
+
+use crate::report::{KeyRemark, NamedKeys, PrefixOrder, Tally};
+use crate::{Database, Key, Version, text};
+
+/// etcd takes at least 128 operations in a transaction. Small ones do not hold up other clients.
+const WRITES_AT_ONCE: usize = 100;
+const BYTES_AT_ONCE: u64 = 256 << 10;
+/// The names for all reasons must fit into one entry of the state store.
+const NAMED_BYTES: usize = 24_000;
+
+/// A put or a deletion, on condition that the key has not changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    /// The key.
+    pub key: Vec<u8>,
+    /// The revision of its last put. 0 if it must not exist.
+    pub mod_revision: i64,
+    /// `None` deletes the key.
+    pub value: Option<Vec<u8>>,
+    /// The id of its lease, or 0.
+    pub lease: i64,
+}
+
+/// Carries out all writes in one transaction, or none of them and says why.
+pub type Transact<'a> = &'a mut dyn FnMut(&[Write]) -> io::Result<Result<(), KeyRemark>>;
+
+/// How a key differs from the backup.
+#[derive(Clone, Copy)]
+struct Change {
+    from: Option<Version>,
+    to: Option<Version>,
+    drops_lease: bool,
+}
+
+impl Change {
+    fn bytes(&self) -> u64 {
+        self.to.or(self.from).map_or(0, |it| match self.to {
+            Some(_) => it.stored_bytes,
+            None => it.stored_bytes - it.value_bytes,
+        })
+    }
+}
+
+impl Tally {
+    /// How many keys are written or deleted.
+    pub fn writes(&self) -> u64 {
+        self.added + self.overwritten + self.deleted
+    }
+
+    /// How many keys are not back, though neither a client nor the operator has chosen that.
+    pub fn missing(&self) -> u64 {
+        let is_missing = |it: &&NamedKeys| {
+            matches!(it.why, KeyRemark::Compacted | KeyRemark::TooLarge)
+        };
+        self.named
+            .iter()
+            .filter(is_missing)
+            .map(|it| it.count)
+            .sum()
+    }
+
+    fn name(&mut self, key: &[u8], why: KeyRemark) {
+        let at = self
+            .named
+            .iter()
+            .position(|it| it.why == why)
+            .unwrap_or_else(|| {
+                self.named.push(NamedKeys {
+                    why,
+                    count: 0,
+                    keys: Vec::new(),
+                });
+                self.named.len() - 1
+            });
+        let named = &mut self.named[at];
+        if named.count == named.keys.len() as u64 {
+            named.keys.push(text::written(key));
+            // With quotes and a comma.
+            if named.keys.iter().map(|it| it.len() + 3).sum::<usize>() > NAMED_BYTES {
+                named.keys.pop();
+            }
+        }
+        named.count += 1;
+    }
+
+    fn count(&mut self, key: &[u8], change: &Change) {
+        match (change.from, change.to) {
+            (_, None) => self.deleted += 1,
+            (None, _) => self.added += 1,
+            _ => self.overwritten += 1,
+        }
+        if change.drops_lease {
+            self.name(key, KeyRemark::LeaseDropped);
+        }
+    }
+}
+
+/// One pass over the keys of a prefix.
+pub struct Restore<'a> {
+    /// What the operator has confirmed.
+    pub order: &'a PrefixOrder,
+    /// The keys of the backup.
+    pub backup: &'a Database,
+    /// The keys of the cluster, at the revision of the order or later.
+    pub cluster: &'a Database,
+}
+
+impl Restore<'_> {
+    /// What has to be written of a key. If nothing, the key is counted.
+    fn judge(
+        &self,
+        name: &[u8],
+        saved: Option<Version>,
+        key: Key,
+        tally: &mut Tally,
+    ) -> Option<Change> {
+        let order = self.order;
+        if saved.is_none() && !order.delete_new {
+            tally.kept += u64::from(key.now.is_some());
+            return None;
+        }
+        let has_ended = saved
+            .is_some_and(|it| it.lease != 0 && self.cluster.lease(it.lease).is_none());
+        let is_right = |it: Option<Version>| match (saved, it) {
+            // Its owner may have a new lease, which must stay.
+            (Some(saved), Some(it)) => {
+                saved.has_value_of(&it) && (has_ended || saved.lease == it.lease)
+            }
+            (saved, it) => saved == it,
+        };
+        let mut change = Change {
+            from: key.then,
+            to: saved,
+            drops_lease: has_ended,
+        };
+        if is_right(key.now) && is_right(key.then) {
+            tally.same += u64::from(saved.is_some());
+        } else if is_right(key.now) {
+            // An earlier pass has written it.
+            change.drops_lease &= key.now.is_some_and(|it| it.lease == 0);
+            tally.count(name, &change);
+        } else if key.changed > order.revision {
+            tally.name(name, KeyRemark::Changed);
+        } else if has_ended && !order.drop_ended_leases {
+            tally.name(name, KeyRemark::LeaseEnded);
+        } else if key.now.is_none() && self.cluster.compacted > order.revision {
+            tally.name(name, KeyRemark::Compacted);
+        } else {
+            return Some(change);
+        }
+        None
+    }
+
+    /// What the end would be, and how many bytes are still to be written for it.
+    ///
+    /// # Errors
+    ///
+    /// If a temporary file cannot be read.
+    pub fn preview(&self) -> io::Result<(Tally, u64)> {
+        let (mut tally, mut bytes) = (Tally::default(), 0);
+        self.backup.beside(
+            self.cluster,
+            self.order.revision,
+            &mut |name, (saved, key)| {
+                if let Some(change) = self.judge(name, saved, key, &mut tally) {
+                    tally.count(name, &change);
+                    bytes += change.bytes();
+                }
+                Ok(())
+            },
+        )?;
+        Ok((tally, bytes))
+    }
+
+    /// Writes the keys, and tells how far it is after each batch. The backup must have its values.
+    ///
+    /// # Errors
+    ///
+    /// Those of `transact`. The next pass needs a new snapshot of the cluster.
+    pub fn carry_out(
+        &self,
+        transact: Transact<'_>,
+        progress: &mut dyn FnMut(&Tally),
+    ) -> io::Result<Tally> {
+        let (mut tally, mut batch, mut bytes) = (Tally::default(), Vec::new(), 0);
+        self.backup.beside(
+            self.cluster,
+            self.order.revision,
+            &mut |name, (saved, key)| {
+                let Some(change) = self.judge(name, saved, key, &mut tally) else {
+                    return Ok(());
+                };
+                bytes += change.bytes();
+                if batch.len() == WRITES_AT_ONCE || bytes > BYTES_AT_ONCE {
+                    self.write(&mut std::mem::take(&mut batch), transact, &mut tally)?;
+                    progress(&tally);
+                    bytes = change.bytes();
+                }
+                batch.push((name.to_vec(), change));
+                Ok(())
+            },
+        )?;
+        self.write(&mut batch, transact, &mut tally)?;
+        Ok(tally)
+    }
+
+    /// Halves a batch that is refused, until the keys that cause it are found.
+    fn write(
+        &self,
+        batch: &mut [(Vec<u8>, Change)],
+        transact: Transact<'_>,
+        tally: &mut Tally,
+    ) -> io::Result<()> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let value = |it| {
+            self.backup
+                .value(&it)?
+                .ok_or_else(|| io::Error::other("the values were not read"))
+        };
+        let writes = batch.iter().map(|(key, change)| {
+            Ok(Write {
+                key: key.clone(),
+                mod_revision: change.from.map_or(0, |it| it.mod_revision),
+                value: change.to.map(value).transpose()?,
+                lease: change
+                    .to
+                    .filter(|_| !change.drops_lease)
+                    .map_or(0, |it| it.lease),
+            })
+        });
+        let written = transact(&writes.collect::<io::Result<Vec<_>>>()?)?;
+        match (written, &mut *batch) {
+            (Ok(()), all) => all.iter().for_each(|(key, it)| tally.count(key, it)),
+            (Err(KeyRemark::LeaseEnded), [(_, change)])
+                if self.order.drop_ended_leases && !change.drops_lease =>
+            {
+                change.drops_lease = true;
+                self.write(batch, transact, tally)?;
+            }
+            (Err(why), [(key, _)]) => tally.name(key, why),
+            (Err(_), all) => {
+                let (first, second) = all.split_at_mut(all.len() / 2);
+                self.write(first, transact, tally)?;
+                self.write(second, transact, tally)?;
+            }
+        }
+        Ok(())
+    }
+}

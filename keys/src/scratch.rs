@@ -1,0 +1,127 @@
+//! Temporary files. They have no name, so no crash leaves data behind.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+const WRITTEN_AT_ONCE: usize = 256 << 10;
+
+/// Where temporary files are.
+#[derive(Clone, Debug)]
+pub struct Scratch {
+    /// The directory.
+    pub directory: PathBuf,
+    /// How many bytes of its disk are left to others.
+    pub stays_free: u64,
+}
+
+/// Bytes that are written once, and then read at any place. Few bytes need no disk.
+pub(crate) struct Tape {
+    scratch: Scratch,
+    file: Option<File>,
+    in_file: u64,
+    rest: Vec<u8>,
+}
+
+impl Tape {
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        Tape {
+            scratch: scratch.clone(),
+            file: None,
+            in_file: 0,
+            rest: Vec::new(),
+        }
+    }
+
+    pub(crate) fn length(&self) -> u64 {
+        self.in_file + self.rest.len() as u64
+    }
+
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.rest.extend_from_slice(bytes);
+        if self.rest.len() < WRITTEN_AT_ONCE {
+            return Ok(());
+        }
+        self.write_out().map_err(|why| {
+            let directory = self.scratch.directory.display();
+            io::Error::other(format!(
+                "cannot write a temporary file in {directory}: {why}"
+            ))
+        })
+    }
+
+    fn write_out(&mut self) -> io::Result<()> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(tempfile::tempfile_in(&self.scratch.directory)?),
+        };
+        let disk = rustix::fs::fstatvfs(&*file)?;
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < self.scratch.stays_free {
+            let limit = self.scratch.stays_free >> 20;
+            return Err(io::Error::other(format!(
+                "less than {limit} MB are free. Make room, or name a longer prefix"
+            )));
+        }
+        file.write_all(&self.rest)?;
+        self.in_file += self.rest.len() as u64;
+        self.rest.clear();
+        Ok(())
+    }
+
+    /// Appends some numbers, and bytes of any length.
+    pub(crate) fn record(&mut self, numbers: &[i64], bytes: &[u8]) -> io::Result<()> {
+        for number in numbers.iter().chain(&[bytes.len() as i64]) {
+            self.rest.extend_from_slice(&number.to_le_bytes());
+        }
+        self.append(bytes)
+    }
+
+    pub(crate) fn part(&self, range: Range<u64>) -> Part<'_> {
+        Part { tape: self, range }
+    }
+
+    pub(crate) fn records(&self, range: Range<u64>) -> Records<'_> {
+        Records(BufReader::new(self.part(range)))
+    }
+}
+
+/// Reads a part of a tape.
+pub(crate) struct Part<'a> {
+    tape: &'a Tape,
+    range: Range<u64>,
+}
+
+impl Read for Part<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let (tape, at) = (self.tape, self.range.start);
+        let length = (self.range.end - at).min(into.len() as u64) as usize;
+        let into = &mut into[..length];
+        let read = match &tape.file {
+            Some(file) if at < tape.in_file => file.read_at(into, at)?,
+            _ => (&tape.rest[(at - tape.in_file) as usize..]).read(into)?,
+        };
+        self.range.start += read as u64;
+        Ok(read)
+    }
+}
+
+/// Reads what [`Tape::record`] wrote.
+pub(crate) struct Records<'a>(BufReader<Part<'a>>);
+
+impl Records<'_> {
+    pub(crate) fn next<const N: usize>(
+        &mut self,
+    ) -> io::Result<Option<([i64; N], Vec<u8>)>> {
+        if self.0.fill_buf()?.is_empty() {
+            return Ok(None);
+        }
+        let (mut numbers, mut length) = ([[0; 8]; N], [0; 8]);
+        self.0.read_exact(numbers.as_flattened_mut())?;
+        self.0.read_exact(&mut length)?;
+        let mut bytes = vec![0; u64::from_le_bytes(length) as usize];
+        self.0.read_exact(&mut bytes)?;
+        Ok(Some((numbers.map(i64::from_le_bytes), bytes)))
+    }
+}

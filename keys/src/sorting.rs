@@ -1,0 +1,93 @@
+//! etcd stores revisions by their number. Here they are sorted by key: in runs that fit into memory,
+//! which are merged while they are read.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::io;
+use std::ops::Range;
+
+use crate::scratch::{Records, Scratch, Tape};
+
+const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 4 << 20 };
+
+/// A key, and what is known of one of its revisions.
+pub(crate) type Row = (Vec<u8>, [i64; 10]);
+
+pub(crate) struct Sorter {
+    tape: Tape,
+    runs: Vec<Range<u64>>,
+    rows: Vec<Row>,
+    bytes: usize,
+}
+
+impl Sorter {
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        Sorter {
+            tape: Tape::new(scratch),
+            runs: Vec::new(),
+            rows: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    pub(crate) fn add(&mut self, row: Row) -> io::Result<()> {
+        self.bytes += size_of::<Row>() + row.0.len();
+        self.rows.push(row);
+        match self.bytes < RUN_BYTES {
+            true => Ok(()),
+            false => self.end_run(),
+        }
+    }
+
+    /// Must also follow the last row.
+    pub(crate) fn end_run(&mut self) -> io::Result<()> {
+        let start = self.tape.length();
+        self.rows.sort_unstable();
+        for (key, numbers) in std::mem::take(&mut self.rows) {
+            self.tape.record(&numbers, &key)?;
+        }
+        self.runs.push(start..self.tape.length());
+        self.bytes = 0;
+        Ok(())
+    }
+
+    pub(crate) fn sorted(&self) -> io::Result<Sorted<'_>> {
+        let runs = self.runs.iter().map(|run| self.tape.records(run.clone()));
+        let mut sorted = Sorted {
+            runs: runs.collect(),
+            firsts: BinaryHeap::new(),
+        };
+        (0..self.runs.len()).try_for_each(|run| sorted.refill(run))?;
+        Ok(sorted)
+    }
+}
+
+pub(crate) struct Sorted<'a> {
+    runs: Vec<Records<'a>>,
+    firsts: BinaryHeap<Reverse<(Row, usize)>>,
+}
+
+impl Sorted<'_> {
+    fn refill(&mut self, run: usize) -> io::Result<()> {
+        if let Some((numbers, key)) = self.runs[run].next()? {
+            self.firsts.push(Reverse(((key, numbers), run)));
+        }
+        Ok(())
+    }
+
+    /// The key of the next row.
+    pub(crate) fn key(&self) -> Option<&[u8]> {
+        self.firsts.peek().map(|Reverse(((key, _), _))| &key[..])
+    }
+
+    /// The next row, if it is about this key.
+    pub(crate) fn next_of(&mut self, key: &[u8]) -> io::Result<Option<Row>> {
+        if self.key() == Some(key)
+            && let Some(Reverse((row, run))) = self.firsts.pop()
+        {
+            self.refill(run)?;
+            return Ok(Some(row));
+        }
+        Ok(None)
+    }
+}

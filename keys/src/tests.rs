@@ -1,0 +1,172 @@
+//! Databases that no etcd writes on demand. `etcd/tests` has those of real servers.
+
+use prost::Message;
+use sha2::{Digest, Sha256};
+
+use crate::pages::sample::{PAGE, with_leaves};
+use crate::reading::StoredKey;
+use crate::report::KeyLine;
+use crate::{Database, KeysError, Scratch, Wanted, looks, text, usage};
+
+/// One leaf for each put, with the length of its value. 0 deletes the key.
+fn file(history: &[(&str, usize)]) -> Vec<u8> {
+    let pairs = (2_i64..).zip(history).map(|(revision, (key, length))| {
+        let mark: &[u8] = if *length == 0 { b"t" } else { b"" };
+        let stored = StoredKey {
+            key: text::bytes(key),
+            mod_revision: revision,
+            version: (*length > 0).into(),
+            value: vec![b'v'; *length],
+            ..StoredKey::default()
+        };
+        let name = [&revision.to_be_bytes()[..], b"_", &[0; 8], mark].concat();
+        (name, stored.encode_to_vec())
+    });
+    with_leaves(&pairs.collect::<Vec<_>>())
+}
+
+fn read_with(
+    mut file: &[u8],
+    prefix: &str,
+    stays_free: u64,
+) -> Result<Database, KeysError> {
+    let wanted = Wanted {
+        prefix: prefix.into(),
+        values: true,
+        ..Wanted::default()
+    };
+    let directory = std::env::temp_dir();
+    Database::read(
+        &mut file,
+        &wanted,
+        &Scratch {
+            directory,
+            stays_free,
+        },
+    )
+}
+
+fn names(file: &[u8]) -> Result<String, String> {
+    let database = read_with(file, "", 0).map_err(|why| why.to_string())?;
+    let mut names = Vec::new();
+    let mut tell = |line| {
+        if let KeyLine::Key(it) = line {
+            names.push(it.key);
+        }
+        Ok(())
+    };
+    looks::keys(&database, u64::MAX, &mut tell).unwrap();
+    Ok(names.join(" "))
+}
+
+#[test]
+fn damage_is_named_with_its_place() {
+    let whole = file(&[("b", 9), ("a", 9)]);
+    assert_eq!(names(&whole).unwrap(), "a b");
+    let second = 5 * PAGE;
+    for (at, what) in [
+        (0, "is missing"),
+        (29, "has an entry that does not fit into it"),
+        (39, "has a damaged key"),
+        (49, "has a damaged key"),
+    ] {
+        let mut damaged = whole.clone();
+        damaged[second + at] ^= 0x7f;
+        assert_eq!(
+            names(&damaged).unwrap_err(),
+            format!("page 5 of its database, at byte 20480, {what}")
+        );
+    }
+    assert!(names(&whole[..second]).unwrap_err().starts_with("page 5"));
+    let mut snapshot = [&whole[..], &Sha256::digest(&whole)].concat();
+    assert_eq!(names(&snapshot).unwrap(), "a b");
+    snapshot[second + 60] ^= 1;
+    assert!(names(&snapshot).unwrap_err().contains("checksum"));
+}
+
+#[test]
+fn no_changed_byte_of_a_snapshot_goes_unnoticed() {
+    let whole = file(&[("a", 5000), ("b", 9), ("a", 0)]);
+    let mut snapshot = [&whole[..], &Sha256::digest(&whole)].concat();
+    for at in (0..snapshot.len()).filter(|at| at % PAGE < 100) {
+        for bits in [1, 0x80, 0xff] {
+            snapshot[at] ^= bits;
+            assert!(names(&snapshot).is_err(), "{at} {bits}");
+            snapshot[at] ^= bits;
+        }
+    }
+}
+
+#[test]
+fn a_free_page_and_a_value_that_looks_like_a_page_hide_nothing() {
+    let mut file = file(&[("free", 9), ("long", 3 * PAGE), ("short", 9)]);
+    // The branch loses its first leaf, which claims the pages after it.
+    file[3 * PAGE + 10] = 2;
+    file.copy_within(3 * PAGE + 32..3 * PAGE + 64, 3 * PAGE + 16);
+    file[4 * PAGE + 12] = 3;
+    file.copy_within(4 * PAGE..5 * PAGE, 6 * PAGE);
+    file[6 * PAGE] = 6;
+    assert_eq!(names(&file).unwrap(), "long short");
+}
+
+#[test]
+fn temporary_files_leave_room() {
+    let why = read_with(&file(&[("a", 300_000)]), "", u64::MAX)
+        .err()
+        .unwrap();
+    assert!(why.to_string().contains("MB are free"), "{why}");
+}
+
+#[test]
+fn usage_by_prefix() {
+    let file = file(&[
+        ("/a/1", 1000),
+        ("/a/m/x/1", 9000),
+        ("/a/z", 2000),
+        ("/gone/1", 5000),
+        ("/gone/1", 0),
+        ("/a/m/x/1", 1000),
+        ("plain", 1000),
+    ]);
+    for (prefix, depth, expected) in [
+        ("", 1, "/a/ 3 4+9, /gone/ 0 0+5, plain 1 1+0"),
+        ("", 2, "/a/m/ 1 1+9, /gone/ 0 0+5, /a/ 2 3+0, plain 1 1+0"),
+        ("/a/", 2, "/a/m/x/ 1 1+9, /a/z 1 2+0, /a/1 1 1+0"),
+        ("/none", 2, ""),
+    ] {
+        let database = read_with(&file, prefix, 0).unwrap();
+        let usage = usage::of(&database, prefix.as_bytes(), depth).unwrap();
+        let rows = usage.prefixes.iter().map(|it| {
+            let (now, old) = (it.bytes / 1000, it.old_bytes / 1000);
+            format!("{} {} {now}+{old}", it.prefix, it.keys)
+        });
+        assert_eq!(rows.collect::<Vec<_>>().join(", "), expected);
+    }
+}
+
+#[test]
+fn many_runs_are_merged_and_small_prefixes_summed_up() {
+    let keys: Vec<_> = (0..200).map(|it| format!("{:02}", it * 37 % 100)).collect();
+    let file = file(&keys.iter().map(|it| (&it[..], 9)).collect::<Vec<_>>());
+    let sorted: Vec<_> = (0..100).map(|it| format!("{it:02}")).collect();
+    assert_eq!(names(&file).unwrap(), sorted.join(" "));
+    let usage = usage::of(&read_with(&file, "", 0).unwrap(), b"", 1).unwrap();
+    let others = usage.others.unwrap();
+    assert_eq!(
+        (usage.prefixes.len(), others.keys, usage.total.keys),
+        (usage::NAMED, 50, 100)
+    );
+    assert!((0.49..=0.5).contains(&others.share), "{others:?}");
+}
+
+#[test]
+fn text_loses_nothing() {
+    for (bytes, written) in [
+        ("/grün \\n".as_bytes(), r"/grün \n"),
+        (b"\x1b[2J\n\xff\xc2\x9b", r"\x1b[2J\x0a\xff\xc2\x9b"),
+        (b"\\x41\\\0", r"\x5cx41\\x00"),
+    ] {
+        assert_eq!(text::written(bytes), written);
+        assert_eq!(text::bytes(written), bytes);
+    }
+}

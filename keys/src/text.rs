@@ -1,0 +1,42 @@
+//! Keys and values are any bytes. As text they lose nothing, and cannot steer a terminal.
+
+/// Control characters and what is no UTF-8 become `\xNN`. So does a backslash before an `x`.
+pub fn written(bytes: &[u8]) -> String {
+    fn escape(text: &mut String, bytes: &[u8]) {
+        for byte in bytes {
+            text.push_str("\\x");
+            let digits = [byte >> 4, byte & 15].map(|it| char::from_digit(it.into(), 16));
+            text.extend(digits.into_iter().flatten());
+        }
+    }
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for (at, letter) in chunk.valid().char_indices() {
+            let rest = &chunk.valid().as_bytes()[at..];
+            match letter.is_control() || rest.starts_with(b"\\x") {
+                true => escape(&mut text, &rest[..letter.len_utf8()]),
+                false => text.push(letter),
+            }
+        }
+        escape(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// The bytes that such a text stands for.
+pub fn bytes(text: &str) -> Vec<u8> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    while let [first, after @ ..] = rest {
+        if let [b'\\', b'x', high, low, after @ ..] = rest
+            && let Some((high, low)) = digit(high).zip(digit(low))
+        {
+            bytes.push((high * 16 + low) as u8);
+            rest = after;
+        } else {
+            bytes.push(*first);
+            rest = after;
+        }
+    }
+    bytes
+}
