@@ -19,6 +19,7 @@ mod check;
 mod choices;
 #[cfg(feature = "load")]
 mod given;
+mod kept;
 #[cfg(feature = "load")]
 pub mod load;
 mod names;

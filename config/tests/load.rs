@@ -445,3 +445,70 @@ fn the_configuration_is_printed_with_its_sources() {
         "scheduler.masters = [\"127.0.0.1:5050\"] # flag --master"
     );
 }
+
+#[test]
+fn how_many_backups_stay_is_said() {
+    let said = |backup: Value| {
+        let loaded = Scene::new(&json!({"backup": backup}).to_string()).load();
+        let mut warnings = loaded.warnings.into_iter();
+        warnings
+            .find(|it| it.option == "backup.keep_last")
+            .map(|it| it.message)
+    };
+    assert_eq!(
+        said(json!({"keep_last": 5})).unwrap(),
+        "the store keeps up to 19 backups: the newest 5, and one for each of the last 7 days, \
+         4 weeks, 6 months. To keep only 5, set these to 0: backup.keep_daily, \
+         backup.keep_weekly, backup.keep_monthly"
+    );
+    let only = |last: u64| json!({"keep_last": last, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0});
+    assert_eq!(said(only(5)), None);
+    assert!(said(only(0)).unwrap().contains("keeps all backups"));
+    let others =
+        Scene::new(r#"{"backup": {"interval_hours": 6, "retention": 5}}"#).errors();
+    assert!(
+        others.contains("set backup.keep_last") && others.contains("set backup.schedule"),
+        "{others}"
+    );
+}
+
+#[test]
+fn each_flag_of_a_real_etcd_leads_somewhere() {
+    let directory = std::env::var_os("ETCD_TEST_BIN_DIR").unwrap_or_default();
+    let mut etcd =
+        std::process::Command::new(std::path::Path::new(&directory).join("etcd"));
+    let help = etcd
+        .arg("--help")
+        .output()
+        .expect("an etcd in ETCD_TEST_BIN_DIR or PATH");
+    let help = String::from_utf8([help.stdout, help.stderr].concat()).unwrap();
+    let flags = help
+        .lines()
+        .filter_map(|line| line.strip_prefix("  --")?.split([' ', '=']).next());
+    let flags: Vec<&str> = flags.collect();
+    assert!(flags.len() > 50, "{help}");
+    for flag in flags {
+        let key = flag.replace('-', "_");
+        let variable = format!("ETCD_{}", key.to_uppercase());
+        let warnings = Scene::new("{}")
+            .environment(&[(&variable, "8")])
+            .load()
+            .warnings;
+        assert!(
+            warnings.iter().any(|it| it.message.starts_with(&variable)),
+            "{flag}"
+        );
+        let said = Scene::new(&json!({"etcd": {flag: 8}}).to_string()).errors();
+        let is_guessed =
+            said.contains("did you mean") && !said.ends_with(&format!("etcd.{key}?"));
+        assert!(said.contains("; ") && !is_guessed, "{said}");
+    }
+}
+
+#[test]
+fn larger_requests_have_limits() {
+    let said =
+        Scene::new(r#"{"etcd": {"max_request_bytes": 10485761, "max_txn_ops": 10241}}"#)
+            .errors();
+    assert_eq!(said.matches("is refused").count(), 2, "{said}");
+}

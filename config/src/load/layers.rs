@@ -175,7 +175,9 @@ impl Reading {
             let near = || Some(did_you_mean(&spell_like(&origin, nearest_option(name)?)));
             return self.errors.push(LoadError::Unknown {
                 option: name.to_owned(),
-                suggestion: of_etcd::meant(name, json).or_else(near),
+                suggestion: of_etcd::meant(name, json)
+                    .or_else(|| of_backup_tools(name))
+                    .or_else(near),
                 origin,
             });
         };
@@ -198,6 +200,18 @@ impl Reading {
             reason: why_not(row.name, json).unwrap_or_else(allowed),
         });
     }
+}
+
+/// What other tools for backups call an option.
+fn of_backup_tools(name: &str) -> Option<String> {
+    let here = match name.strip_prefix("backup.")? {
+        "retention" => "set backup.keep_last, and the other options backup.keep_* to 0",
+        "interval" | "interval_hours" => {
+            "set backup.schedule, in seconds or as a cron pattern"
+        }
+        _ => return None,
+    };
+    Some(here.to_owned())
 }
 
 /// What is wrong with a value, for options whose parser knows that.

@@ -175,25 +175,21 @@ fn keeps_more(
         ("backup.keep_monthly", backup.keep_monthly),
     ];
     let is_given = |name: &str| provenance.get(name) != Some(&Origin::Default);
-    if backup.keep_last == 0 && others.iter().all(|(_, kept)| *kept == 0) {
-        let message = "all backups are kept, since all options keep_* are 0".to_owned();
-        let option = NUMBER;
-        return Some(Warning { option, message });
-    }
-    let counted = others
-        .iter()
-        .filter(|(name, kept)| *kept > 0 && !is_given(name));
-    let counted: Vec<String> = counted
-        .map(|(name, kept)| format!("{name} = {kept}"))
-        .collect();
+    let counted = others.iter().filter(|(_, kept)| *kept > 0);
+    let counted: Vec<&str> = counted.map(|(name, _)| *name).collect();
     let is_only = is_given(NUMBER) && others.iter().all(|(name, _)| !is_given(name));
-    (is_only && !counted.is_empty()).then(|| Warning {
+    let kept = format!("the store keeps {}", backup.kept());
+    let message = match (backup.keep_last, counted.join(", ").as_str()) {
+        (0, "") => kept,
+        (0, _) if is_only => kept,
+        (last, counted) if is_only => {
+            format!("{kept}. To keep only {last}, set these to 0: {counted}")
+        }
+        _ => return None,
+    };
+    Some(Warning {
         option: NUMBER,
-        message: format!(
-            "more than {} backups are kept, since these count, too: {}. To keep no others, set them to 0",
-            backup.keep_last,
-            counted.join(", ")
-        ),
+        message,
     })
 }
 

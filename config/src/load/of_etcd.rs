@@ -10,7 +10,7 @@ use crate::find_option;
 /// A setting of etcd that has another name here, or none.
 #[derive(Debug)]
 pub struct OfEtcd {
-    /// The flags, without dashes before them.
+    /// The flags, without dashes before them. `*` stands for any end.
     pub flags: &'static [&'static str],
     /// What is done here instead.
     pub here: &'static str,
@@ -22,7 +22,7 @@ const QUOTA: &str = "quota-backend-bytes";
 const RETENTION: &str = "auto-compaction-retention";
 
 /// All of them. Settings with the same name and unit are not here.
-pub const OF_ETCD: [OfEtcd; 14] = [
+pub const OF_ETCD: [OfEtcd; 31] = [
     OfEtcd {
         flags: &[QUOTA],
         here: "set etcd.quota, in MB",
@@ -37,7 +37,12 @@ pub const OF_ETCD: [OfEtcd; 14] = [
         here: "set etcd.auto_compaction_period, in seconds. In etcd, 8 means 8 hours",
     },
     OfEtcd {
-        flags: &["cert-file", "key-file"],
+        flags: &[
+            "cert-file",
+            "key-file",
+            "client-cert-file",
+            "client-key-file",
+        ],
         here: "set etcd.tls_certificate and etcd.tls_key, or let the scheduler sign",
     },
     OfEtcd {
@@ -49,12 +54,14 @@ pub const OF_ETCD: [OfEtcd; 14] = [
             "peer-cert-file",
             "peer-key-file",
             "peer-trusted-ca-file",
-            "peer-client-cert-auth",
+            "peer-client-*",
+            "peer-cert-allowed-*",
+            "peer-skip-client-san-verification",
         ],
         here: "set etcd.tls_enabled. The scheduler makes the certificates between members",
     },
     OfEtcd {
-        flags: &["listen-client-urls", "advertise-client-urls"],
+        flags: &["listen-client-*", "advertise-client-urls"],
         here: "set etcd.client_port. Members listen at the addresses of their agents",
     },
     OfEtcd {
@@ -62,7 +69,12 @@ pub const OF_ETCD: [OfEtcd; 14] = [
         here: "set etcd.peer_port. Members listen at the addresses of their agents",
     },
     OfEtcd {
-        flags: &["name", "initial-cluster", "initial-cluster-state"],
+        flags: &[
+            "name",
+            "initial-cluster",
+            "initial-cluster-state",
+            "discovery*",
+        ],
         here: "set node.count. The scheduler names the members and forms the cluster",
     },
     OfEtcd {
@@ -82,8 +94,116 @@ pub const OF_ETCD: [OfEtcd; 14] = [
         here: "members have the basic metrics of etcd",
     },
     OfEtcd {
-        flags: &["log-level", "logger", "log-outputs"],
+        flags: &[
+            "log-level",
+            "logger",
+            "log-outputs",
+            "log-format",
+            "log-rotation-*",
+            "enable-log-rotation",
+            "warning-*",
+        ],
         here: "members log as etcd does by default. See `dcos-etcd logs`",
+    },
+    OfEtcd {
+        flags: &["auto-tls", "peer-auto-tls", "self-signed-cert-validity"],
+        here: "set etcd.tls_enabled and etcd.use_auto_tls",
+    },
+    OfEtcd {
+        flags: &["cipher-suites", "tls-min-version", "tls-max-version"],
+        here: "members use the ciphers and versions of TLS that etcd has by default",
+    },
+    OfEtcd {
+        flags: &[
+            "client-crl-file",
+            "peer-crl-file",
+            "client-cert-allowed-hostname",
+        ],
+        here: "members accept each certificate of their authority. To end old ones, run the plan rotate-ca",
+    },
+    OfEtcd {
+        flags: &["auth-token", "auth-token-ttl", "bcrypt-cost"],
+        here: "set etcd.auth_enabled. Tokens and passwords are as etcd has them by default",
+    },
+    OfEtcd {
+        flags: &["cors", "host-whitelist", "enable-grpc-gateway"],
+        here: "the JSON gateway is as etcd has it by default. To limit who gets in, set etcd.client_cert_auth",
+    },
+    OfEtcd {
+        flags: &["force-new-cluster"],
+        here: "use the command `reseed`, which checks first that no other member serves",
+    },
+    OfEtcd {
+        flags: &[
+            "strict-reconfig-check",
+            "max-learners",
+            "pre-vote",
+            "initial-election-tick-advance",
+            "downgrade-check-time",
+        ],
+        here: "the scheduler changes members and versions, and chooses the settings that this needs",
+    },
+    OfEtcd {
+        flags: &["unsafe-no-fsync"],
+        here: "members always write through to the disk, so that no acknowledged write is lost",
+    },
+    OfEtcd {
+        flags: &[
+            "initial-corrupt-check",
+            "corrupt-check-time",
+            "compact-hash-check-*",
+        ],
+        here: "the scheduler chooses the checks of data for each version of etcd",
+    },
+    OfEtcd {
+        flags: &["bootstrap-defrag-threshold-megabytes"],
+        here: "set etcd.defragment_every and etcd.defragment_from",
+    },
+    OfEtcd {
+        flags: &[
+            "max-snapshots",
+            "max-wals",
+            "snapshot-catchup-entries",
+            "memory-mlock",
+        ],
+        here: "set etcd.snapshot_count. The checks of node.mem and node.disk count on the defaults of the rest",
+    },
+    OfEtcd {
+        flags: &[
+            "backend-*",
+            "compaction-batch-limit",
+            "compaction-sleep-interval",
+            "grpc-keepalive-*",
+            "raft-*",
+            "socket-*",
+            "max-concurrent-streams",
+            "watch-progress-notify-interval",
+        ],
+        here: "members keep etcd's default, because the service is tested only with that",
+    },
+    OfEtcd {
+        flags: &[
+            "enable-pprof",
+            "enable-distributed-tracing",
+            "distributed-tracing-*",
+        ],
+        here: "members offer metrics and logs, and no profiles or traces",
+    },
+    OfEtcd {
+        flags: &["v2-deprecation"],
+        here: "set etcd.enable_v2",
+    },
+    OfEtcd {
+        flags: &["proxy", "proxy-*"],
+        here: "each pod is a full member. Run a proxy as a service of its own",
+    },
+    OfEtcd {
+        flags: &["config-file"],
+        here: "the scheduler reads an options file in JSON, and gives members their flags",
+    },
+    OfEtcd {
+        flags: &["feature-gates", "experimental-*"],
+        here: "these differ between versions of etcd, so the scheduler chooses them",
     },
 ];
 
@@ -91,9 +211,15 @@ pub const OF_ETCD: [OfEtcd; 14] = [
 pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
     let key = name.rsplit_once('.').map_or(name, |(_, key)| key);
     let flag = key.to_ascii_lowercase().replace('_', "-");
-    let found = OF_ETCD
-        .iter()
-        .find(|of| of.flags.contains(&flag.as_str()))?;
+    let find = |flag: &str| {
+        let fits = |known: &&str| {
+            known
+                .strip_suffix('*')
+                .map_or(*known == flag, |start| flag.starts_with(start))
+        };
+        OF_ETCD.iter().find(|of| of.flags.iter().any(fits))
+    };
+    let found = find(flag.trim_start_matches("experimental-")).or_else(|| find(&flag))?;
     let text = text_of(value).unwrap_or_default();
     let converted = match flag.as_str() {
         QUOTA => text.parse().ok().map(|bytes: u64| {
@@ -101,7 +227,10 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
             format!("set etcd.quota = {megabytes}, in MB")
         }),
         RETENTION => {
-            let hours = text.parse().ok().map(|hours: u64| hours * 3600);
+            let hours = text
+                .parse()
+                .ok()
+                .and_then(|hours: u64| hours.checked_mul(3600));
             hours.or_else(|| seconds_in(&text)).map(|seconds| {
                 format!(
                     "set etcd.auto_compaction_period = {seconds}, in seconds. Only with \
