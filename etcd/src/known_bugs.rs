@@ -194,6 +194,12 @@ pub const DATA_BUGS: &[DataBug] = &[
         affected: &[line(5, 0, 36)],
     },
     DataBug {
+        id: "etcd#15247",
+        text: "a leader whose disk hangs can revoke the leases of living clients, \
+               which deletes their keys",
+        affected: &[line(4, 0, 31), line(5, 0, 13)],
+    },
+    DataBug {
         id: "etcd#20616",
         text: "a lease can be reported as renewed although it is gone",
         affected: &[line(4, 0, 38), line(5, 0, 23), line(6, 0, 5)],
@@ -297,8 +303,8 @@ mod tests {
         }
         check(
             "3.4.23",
-            "etcd#20653 etcd#17780 etcd#18667 etcd#18475 etcd#20418 etcd#20616 etcd#15548 \
-             CVE-2026-33413 CVE-2026-33343 CVE-2026-44283",
+            "etcd#20653 etcd#17780 etcd#18667 etcd#18475 etcd#20418 etcd#15247 etcd#20616 \
+             etcd#15548 CVE-2026-33413 CVE-2026-33343 CVE-2026-44283",
         );
         check(
             "3.5.16",
