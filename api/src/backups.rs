@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/backups`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupList {
     /// The URL of the store.
     pub store: String,
@@ -15,6 +15,12 @@ pub struct BackupList {
     /// When the two after that are due.
     #[serde(default)]
     pub later_at_ms: Vec<u64>,
+    /// Which backups stay, in words.
+    #[serde(default)]
+    pub kept: Option<String>,
+    /// The ids of those that are deleted after the next good backup.
+    #[serde(default)]
+    pub deleted_next: Vec<String>,
     /// The oldest one comes first. The newest one can be under way or have failed.
     pub backups: Vec<Backup>,
 }

@@ -24,6 +24,7 @@ pub mod events;
 pub mod health;
 pub mod logs;
 pub mod message;
+pub mod next_step;
 pub mod openapi;
 pub mod plans;
 pub mod pods;

@@ -163,6 +163,9 @@ pub struct PodStatus {
     /// tells twice a minute.
     #[serde(default)]
     pub disk_free_bytes: Option<u64>,
+    /// How long a write to its log took of late, if the disk is slow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_write_ms: Option<u64>,
     /// Raft term.
     pub raft_term: Option<u64>,
     /// Raft index.

@@ -22,6 +22,9 @@ const LOOKS_FOR_AGENT: [&str; 2] = ["looking_elsewhere", "no_agent_left"];
 /// Reason codes of a service that the scheduler does not reach. Clients may do.
 const SHUT_OUT: [&str; 2] = ["users_are_on", "shut_out"];
 
+/// The reason of a pod that comes before all others: no member stays up until it is mended.
+pub(crate) const TOO_LITTLE_MEMORY: &str = "too_little_memory";
+
 /// The old member of a pod that is being replaced has this suffix.
 const LEAVING: &str = "-leaving";
 
@@ -32,7 +35,7 @@ pub enum Safety {
     Safe,
     /// No member, or this is not known yet. Or an operator should look at something.
     AtRisk,
-    /// The cluster does not serve.
+    /// Clients are not served, or cannot write.
     Down,
 }
 
@@ -89,24 +92,37 @@ impl ServiceStatus {
             let health = "The scheduler has just started and is checking the members";
             return only(Safety::AtRisk, health.to_owned());
         }
+        let serving = self.pods.iter().filter(|pod| pod.serves == Some(true));
+        if (1..needed).contains(&healthy)
+            && serving.count() >= needed
+            && !self.refuses_writes()
+        {
+            let health = format!(
+                "Clients are served, but the scheduler sees only {healthy} of {voters} voters healthy"
+            );
+            return only(Safety::AtRisk, health);
+        }
         if is_formed && healthy < needed {
             let health = format!(
                 "No quorum: {healthy} of {voters} voters healthy, {needed} needed"
             );
-            return only(Safety::Down, health);
+            let killed = self
+                .slowest()
+                .filter(|(_, it)| it.code == TOO_LITTLE_MEMORY);
+            let why = killed.map(|(pod, it)| format!("{}: {}", pod.name, it.text));
+            return Summary {
+                why,
+                ..only(Safety::Down, health)
+            };
         }
-        let is_full = self
-            .waiting
-            .as_ref()
-            .is_some_and(|it| it.code == "no_space");
         let (safety, health) = match is_formed {
-            true if is_full => {
+            true if self.refuses_writes() => {
                 let health =
                     format!("Clients cannot write; {healthy} of {voters} voters healthy");
                 (Safety::Down, health)
             }
             true => self.spare(healthy, voters),
-            false => (Safety::AtRisk, "No cluster yet".to_owned()),
+            false => (Safety::Down, "No cluster yet".to_owned()),
         };
         let (activity, why) = self.under_way(is_formed);
         Summary {
@@ -117,11 +133,22 @@ impl ServiceStatus {
         }
     }
 
+    /// The alarms count also while the service waits for something else.
+    fn refuses_writes(&self) -> bool {
+        let mut alarms = self.pods.iter().flat_map(|pod| &pod.alarms);
+        alarms.any(|it| it.starts_with("NOSPACE") || it.starts_with("CORRUPT"))
+            || self
+                .waiting
+                .as_ref()
+                .is_some_and(|it| it.code == "no_space")
+    }
+
     /// How many members may fail, while there is a quorum.
     fn spare(&self, healthy: usize, voters: usize) -> (Safety, String) {
         let count = healthy - (voters / 2 + 1);
-        let has_trouble =
-            self.waiting.is_some() || self.pods.iter().any(|pod| !pod.alarms.is_empty());
+        let is_troubled =
+            |pod: &PodStatus| !pod.alarms.is_empty() || pod.slow_write_ms.is_some();
+        let has_trouble = self.waiting.is_some() || self.pods.iter().any(is_troubled);
         let safety = match count == 0 || has_trouble {
             true => Safety::AtRisk,
             false => Safety::Safe,
@@ -195,7 +222,7 @@ impl ServiceStatus {
         let waiting = pods.filter_map(|pod| Some((pod, pod.waiting.as_ref()?)));
         waiting.min_by_key(|(pod, waiting)| {
             let for_another = WAITS_FOR_ANOTHER.contains(&waiting.code.as_str());
-            (for_another, pod.healthy)
+            (waiting.code != TOO_LITTLE_MEMORY, for_another, pod.healthy)
         })
     }
 
@@ -285,7 +312,7 @@ impl PlanSummary {
     }
 }
 
-fn capitalized(text: &str) -> String {
+pub(crate) fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next().map(|it| it.to_ascii_uppercase());
     first.into_iter().chain(letters).collect()
@@ -303,22 +330,18 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// Whole units, as `etcdctl` shows them.
+/// A size in the unit of the options and of Mesos: MB of 2^20 bytes, rounded up.
 #[must_use]
 pub fn bytes(count: u64) -> String {
-    let units = [("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000)];
-    units.iter().find(|(_, size)| count >= *size).map_or_else(
-        || format!("{count} B"),
-        |(unit, size)| format!("{} {unit}", count / size),
-    )
+    format!("{} MB", count.div_ceil(1 << 20))
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// Three healthy voters, with these changes.
-    fn status(change: impl FnOnce(&mut ServiceStatus)) -> ServiceStatus {
+    pub(crate) fn status(change: impl FnOnce(&mut ServiceStatus)) -> ServiceStatus {
         let pod = |name: &str| {
             serde_json::json!({
                 "name": name, "role": "voter", "healthy": true, "leader": false,
@@ -354,7 +377,7 @@ mod tests {
         pod.waiting = Some(Waiting { code, text });
     }
 
-    fn unhealthy(pod: &mut PodStatus, code: &str, text: &str) {
+    pub(crate) fn unhealthy(pod: &mut PodStatus, code: &str, text: &str) {
         pod.healthy = false;
         wait(pod, code, text);
     }
@@ -502,11 +525,19 @@ mod tests {
             assert_eq!(status(change).summary().safety, expected);
         }
         check(|_| {}, Safety::Safe);
+        let cut_off_from_two = |status: &mut ServiceStatus| {
+            for pod in &mut status.pods[1..] {
+                (pod.healthy, pod.serves) = (false, Some(true));
+            }
+        };
+        check(cut_off_from_two, Safety::AtRisk);
         check(|status| status.pods[0].healthy = false, Safety::AtRisk);
         check(
             |status| status.pods[0].alarms = vec!["NOSPACE".to_owned()],
-            Safety::AtRisk,
+            Safety::Down,
         );
+        check(|it| it.pods[0].slow_write_ms = Some(200), Safety::AtRisk);
+        check(|it| it.cluster.state = ClusterState::Forming, Safety::Down);
         check(
             |status| {
                 status.pods[0].healthy = false;

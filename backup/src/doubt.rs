@@ -58,10 +58,10 @@ pub fn compare(new: &Manifest, before: &[&Manifest]) -> Option<Doubt> {
         (Some(_), Some(_)) => None,
         _ if new.database_bytes.saturating_mul(SIZE) < better.database_bytes => {
             let why = format!(
-                "its database has {} kB, and that of {} has {} kB",
-                new.database_bytes >> 10,
+                "its database has {} MB, and that of {} has {} MB",
+                new.database_bytes.div_ceil(1 << 20),
                 better.id,
-                better.database_bytes >> 10
+                better.database_bytes.div_ceil(1 << 20)
             );
             doubt(why, false)
         }
@@ -107,7 +107,7 @@ mod tests {
             database_bytes: 1 << 20,
             ..same(100, None)
         };
-        let smaller = "its database has 1024 kB, and that of a has 8192 kB";
+        let smaller = "its database has 1 MB, and that of a has 8 MB";
         assert_eq!(why(&small).as_deref(), Some(smaller));
         assert_eq!(why(&same(100, None)), None);
         assert_eq!(compare(&old, &[]), None);

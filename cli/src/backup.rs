@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_api::asks::Given;
 use etcd_api::backups::{Backup, BackupList, BackupState};
+use etcd_api::summary::bytes as mb;
 use sha2::{Digest, Sha256};
 
 use crate::client::Client;
@@ -144,10 +145,6 @@ async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
     Err(Failure::NoBackup { id: backup.id, why })
 }
 
-fn mb(bytes: u64) -> String {
-    format!("{} MB", bytes.div_ceil(1 << 20))
-}
-
 /// Downloads an archive, or the snapshot in it if the file is to end with `.db` or `.db.zst`.
 async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failure> {
     let mut part = Part::of(to)?;
@@ -274,6 +271,15 @@ pub(crate) fn listed(list: &BackupList, paint: Paint) -> String {
         let later: String = later.collect();
         text += &format!("Next backup: {}{later}\n", utc::text(next));
     }
+    if let Some(kept) = &list.kept {
+        text += &format!("The store keeps {kept}.\n");
+    }
+    if !list.deleted_next.is_empty() {
+        text += &format!(
+            "Deleted after the next backup: {}\n",
+            list.deleted_next.join(", ")
+        );
+    }
     if list.backups.is_empty() {
         return text + "There are no backups yet.";
     }
@@ -340,7 +346,7 @@ mod tests {
             is_own_disk: true,
             next_at_ms: None,
             later_at_ms: vec![60_000],
-            backups: Vec::new(),
+            ..BackupList::default()
         };
         let own = "Store: file:///backups\nThis is the disk of the scheduler. Set backup.store \
             to keep backups elsewhere.\n";
@@ -380,5 +386,8 @@ mod tests {
         let remarks =
             "\n1 may lack data: it has 3 keys, and 0 has 9.\n2 is in file:///old.\n";
         assert_eq!(listed(&list, Paint::Plain), expected.to_owned() + remarks);
+        (list.kept, list.deleted_next) = (Some("the newest 2".into()), vec!["1".into()]);
+        let said = "The store keeps the newest 2.\nDeleted after the next backup: 1\n";
+        assert!(listed(&list, Paint::Plain).contains(said));
     }
 }

@@ -18,11 +18,28 @@ const NO_SNAPSHOTS: [(&str, &str); 2] = [
     ),
 ];
 
-const DATA_DIRECTORY: &str = "it is a data directory of etcd, whose log may have newer writes than its database. \
+const DATA_DIRECTORY: &str = "it is from a data directory, whose log may have newer writes than its database. \
                               Start an etcd on a copy of it: `etcd --data-dir=COPY --force-new-cluster`. Then \
                               import what `etcdctl snapshot save` gives";
 
-/// Checks by its name whether a file can be imported. Returns a warning, if there is one.
+/// Why a directory, or a database beside its log, is not imported.
+fn by_its_place(path: &Path, is_plain_copy: bool) -> Option<&'static str> {
+    let path = path.canonicalize().ok()?;
+    let member = path
+        .ancestors()
+        .nth(2)
+        .filter(|_| path.ends_with("snap/db"));
+    let has_log = is_plain_copy && member.is_some_and(|it| it.join("wal").is_dir());
+    if has_log || ["member", "wal"].iter().any(|it| path.join(it).is_dir()) {
+        return Some(DATA_DIRECTORY);
+    }
+    path.is_dir().then_some(
+        "it is a directory. Name one snapshot in it. If it has files `Incr-...`, join them first with \
+         `etcdbrctl compact`",
+    )
+}
+
+/// Checks by its name and place whether a file can be imported. Returns a warning, if there is one.
 ///
 /// # Errors
 ///
@@ -35,8 +52,7 @@ pub(crate) fn judge_file(
     let name = name.to_string_lossy();
     let mut known = NO_SNAPSHOTS.iter();
     let known = known.find(|(part, _)| name.contains(part)).map(|it| it.1);
-    let is_data = Path::new(path).join("member").is_dir();
-    if let Some(why) = known.or(is_data.then_some(DATA_DIRECTORY)) {
+    if let Some(why) = known.or_else(|| by_its_place(Path::new(path), is_plain_copy)) {
         return Err(Failure::Usage(format!("cannot import {path}: {why}")));
     }
     Ok(match name.starts_with("Full-") {
@@ -128,5 +144,15 @@ mod tests {
         std::fs::create_dir(data.path().join("member")).unwrap();
         let name = data.path().to_str().unwrap();
         check(name, false, "--force-new-cluster");
+        let (snap, database) = (
+            format!("{name}/member/snap"),
+            format!("{name}/member/snap/db"),
+        );
+        std::fs::create_dir(&snap).unwrap();
+        std::fs::write(&database, "").unwrap();
+        check(&snap, false, "it is a directory");
+        assert!(judge_file(&database, true).is_ok());
+        std::fs::create_dir(data.path().join("member/wal")).unwrap();
+        check(&database, true, "cannot import");
     }
 }

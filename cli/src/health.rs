@@ -227,7 +227,7 @@ member a2 etcd-2 is healthy: http://10.0.0.3:2379
         );
         check(
             |status| status.pods[0].alarms.push("NOSPACE".to_owned()),
-            "3 of 3 voters healthy; 1 may fail",
+            "Clients cannot write; 3 of 3 voters healthy",
         );
         check(
             |status| status.cluster.state = ClusterState::Forming,

@@ -11,9 +11,13 @@ use crate::utc;
 
 /// The whole service on one page, after one line that says how the cluster is.
 pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
+    let next = status
+        .next_step()
+        .map(|it| format!("Next step: {}\n", one_line(&it.advice)));
     let mut text = format!(
-        "{}\n\n{} (scheduler {})\n{}\n{}\n{}\n\n{}{}",
+        "{}\n{}\n{} (scheduler {})\n{}\n{}\n{}\n\n{}{}",
         one_line(&status.headline()),
+        next.unwrap_or_default(),
         status.service,
         status.version,
         mesos(status, paint),
@@ -272,6 +276,7 @@ mod tests {
             status(&service, Paint::Plain, false),
             "\
 2 of 3 voters healthy; none may fail (etcd-2: launches failed, down for 0 s)
+Next step: Read `logs etcd-2`, and correct the failure. `pod restart etcd-2` then tries at once
 
 etcd (scheduler 0.1.0)
 Mesos: connected since 2023-11-14T21:56:40.000Z, framework f-1
@@ -279,9 +284,9 @@ Cluster: created, id c0, leader etcd-1 (a1)
 Newest backup: none
 
 POD     ROLE    HEALTHY  HOST     TASK          ETCD    DATABASE
-etcd-0  voter   yes      agent-0  TASK_RUNNING  3.5.30  20 kB
-etcd-1  leader  yes      agent-1  TASK_RUNNING  3.5.30  20 kB
-etcd-2  voter   no       agent-2  TASK_RUNNING  3.5.30  20 kB
+etcd-0  voter   yes      agent-0  TASK_RUNNING  3.5.30  1 MB
+etcd-1  leader  yes      agent-1  TASK_RUNNING  3.5.30  1 MB
+etcd-2  voter   no       agent-2  TASK_RUNNING  3.5.30  1 MB
 
 Waiting:
 - etcd-2: launches failed
@@ -318,9 +323,8 @@ a2      etcd-2  voter   yes      http://10.0.0.3:2379  agent-2  3.5.30
 
     #[test]
     fn sizes() {
-        assert_eq!(bytes(0), "0 B");
-        assert_eq!(bytes(999), "999 B");
-        assert_eq!(bytes(24_576), "24 kB");
-        assert_eq!(bytes(2_500_000_000), "2 GB");
+        assert_eq!(bytes(0), "0 MB");
+        assert_eq!(bytes(24_576), "1 MB");
+        assert_eq!(bytes(2048 << 20), "2048 MB");
     }
 }

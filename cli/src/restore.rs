@@ -332,11 +332,8 @@ mod tests {
         };
         let newer = backup("1", 5, Some("it has 3 keys, and 0 has 9"));
         let list = BackupList {
-            store: String::new(),
-            is_own_disk: false,
-            next_at_ms: None,
-            later_at_ms: Vec::new(),
             backups: vec![newer, backup("2", 0, None)],
+            ..BackupList::default()
         };
         let expected = "Backup 1 is newer, but it has 3 keys, and 0 has 9. To restore that one, type \
             its id.\n";

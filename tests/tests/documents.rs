@@ -170,3 +170,19 @@ fn pages_are_short() {
         assert!(lines <= 200 || is_generated, "{}: {lines}", path.display());
     }
 }
+
+#[test]
+fn words_of_the_log_lead_to_a_cause_and_a_remedy() {
+    let page = fs::read_to_string(root().join("docs/log-lines.md")).unwrap();
+    let searched = "slow fdatasync, took too long, heartbeat on time, leader is overloaded, lost leader, \
+        unhealthy status, clock drift, clock difference, cluster ID mismatch, rejected connection, \
+        certificate has expired, inconsistency, too many open files, no space left, too large, \
+        too many operations, compacted, invalid auth token";
+    for words in searched.split(", ") {
+        let mut rows = page.lines().map(|row| row.split(" | ").collect::<Vec<_>>());
+        assert!(
+            rows.any(|row| row.len() == 3 && row[0].contains(words)),
+            "{words}"
+        );
+    }
+}

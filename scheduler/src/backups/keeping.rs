@@ -46,6 +46,33 @@ fn not_needed(
 }
 
 impl Backups {
+    /// The ids of the backups that a good one displaces when it is due, or now.
+    pub(super) fn deleted_next(
+        &self,
+        known: &[Manifest],
+        due_ms: Option<u64>,
+    ) -> Vec<String> {
+        let at_ms = due_ms.unwrap_or_default().max(clock::now().0);
+        let cluster = self
+            .published
+            .borrow()
+            .record
+            .cluster
+            .incarnation()
+            .map(|it| it.cluster_id.to_string());
+        let next = Manifest {
+            cluster_id: cluster.unwrap_or_default(),
+            begun_at_ms: at_ms,
+            ..Manifest::default()
+        };
+        let all = [known, &[next]].concat();
+        let old = not_needed(&all, self.keep, self.is_own_disk, at_ms);
+        old.into_iter()
+            .map(|it| it.id.clone())
+            .filter(|id| !id.is_empty())
+            .collect()
+    }
+
     /// Why a new backup must not displace the older ones.
     pub(super) fn doubt(&self, new: &Manifest) -> Option<Doubt> {
         let state = self.state();

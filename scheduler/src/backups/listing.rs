@@ -138,6 +138,8 @@ impl Backups {
             later_at_ms: schedule.map_or_else(Vec::new, |(schedule, next)| {
                 schedule.times_after(next).take(2).collect()
             }),
+            kept: Some(self.kept.clone()),
+            deleted_next: self.deleted_next(&manifests, next),
             backups: manifests
                 .into_iter()
                 .map(|it| shown(it, &store))

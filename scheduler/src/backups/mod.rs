@@ -79,6 +79,8 @@ pub struct Backups {
     credentials: Option<String>,
     schedule: Option<Schedule>,
     keep: Keep,
+    /// The same in words.
+    kept: String,
     /// Whether each new backup is verified.
     verifies: bool,
     published: PublishedReceiver,
@@ -190,6 +192,10 @@ impl Backups {
             credentials: backup.credentials.clone(),
             schedule: Schedule::new(&backup.schedule).ok(),
             keep,
+            kept: match backup.store {
+                Some(_) => backup.kept(),
+                None => format!("the newest {KEPT_ON_OWN_DISK}"),
+            },
             verifies: backup.verify,
             published,
             readers,

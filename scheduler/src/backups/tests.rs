@@ -139,6 +139,39 @@ async fn a_refused_delete_does_not_stop_the_others() {
     );
 }
 
+#[tokio::test]
+async fn five_are_kept_and_the_list_says_which_go_next() {
+    let state = tempfile::tempdir().unwrap();
+    let published = samples::published(&samples::healthy_model());
+    let manifest = Manifest {
+        cluster_id: published
+            .record
+            .cluster
+            .incarnation()
+            .unwrap()
+            .cluster_id
+            .to_string(),
+        ..Manifest::default()
+    };
+    let mut backups = backups(state.path(), published);
+    let own = Arc::get_mut(&mut backups).unwrap();
+    (own.is_own_disk, own.keep.last) = (false, 5);
+    std::fs::create_dir(state.path().join(OWN_DIRECTORY)).unwrap();
+    let store = backups.store().await.unwrap();
+    for day in 0..6 {
+        write(&store, day * 86_400, manifest.clone()).await;
+    }
+    let before = backups.list().await.unwrap();
+    write(&store, 6 * 86_400, manifest).await;
+    backups.delete_old(backups.keep).await;
+    let left = store.list().await.unwrap();
+    let ids = before.backups.into_iter().map(|it| it.id);
+    let gone: Vec<String> = ids
+        .filter(|id| left.iter().all(|it| it.id != *id))
+        .collect();
+    assert_eq!((left.len(), gone), (5, before.deleted_next));
+}
+
 /// All volumes were emptied, and the schedule goes on.
 #[tokio::test]
 async fn a_worse_backup_displaces_no_good_one() {

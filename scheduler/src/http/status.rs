@@ -33,6 +33,13 @@ pub(super) async fn status(State(state): State<ApiState>) -> Response {
 pub(super) fn whole(state: &ApiState) -> ServiceStatus {
     let published = state.published();
     let mut status = service_status(&published);
+    for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
+        pod.slow_write_ms = state.history.slow_write_ms(index);
+        let slow = pod
+            .slow_disk()
+            .map(|it| format!("{}. {}", it.cause, it.advice));
+        status.warnings.extend(slow);
+    }
     let is_needed = certificates::are_needed(&published.target, &published.record);
     let why = state.certificates.failure().filter(|_| is_needed);
     status.warnings.extend(why.map(|why| {
@@ -147,6 +154,7 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
         db_size_in_use_bytes: answer.map(|answer| answer.db_size_in_use_bytes),
         db_quota_bytes: etcd_planner::alarms::quota(pod),
         disk_free_bytes: published.disk_room.get(&index).map(|room| room.free_bytes),
+        slow_write_ms: None,
         raft_term: answer.map(|answer| answer.raft_term),
         raft_index: answer.map(|answer| answer.raft_index),
         alarms: answer

@@ -21,6 +21,10 @@ const KEPT: usize = 2880;
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 /// Each write waits until it is in the logs of a majority.
 const LOG_WRITES: &str = "etcd_disk_wal_fsync_duration_seconds";
+/// A disk is slow if its mean write takes as long as etcd's usual heartbeat.
+const SLOW_SECONDS: f64 = 0.1;
+/// Writes must also have waited so long in all. An idle member has too few for a mean.
+const WAITED_SECONDS: f64 = 1.0;
 
 /// How the service was at a moment. It is stored: see `past`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,19 +42,28 @@ pub struct Sample {
 
 /// The newest samples.
 #[derive(Debug, Default)]
-pub struct History(Mutex<VecDeque<Sample>>);
+pub struct History {
+    samples: Mutex<VecDeque<Sample>>,
+    /// What each member wrote to its log between the last two samples.
+    written: Mutex<Writes>,
+}
+
+type Writes = BTreeMap<PodIndex, Total>;
 
 impl History {
     /// Goes on from the samples of the scheduler before.
     pub(super) fn continuing(mut samples: Vec<Sample>, now: Timestamp) -> Self {
         // Its host may have had another clock.
         samples.retain(|sample| sample.at < now);
-        History(Mutex::new(samples.into()))
+        History {
+            samples: Mutex::new(samples.into()),
+            ..History::default()
+        }
     }
 
     /// All samples, the oldest first.
     pub(super) fn all(&self) -> Vec<Sample> {
-        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         samples.iter().copied().collect()
     }
 
@@ -61,8 +74,22 @@ impl History {
         samples
     }
 
+    /// How long a write to the log of a pod took of late, if its disk is slow.
+    pub fn slow_write_ms(&self, pod: PodIndex) -> Option<u64> {
+        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let Total { sum, count } = *written.get(&pod)?;
+        let mean = sum / count;
+        (mean >= SLOW_SECONDS && sum >= WAITED_SECONDS).then_some((mean * 1e3) as u64)
+    }
+
+    /// Takes a sample, with the writes since the last one.
+    pub(crate) fn note_writes(&self, now: &Published, written: Writes) {
+        self.note(sample(now, slowest(&written)));
+        *self.written.lock().unwrap_or_else(PoisonError::into_inner) = written;
+    }
+
     fn note(&self, sample: Sample) {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         while samples.len() >= KEPT {
             samples.pop_front();
         }
@@ -76,7 +103,7 @@ impl History {
             let now = Arc::clone(&published.borrow());
             if is_known(&now) {
                 let totals = log_writes(&now).await;
-                self.note(sample(&now, slowest(&before, &totals)));
+                self.note_writes(&now, between(&before, &totals));
                 before = totals;
             }
             tokio::time::sleep(EVERY).await;
@@ -89,7 +116,7 @@ fn is_known(published: &Published) -> bool {
     !published.probes.is_empty()
 }
 
-async fn log_writes(published: &Published) -> BTreeMap<PodIndex, Total> {
+async fn log_writes(published: &Published) -> Writes {
     let members = running_members(published).into_iter();
     let asked = members.map(|(pod, url)| async move {
         let metrics = metrics_page::read(&url, ANSWERS_WITHIN).await?;
@@ -98,18 +125,23 @@ async fn log_writes(published: &Published) -> BTreeMap<PodIndex, Total> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// The mean of the slowest member between two looks, in microseconds.
-fn slowest(
-    before: &BTreeMap<PodIndex, Total>,
-    now: &BTreeMap<PodIndex, Total>,
-) -> Option<u32> {
-    let means = now.iter().filter_map(|(pod, now)| {
+/// The writes between two looks, of members that had some.
+fn between(before: &Writes, now: &Writes) -> Writes {
+    let written = now.iter().filter_map(|(pod, now)| {
         let before = before.get(pod)?;
-        let (seconds, count) = (now.sum - before.sum, now.count - before.count);
+        let (sum, count) = (now.sum - before.sum, now.count - before.count);
         // A member that was restarted counts from 0.
-        (count > 0.0 && seconds >= 0.0).then(|| (seconds / count * 1e6) as u32)
+        (count > 0.0 && sum >= 0.0).then_some((*pod, Total { sum, count }))
     });
-    means.max()
+    written.collect()
+}
+
+/// The mean of the slowest member, in microseconds.
+fn slowest(written: &Writes) -> Option<u32> {
+    written
+        .values()
+        .map(|it| (it.sum / it.count * 1e6) as u32)
+        .max()
 }
 
 /// The size of the largest known database, in bytes.
@@ -155,7 +187,7 @@ mod tests {
         };
         let before = totals(&[(1.0, 100.0), (1.0, 100.0), (9.0, 900.0)]);
         let now = totals(&[(1.5, 200.0), (1.2, 200.0), (0.1, 10.0)]);
-        assert_eq!(slowest(&before, &now), Some(5000));
-        assert_eq!(slowest(&now, &now), None, "nothing was written");
+        assert_eq!(slowest(&between(&before, &now)), Some(5000));
+        assert_eq!(slowest(&between(&now, &now)), None, "nothing was written");
     }
 }

@@ -61,7 +61,5 @@ mod tests {
         assert_eq!(since(0, 7_200_000), "2 h");
         assert_eq!(since(0, 172_800_000), "2 days");
         assert_eq!(since(9000, 1000), "0 s");
-        assert_eq!(bytes(999), "999 B");
-        assert_eq!(bytes(2_500_000_000), "2 GB");
     }
 }

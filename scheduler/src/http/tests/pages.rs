@@ -284,3 +284,24 @@ async fn metrics() {
         json!({"count": 1})
     );
 }
+
+#[tokio::test]
+async fn a_slow_disk_is_named_while_it_is_slow() {
+    let service = healthy();
+    for (sum, count, is_slow) in
+        [(5.0, 20.0, true), (5.0, 900.0, false), (0.25, 1.0, false)]
+    {
+        let written = [(
+            PodIndex(1),
+            crate::members::metrics_page::Total { sum, count },
+        )];
+        service
+            .state
+            .history
+            .note_writes(&service.state.published(), written.into());
+        let status = service.get("/v1/status").await.body;
+        assert_eq!(status.contains("is slow"), is_slow, "{status}");
+        let said = "The disk of etcd-1 is slow: a write to the log takes 250 ms";
+        assert_eq!(status.contains(said), is_slow, "{status}");
+    }
+}
