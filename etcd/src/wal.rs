@@ -18,7 +18,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::EtcdError;
 use crate::data_dir::wal_files;
-use records::{Next, RECORD_METADATA, Records};
+use records::{Next, RECORD_ENTRY, RECORD_METADATA, RECORD_SNAPSHOT, Records};
 
 pub(crate) mod records;
 
@@ -122,6 +122,47 @@ pub fn bytes_per_entry(data_dir: &Path) -> Result<Option<u64>, EtcdError> {
         length.checked_div(entries)
     });
     Ok(sizes.max())
+}
+
+/// The size of the entries since the last snapshot, which etcd reads into memory when it starts.
+/// `None` if they have at most `harmless` bytes. Usually the sizes of the files show that.
+///
+/// # Errors
+///
+/// [`EtcdError::DataDirUnreadable`] if a file cannot be read.
+pub fn bytes_read_at_start(
+    data_dir: &Path,
+    harmless: u64,
+) -> Result<Option<u64>, EtcdError> {
+    let files = wal_files(data_dir)?;
+    let lengths = files.iter().filter_map(|it| it.path.metadata().ok());
+    if lengths.map(|it| it.len()).sum::<u64>() <= harmless {
+        return Ok(None);
+    }
+    let (mut snapshot, mut bytes) = (0, 0);
+    for (age, file) in files.iter().rev().enumerate() {
+        let unreadable = || EtcdError::unreadable(&file.path);
+        let mut records = Records::open(&file.path, age == 0).map_err(unreadable())?;
+        let (mut entries, mut begin) = (Vec::new(), 0);
+        while let Next::Record { kind, numbers, .. } =
+            records.next().map_err(unreadable())?
+        {
+            match (kind, numbers) {
+                (RECORD_ENTRY, [.., index]) => {
+                    entries.push((index, records.offset - begin))
+                }
+                (RECORD_SNAPSHOT, [_, index, ..]) => snapshot = index.max(snapshot),
+                _ => {}
+            }
+            begin = records.offset;
+        }
+        let newer = entries.iter().filter(|(index, _)| *index > snapshot);
+        bytes += newer.map(|(_, size)| size).sum::<u64>();
+        if file.name.first_index <= snapshot {
+            break;
+        }
+    }
+    Ok((bytes > harmless).then_some(bytes))
 }
 
 #[cfg(test)]

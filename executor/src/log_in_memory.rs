@@ -11,7 +11,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use etcd_launch::EtcdVersion;
+use etcd_launch::{EtcdVersion, Refusal};
 
 use crate::container_limits::ContainerLimits;
 
@@ -36,6 +36,25 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Members take turns of this length in starting etcd again.
 const TURN: Duration = Duration::from_secs(4);
+
+/// What the executor and an etcd without data need.
+const BESIDE_THE_LOG: u64 = 64 << 20;
+
+/// Refuses a start that the container's limit would end. The log may have been written with more memory,
+/// or where no limit was enforced.
+pub fn check_start(data: &Path) -> Result<(), Refusal> {
+    let Some(memory) = ContainerLimits::read().memory else {
+        return Ok(());
+    };
+    let fits = memory.saturating_sub(BESIDE_THE_LOG).max(memory / 2);
+    // etcd says best what is wrong with a log that cannot be read.
+    let Ok(Some(bytes)) = etcd_admin::wal::bytes_read_at_start(data, fits) else {
+        return Ok(());
+    };
+    // While etcd applies an entry, it has a second copy.
+    let needed_mb = ((2 * bytes + BESIDE_THE_LOG) >> 20).next_multiple_of(128);
+    Err(Refusal::TooLittleMemory { needed_mb })
+}
 
 /// How many entries etcd may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

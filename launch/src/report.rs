@@ -173,6 +173,12 @@ pub enum Refusal {
         /// What `etcdutl` or the system said.
         why: String,
     },
+    /// etcd would be killed while it reads its log.
+    #[error("etcd needs {needed_mb} MB of memory to read its log")]
+    TooLittleMemory {
+        /// What is enough, in MB.
+        needed_mb: u64,
+    },
     /// The volume cannot be read or written.
     #[error("the volume cannot be used: {why}")]
     VolumeUnusable {

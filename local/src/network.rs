@@ -79,7 +79,7 @@ impl HostNetwork {
     }
 
     /// Adds a host, if it is not there.
-    pub(crate) fn add_host(self, address: Ipv4Addr, scratch: &Path) -> Result<()> {
+    pub fn add_host(self, address: Ipv4Addr, scratch: &Path) -> Result<()> {
         let host = address.octets()[3];
         match self.has(&self.name_of(host)) {
             true => Ok(()),

@@ -223,6 +223,8 @@ pub enum WaitingReason {
         failures: u32,
         last: String,
     },
+    #[error("{why}. Run `update start --set node.mem={enough}`")]
+    TooLittleMemory { why: String, enough: u64 },
     #[error("data behind the cluster: reset or replace the pod (failed {}: {why})", times(.failures))]
     DataBehind { why: String, failures: u32 },
     #[error("data damaged: reset or replace the pod (failed {}: {why})", times(.failures))]
@@ -293,6 +295,7 @@ impl WaitingReason {
             WaitingReason::NoCertificates { .. } => "no_certificates",
             WaitingReason::OtherFounders { .. } => "other_founders",
             WaitingReason::BackOff { .. } => "back_off",
+            WaitingReason::TooLittleMemory { .. } => "too_little_memory",
             WaitingReason::DataBehind { .. } => "data_behind",
             WaitingReason::DataDamaged { .. } => "data_damaged",
             WaitingReason::DataDiffers { .. } => "data_differs",

@@ -219,6 +219,7 @@ fn voter(index: u16) -> Pod {
             member_id: None,
             paused: false,
             follows_stop: false,
+            lent_mem: Megabytes(0),
             seen: true,
             stop_asked: None,
             end: None,

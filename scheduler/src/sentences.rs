@@ -306,6 +306,10 @@ fn reasons() -> Vec<WaitingReason> {
         R::NotHealthy {
             why: Cause::CatchingUp.into(),
         },
+        R::TooLittleMemory {
+            why: text("killed by its memory limit (288 MB)"),
+            enough: 512,
+        },
         R::BackOff {
             until: NOW,
             failures: 1,

@@ -1,6 +1,7 @@
 //! Real ZooKeeper servers, each on an address of its own: one, or three that elect a leader. They
 //! are of the version that DC/OS has, or of Debian's.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use etcd_local::addresses::Lease;
+use etcd_local::cluster::LocalCluster;
 use etcd_local::setup::zookeeper::{self, ZooKeeperPrograms};
 
 use crate::programs;
@@ -32,12 +34,14 @@ pub struct ZooKeeper {
     programs: ZooKeeperPrograms,
     release: Release,
     servers: Vec<Server>,
-    _lease: Lease,
+    _lease: Option<Lease>,
 }
 
 struct Server {
     directory: PathBuf,
     address: Ipv4Addr,
+    /// The words before a command that is to run on its host.
+    on_host: Vec<OsString>,
     process: Option<Child>,
 }
 
@@ -52,18 +56,42 @@ impl ZooKeeper {
         ZooKeeper::of(release, 3, directory).await
     }
 
+    /// Starts one server on a host of its own in the network of a cluster, where it can be cut off.
+    pub async fn beside(cluster: &LocalCluster, address: Ipv4Addr) -> Result<Self> {
+        let network = cluster.lease().network().context("no network")?;
+        network.add_host(address, cluster.root())?;
+        ZooKeeper::at(
+            Release::Dcos,
+            &[address],
+            network.enter(address),
+            cluster.root(),
+        )
+        .await
+    }
+
     async fn of(release: Release, count: u8, directory: &Path) -> Result<Self> {
+        let lease = Lease::take()?;
+        let addresses: Vec<_> = (1..=count).map(|number| lease.ip(number)).collect();
+        let mut zookeeper =
+            ZooKeeper::at(release, &addresses, Vec::new(), directory).await?;
+        zookeeper._lease = Some(lease);
+        Ok(zookeeper)
+    }
+
+    async fn at(
+        release: Release,
+        addresses: &[Ipv4Addr],
+        on_host: Vec<OsString>,
+        directory: &Path,
+    ) -> Result<Self> {
         let cache = etcd_local::cache_directory()?;
         let programs = zookeeper::ensure(&cache, &|step| eprintln!("{step}"))?;
-        let lease = Lease::take()?;
         let mut peers = String::new();
-        for number in (1..=count).filter(|_| count > 1) {
-            let address = lease.ip(number);
+        for (number, address) in (1..).zip(addresses).filter(|_| addresses.len() > 1) {
             peers.push_str(&format!("server.{number}={address}:2888:3888\n"));
         }
         let mut servers = Vec::new();
-        for number in 1..=count {
-            let address = lease.ip(number);
+        for (number, &address) in (1..).zip(addresses) {
             let directory = directory.join(format!("zookeeper-{number}"));
             let data = directory.join("data");
             fs::create_dir_all(&data)?;
@@ -79,6 +107,7 @@ impl ZooKeeper {
             servers.push(Server {
                 directory,
                 address,
+                on_host: on_host.clone(),
                 process: None,
             });
         }
@@ -86,7 +115,7 @@ impl ZooKeeper {
             programs,
             release,
             servers,
-            _lease: lease,
+            _lease: None,
         };
         zookeeper.start_again().await?;
         Ok(zookeeper)
@@ -167,6 +196,7 @@ impl Server {
         let mut command = Command::new(programs::own_program("etcd-local")?);
         command
             .args(["guard", "--die-with", &std::process::id().to_string(), "--"])
+            .args(&self.on_host)
             .arg(&programs.java)
             // The old one looks for a library that nobody needs.
             .args(["-Dzookeeper.jmx.log4j.disable=true", "-Xmx64m"])

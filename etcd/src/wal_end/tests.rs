@@ -314,3 +314,19 @@ proptest! {
         prop_assert!(ends.contains(&read(&bytes, true).entry));
     }
 }
+
+#[test]
+fn a_start_reads_the_entries_since_the_last_snapshot() {
+    let large = |index| Line::Entry {
+        term: 1,
+        index,
+        data: 10_000,
+    };
+    let snapshot = Line::Snapshot { index: 2, term: 1 };
+    let older = Writer::with(&[large(1), large(2), large(3), snapshot]).bytes;
+    let directory = directory_with(&[&older, &Writer::with(&[large(4)]).bytes]);
+    let read =
+        |harmless| crate::wal::bytes_read_at_start(directory.path(), harmless).unwrap();
+    assert_eq!(read(15_000).map(|bytes| bytes / 1_000), Some(20));
+    assert_eq!((read(25_000), read(50_000)), (None, None));
+}

@@ -7,6 +7,7 @@ use etcd_launch::{DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal};
 
 use super::Member;
 use crate::data_gate::{self, Gate};
+use crate::log_in_memory;
 use crate::reporter::Reporter;
 use crate::{peer_comparison, restoring, volume, volume_room};
 
@@ -130,6 +131,9 @@ impl<R: Reporter> Member<'_, R> {
         if data_gate::is_unused(self.spec.start, has_answered, &end)? {
             return Ok(None);
         }
+        let data = self.data.clone();
+        let fits = tokio::task::spawn_blocking(move || log_in_memory::check_start(&data));
+        fits.await.map_err(unusable)??;
         let proven = data_gate::proven_by(&end);
         Ok(Some(self.reached.unwrap_or_default().or_later(proven)))
     }

@@ -1,5 +1,6 @@
 //! What task statuses, and failures of agents and executors, change in the model.
 
+use etcd_config::Megabytes;
 use etcd_launch::{Phase, PodIndex, Refusal};
 
 use crate::changes::agents;
@@ -415,6 +416,7 @@ impl Model {
             EndKind::Gone if now.since(issued) >= STEADY_AFTER => {}
             EndKind::Failed
             | EndKind::PlaceUnusable
+            | EndKind::TooLittleMemory { .. }
             | EndKind::DataBehind
             | EndKind::DataDamaged
             | EndKind::Gone => {
@@ -436,10 +438,12 @@ fn end_kind(
         (_, Some(Refusal::DataMissing { .. })) => EndKind::DataMissing,
         (_, Some(Refusal::DataBehind { .. })) => EndKind::DataBehind,
         (_, Some(Refusal::DataDamaged { .. })) => EndKind::DataDamaged,
-        (TaskEnd::Failed | TaskEnd::Killed, _) if launch.stop_asked.is_some() => {
-            EndKind::Asked
-        }
         (TaskEnd::Gone, _) => EndKind::Gone,
+        _ if launch.stop_asked.is_some() => EndKind::Asked,
+        (TaskEnd::OutOfMemory, _) => EndKind::TooLittleMemory { needed: None },
+        (_, Some(Refusal::TooLittleMemory { needed_mb })) => EndKind::TooLittleMemory {
+            needed: Some(Megabytes(*needed_mb)),
+        },
         // Where etcd was started there may be data. An operator may repair the disk, or end the
         // process that uses the port.
         (_, Some(Refusal::VolumeUnusable { .. } | Refusal::PortTaken { .. }))

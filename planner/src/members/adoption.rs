@@ -382,6 +382,7 @@ fn pod(
         paused: false,
         follows_stop: false,
         seen: true,
+        lent_mem: Default::default(),
         stop_asked: None,
         end: None,
     });

@@ -36,6 +36,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             EndKind::Asked => pod.restart_asked = false,
             EndKind::Failed
             | EndKind::Gone
+            | EndKind::TooLittleMemory { .. }
             | EndKind::DataBehind
             | EndKind::DataDamaged => {}
             EndKind::DataMissing => {

@@ -16,6 +16,7 @@ use crate::model::record::{
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
 use crate::places::amounts;
+use crate::places::lent_memory;
 use crate::turn::draft::{Draft, DraftAccept};
 use crate::words::{Cause, WaitingReason};
 
@@ -114,6 +115,7 @@ pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<Waitin
     match end.kind {
         EndKind::DataBehind => Some(WaitingReason::DataBehind { why, failures }),
         EndKind::DataDamaged => Some(WaitingReason::DataDamaged { why, failures }),
+        EndKind::TooLittleMemory { .. } => lent_memory::reason(pod),
         EndKind::Asked
         | EndKind::Failed
         | EndKind::Gone
@@ -165,10 +167,18 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         draft.wait(index, WaitingReason::ProgramMissing { why });
         return;
     }
-    amounts::take_up(draft, index);
-    let Some(placement) = draft.pod(index).placement.clone() else {
+    let Some(lent_mem) = lent_memory::lend(draft, index, &offer_id) else {
         return;
     };
+    amounts::take_up(draft, index);
+    let last = draft.pod(index).launch.as_ref();
+    if last.is_some_and(|last| last.lent_mem > lent_mem) {
+        amounts::set_over(draft, index, Some(draft.now()));
+    }
+    let Some(mut placement) = draft.pod(index).placement.clone() else {
+        return;
+    };
+    placement.needs.mem.0 += lent_mem.0;
     let service = draft.model.target.service.trim_start_matches('/');
     let service = service.replace('/', ".");
     let (task, name) = (index.task_name(), draft.names.next());
@@ -202,6 +212,7 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         paused: pod.paused.is_some(),
         follows_stop,
         seen: false,
+        lent_mem,
         stop_asked: None,
         end: None,
     });

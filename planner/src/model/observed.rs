@@ -275,6 +275,8 @@ impl TaskState {
 pub enum TaskEnd {
     /// FINISHED, FAILED, ERROR: it ended by itself.
     Failed,
+    /// FAILED, because the container has reached its limit of memory.
+    OutOfMemory,
     /// KILLED: as asked, or by the agent.
     Killed,
     /// GONE, LOST, DROPPED: Mesos knows that it runs no more, and nothing

@@ -442,7 +442,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
     }
 }
 
-fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Timestamp>) {
+pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Timestamp>) {
     if let Some(placement) = &mut draft.pod_mut(index).placement {
         placement.over_since = since;
     }

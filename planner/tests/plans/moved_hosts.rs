@@ -39,6 +39,8 @@ fn the_others_learn_where_a_member_is() {
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(address(&model, 0), "10.0.0.0");
     assert_eq!(address(&model, 1), "10.0.9.1");
+    let notes = etcd_planner::view::notes::notes(&model);
+    assert!(notes[0].starts_with("The host of etcd-1 has moved to 10.0.9.1."));
 
     let decision = plan(&model, &turn_at(NOW));
     let changes = decision.effects.iter().filter_map(|effect| match effect {

@@ -140,7 +140,7 @@ impl Run {
     }
 
     /// The pod's task runs, its etcd answers, and has for a minute.
-    fn runs(&mut self, index: u16) {
+    pub(super) fn runs(&mut self, index: u16) {
         let pod = PodIndex(index);
         let launch = self.model.record.pods[&pod].launch.as_ref().unwrap();
         let status = TaskStatus {
@@ -197,7 +197,7 @@ impl Run {
         assert_eq!(found.join("\n"), expected);
     }
 
-    fn placement(&self, index: u16) -> &Placement {
+    pub(super) fn placement(&self, index: u16) -> &Placement {
         let pod = &self.model.record.pods[&PodIndex(index)];
         pod.placement.as_ref().unwrap()
     }

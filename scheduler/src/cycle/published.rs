@@ -79,6 +79,8 @@ pub struct Published {
     pub users_refused: Option<String>,
     /// Options that are otherwise in the file of this start.
     pub set_since: Vec<String>,
+    /// What operators should know of members.
+    pub notes: Vec<String>,
 }
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
@@ -136,6 +138,7 @@ impl Published {
             users_refused: (model.observed.authentication_refused.as_ref())
                 .map(|(_, why)| why.clone()),
             set_since: model.observed.set_since.clone(),
+            notes: etcd_planner::view::notes::notes(model),
         }
     }
 
@@ -178,6 +181,7 @@ impl Published {
                 EndKind::Asked => "TASK_KILLED",
                 EndKind::Failed
                 | EndKind::DataMissing
+                | EndKind::TooLittleMemory { .. }
                 | EndKind::PlaceUnusable
                 | EndKind::DataBehind
                 | EndKind::DataDamaged => "TASK_FAILED",

@@ -241,6 +241,7 @@ fn warnings(published: &Published) -> Vec<String> {
     warnings.extend(published.set_since.iter().map(|option| {
         format!("{option}. What `update start` has set stays. Correct the options file")
     }));
+    warnings.extend_from_slice(&published.notes);
     warnings.extend(data_bugs(published));
     if let Some(why) = &published.users_refused {
         warnings.push(format!(

@@ -14,11 +14,14 @@ use etcd_local::Signal;
 use etcd_local::cluster::{ClusterOptions, Isolation};
 use etcd_tests::service::is_healthy;
 use etcd_tests::witness::{PREFIX, Witness};
-use etcd_tests::{Service, etcd};
+use etcd_tests::{Service, ZooKeeper, etcd};
 use fastrand::Rng;
 use rustix::process::Pid;
+use serde_json::json;
 
 const AGENTS: u8 = 4;
+/// The host with the scheduler's state, beside those of the agents.
+const ZOOKEEPER_HOST: u8 = AGENTS + 4;
 /// Of a run by `make test`.
 const SECONDS: u64 = 45;
 /// Faults of one round overlap. Then all is mended, and the clients are asked what they saw.
@@ -28,7 +31,8 @@ const LAST_FAULT_STAYS: Duration = Duration::from_secs(10);
 
 /// What was broken, and can be mended.
 enum Broken {
-    Cut { from: Ipv4Addr, to: Vec<Ipv4Addr> },
+    /// The first address of each pair cannot send to the second one.
+    Cut(Vec<(Ipv4Addr, Ipv4Addr)>),
     Frozen(Pid),
     AgentIsDown(usize),
     SchedulerIsDown,
@@ -71,6 +75,9 @@ async fn nothing_is_lost_and_nothing_stays_open() {
 
     let options = ClusterOptions::with_agents(AGENTS).isolation(Isolation::Linux);
     let mut service = Service::on(options).await.unwrap();
+    let address = service.cluster.lease().ip(ZOOKEEPER_HOST);
+    let zookeeper = ZooKeeper::beside(&service.cluster, address).await.unwrap();
+    service.set_option("scheduler", "zookeeper", json!(zookeeper.place()));
     service.start_scheduler(None).unwrap();
     let mut status = service.wait_until_healthy().await.unwrap();
     while report.started.elapsed() < Duration::from_secs(seconds) {
@@ -84,6 +91,8 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         }
         tokio::time::sleep(LAST_FAULT_STAYS.mul_f64(dice.f64())).await;
         report.note("all is mended");
+        // A scheduler does not start without its state.
+        broken.sort_by_key(|fault| matches!(fault, Broken::SchedulerIsDown));
         for fault in broken {
             mend(&mut service, fault).unwrap();
         }
@@ -115,23 +124,7 @@ async fn break_something(
     let agent = usize::from(dice.u8(..AGENTS));
     let host = *service.cluster.agents()[agent].config().address.ip();
     match dice.u8(..12) {
-        0..=4 => {
-            let scheduler = *service.cluster.scheduler_address(0).ip();
-            let from = if dice.u8(..4) == 0 { scheduler } else { host };
-            let agents = service.cluster.agents().iter();
-            let mut hosts: Vec<Ipv4Addr> =
-                agents.map(|agent| *agent.config().address.ip()).collect();
-            hosts.extend([scheduler, *service.cluster.master_address().ip()]);
-            hosts.retain(|other| *other != from);
-            if dice.bool() {
-                // Else to all of them.
-                hosts = vec![hosts[dice.usize(..hosts.len())]];
-            }
-            // It may have been cut off before.
-            hosts.retain(|to| cut(service, from, *to).is_ok());
-            let what = format!("{from} cannot send to {hosts:?}");
-            (what, Some(Broken::Cut { from, to: hosts }))
-        }
+        0..=4 => cut_something(service, host, dice),
         5 => signal(service, agent, "etcd", Signal::KILL),
         6 => signal(service, agent, "etcd-executor", Signal::KILL),
         7 => signal(service, agent, "etcd", Signal::STOP),
@@ -161,6 +154,49 @@ async fn break_something(
     }
 }
 
+/// The master and the clients are on this machine, whose routes stay as they are.
+fn cut_something(
+    service: &mut Service,
+    agent: Ipv4Addr,
+    dice: &mut Rng,
+) -> (String, Option<Broken>) {
+    let scheduler = *service.cluster.scheduler_address(0).ip();
+    let zookeeper = service.cluster.lease().ip(ZOOKEEPER_HOST);
+    let this_machine = *service.cluster.master_address().ip();
+    let agents = service.cluster.agents().iter();
+    let mut to: Vec<Ipv4Addr> =
+        agents.map(|agent| *agent.config().address.ip()).collect();
+    to.extend([scheduler, this_machine]);
+    let from = match dice.u8(..5) {
+        0 => {
+            to.push(zookeeper);
+            scheduler
+        }
+        1 => {
+            to = vec![scheduler];
+            zookeeper
+        }
+        _ => agent,
+    };
+    to.retain(|other| *other != from);
+    if dice.bool() {
+        // Else to all of them.
+        to = vec![to[dice.usize(..to.len())]];
+    }
+    let both_ways = dice.bool();
+    let back = to.iter().filter(|to| both_ways && **to != this_machine);
+    let mut cuts: Vec<_> = back.map(|to| (*to, from)).collect();
+    cuts.extend(to.iter().map(|to| (from, *to)));
+    // It may have been cut off before.
+    cuts.retain(|(from, to)| cut(service, *from, *to).is_ok());
+    let how = if both_ways {
+        "is cut off from"
+    } else {
+        "cannot send to"
+    };
+    (format!("{from} {how} {to:?}"), Some(Broken::Cut(cuts)))
+}
+
 fn cut(service: &Service, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
     let network = service.cluster.lease().network().context("no network")?;
     network.cut(from, to, service.root())
@@ -187,10 +223,10 @@ fn signal(
 
 fn mend(service: &mut Service, broken: Broken) -> Result<()> {
     match broken {
-        Broken::Cut { from, to } => {
+        Broken::Cut(cuts) => {
             let network = service.cluster.lease().network().context("no network")?;
-            let mut to = to.into_iter();
-            to.try_for_each(|to| network.mend(from, to, service.root()))
+            cuts.into_iter()
+                .try_for_each(|(from, to)| network.mend(from, to, service.root()))
         }
         Broken::Frozen(pid) => {
             let _ = service.signal(pid, Signal::CONT);

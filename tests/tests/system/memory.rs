@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use etcd_api::ServiceStatus;
+use etcd_client::{Txn, TxnOp};
 use etcd_local::cluster::{ClusterOptions, Isolation};
+use etcd_tests::scheduler::memory_kb;
 use etcd_tests::service::{PATIENCE, is_healthy, task_ids};
 use etcd_tests::{Service, etcd};
 use serde_json::json;
@@ -13,20 +15,6 @@ use tokio::task::JoinSet;
 struct Load {
     value: usize,
     count: usize,
-}
-
-impl Load {
-    /// By hand it can be any: `ETCD_LOAD=100000x18000`.
-    fn or_of_the_environment(self) -> Self {
-        let Ok(text) = std::env::var("ETCD_LOAD") else {
-            return self;
-        };
-        let (value, count) = text.split_once('x').expect("ETCD_LOAD=BYTESxCOUNT");
-        Load {
-            value: value.parse().unwrap(),
-            count: count.parse().unwrap(),
-        }
-    }
 }
 
 /// A write is tried again for so long: a member may be starting.
@@ -80,31 +68,106 @@ async fn service_with(megabytes: u32) -> Service {
     service
 }
 
+/// Writes values until the database has this size or is full. Small ones go in transactions, since
+/// there are millions of them. Returns the most memory that an etcd had, in MB, without cached files.
+async fn fill(
+    service: &Service,
+    status: &ServiceStatus,
+    value: usize,
+    up_to: i64,
+) -> u64 {
+    let mut client = etcd::client(status).await.unwrap();
+    let (mut written, mut most) = (Instant::now(), 0);
+    for number in 0..up_to {
+        let key = |part| format!("filling/{up_to}/{number:06}/{part:02}");
+        let put = |part| TxnOp::put(key(part), vec![b'x'; value], None);
+        let puts: Vec<TxnOp> = (0..100_000_usize.div_ceil(value)).map(put).collect();
+        match client.txn(Txn::new().and_then(puts)).await {
+            Ok(_) => written = Instant::now(),
+            Err(error) if error.to_string().contains("space exceeded") => break,
+            Err(error) => {
+                assert!(written.elapsed() < WRITTEN_WITHIN, "{}: {error}", key(0));
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+        if number % 100 == 0 {
+            for (etcd, _) in service.processes("etcd").unwrap() {
+                most = most.max(memory_kb(etcd, "RssAnon:").unwrap_or(0) >> 10);
+            }
+            if client.status().await.is_ok_and(|it| it.db_size() >= up_to) {
+                break;
+            }
+        }
+    }
+    most
+}
+
+/// A third of the quota for each size. `ETCD_VALUE=1000` fills all of it with values of so many bytes.
 #[tokio::test]
 #[ignore = "needs root and control groups of version 1; make test runs it where they are"]
-async fn large_values_kill_no_member() {
+async fn a_full_database_kills_no_member() {
     let mut service = service_with(1_024).await;
+    service.start_scheduler(None).unwrap();
+    let command_line = service.command_line().unwrap();
+    let chosen = std::env::var("ETCD_VALUE").map(|it| it.parse().unwrap());
+    let thirds = [
+        (1_000, 700 << 20),
+        (100_000, 1_400 << 20),
+        (1_500_000, 4_096 << 20),
+    ];
+    let all_serve = |status: &ServiceStatus| status.pods.iter().all(|pod| pod.healthy);
+    let mut before = service.wait_until_healthy().await.unwrap();
+    for (pod, (value, up_to)) in thirds.into_iter().enumerate() {
+        let value = chosen.clone().unwrap_or(value);
+        let most = fill(&service, &before, value, up_to).await;
+        println!("at most {most} MB of memory with values of {value} bytes");
+        let after = service.wait_for("all serve", all_serve).await.unwrap();
+        assert_eq!(task_ids(&after), task_ids(&before), "{after:#?}");
+
+        command_line
+            .succeed(&format!("pod restart etcd-{pod}"))
+            .await
+            .unwrap();
+        let is_back =
+            |it: &ServiceStatus| all_serve(it) && task_ids(it) != task_ids(&after);
+        before = service.wait_for("it is back", is_back).await.unwrap();
+    }
+    assert_eq!(before.waiting.unwrap().code, "no_space");
+    let events = command_line.succeed("events --json").await.unwrap();
+    assert!(!events.contains("memory limit"), "{events}");
+}
+
+/// The log was written with more memory, which allows more entries between two snapshots.
+#[tokio::test]
+#[ignore = "needs root and control groups of version 1; make test runs it where they are"]
+async fn a_start_gets_the_memory_that_its_log_needs() {
+    let mut service = service_with(2_048).await;
+    service.set_option("node", "count", json!(1));
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     let load = Load {
         value: 1_500_000,
-        count: 400,
+        count: 220,
     };
-    write(&before, &load.or_of_the_environment()).await;
-    let after = service.wait_until_healthy().await.unwrap();
-    assert_eq!(task_ids(&after), task_ids(&before), "{after:#?}");
-
-    // Each reads its log first.
+    write(&before, &load).await;
     let command_line = service.command_line().unwrap();
-    for pod in &before.pods {
-        let words = format!("pod restart {} --wait", pod.name);
-        let ended = command_line.run(&words).await.unwrap();
-        assert_eq!(ended.code, 0, "{ended:?}");
-    }
-    let last = service.wait_until_healthy().await.unwrap();
-    for (restarted, (name, task)) in last.pods.iter().zip(task_ids(&before)) {
-        assert_ne!(restarted.task_id, task, "{name}");
-    }
+    command_line
+        .succeed("update start --set node.mem=256 --wait")
+        .await
+        .unwrap();
+    let said = command_line.succeed("status").await.unwrap();
+    assert!(said.contains("etcd-0 got 512 MB more memory"), "{said}");
+    let events = command_line.succeed("events --json").await.unwrap();
+    assert!(!events.contains("memory limit"), "{events}");
+
+    command_line
+        .succeed("pod restart etcd-0 --wait")
+        .await
+        .unwrap();
+    let said = command_line.succeed("status").await.unwrap();
+    assert!(!said.contains("more memory"), "{said}");
+    let last = etcd::get(&before, "filling/219").await.unwrap();
+    assert_eq!(last.map(|value| value.len()), Some(load.value));
 }
 
 /// They can be killed while clients write as fast as they can. Then they come back by themselves.

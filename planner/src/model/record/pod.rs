@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_config::Megabytes;
 use serde::{Deserialize, Serialize};
 
 use etcd_launch::{LogPosition, MemberId, PodGeneration, SupersededIdentity};
@@ -435,6 +436,9 @@ pub struct Launch {
     /// have reached the agent.
     #[serde(default)]
     pub seen: bool,
+    /// The memory that it has beyond that of its place.
+    #[serde(default)]
+    pub lent_mem: Megabytes,
     /// Why the scheduler is stopping it. Stored before the first KILL.
     pub stop_asked: Option<StopCause>,
     /// How it ended.
@@ -487,6 +491,11 @@ pub enum EndKind {
     DataBehind,
     /// etcd cannot continue with the data on the volume.
     DataDamaged,
+    /// etcd has reached the container's limit of memory, or would reach it.
+    TooLittleMemory {
+        /// What is enough for a start, if the executor has told.
+        needed: Option<Megabytes>,
+    },
     /// An operator marked the agent as gone, with everything on it.
     AgentGivenUp,
 }

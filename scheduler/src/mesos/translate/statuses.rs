@@ -9,10 +9,16 @@ use mesos_v1::v1;
 /// Translates a status; none for a state that this release does not know.
 pub fn status(status: &v1::TaskStatus) -> Option<TaskStatus> {
     let state = v1::TaskState::try_from(status.state).ok()?;
+    let of_memory = v1::task_status::Reason::ContainerLimitationMemory as i32;
     Some(TaskStatus {
         task_id: TaskId(status.task_id.value.clone()),
         agent_id: status.agent_id.as_ref().map(|id| AgentId(id.value.clone())),
-        verdict: verdict(state),
+        verdict: match verdict(state) {
+            TaskVerdict::Over(_) if status.reason == Some(of_memory) => {
+                TaskVerdict::Over(TaskEnd::OutOfMemory)
+            }
+            verdict => verdict,
+        },
         words: words(status, state),
         report: report(status),
     })
@@ -90,11 +96,14 @@ mod tests {
             (None, "killed at its memory limit; raise node.mem"),
         ] {
             let status = v1::TaskStatus {
+                state: v1::TaskState::TaskFailed as i32,
                 message: message.map(str::to_owned),
                 reason: Some(v1::task_status::Reason::ContainerLimitationMemory as i32),
                 ..Default::default()
             };
-            assert_eq!(words(&status, v1::TaskState::TaskFailed), expected);
+            let told = super::status(&status).unwrap();
+            assert_eq!(told.words, expected);
+            assert_eq!(told.verdict, TaskVerdict::Over(TaskEnd::OutOfMemory));
         }
     }
 }

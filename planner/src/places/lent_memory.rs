@@ -1,0 +1,76 @@
+//! Memory for one start, beyond what a place has.
+//!
+//! etcd reads its newest log entries into memory when it starts. If they do not fit, every start ends
+//! alike. So the member gets what it lacks from its agent. Once a later launch runs without that, it is
+//! given back like any surplus.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use crate::model::observed::RoomSeen;
+use crate::model::offer::{Bundle, Megabytes, OfferId};
+use crate::model::record::{EndKind, Pod};
+use crate::places::amounts;
+use crate::turn::draft::Draft;
+use crate::words::WaitingReason;
+
+/// Time between two requests for the same memory.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
+
+/// What the next launch gets from this offer beyond its usual memory. `None` while that is being
+/// reserved. If the agent has too little, the launch is tried without, and says again what it needs.
+pub(crate) fn lend(
+    draft: &mut Draft<'_>,
+    index: PodIndex,
+    offer_id: &OfferId,
+) -> Option<Megabytes> {
+    let pod = draft.pod(index);
+    let end = pod.last_end().map(|end| end.kind);
+    let Some(EndKind::TooLittleMemory { needed }) = end else {
+        return Some(Megabytes(0));
+    };
+    let placement = pod.placement.clone()?;
+    let usual = placement.needs_of_next_launch();
+    // A larger node.mem counts at once. An update goes on only beside healthy members.
+    let wanted = needed.unwrap_or_default().max(draft.model.target.needs.mem);
+    let lent = Megabytes(wanted.0.saturating_sub(usual.mem.0));
+    let offer = draft.model.observed.offers.get(offer_id)?;
+    let seen = RoomSeen::of(offer, &placement)?;
+    let all = Bundle {
+        mem: Megabytes(usual.total_mem().0 + lent.0),
+        ..Bundle::default()
+    };
+    let lacking = all.without(&seen.reserved);
+    if lacking.is_empty() {
+        return Some(lent);
+    }
+    if !seen.free.covers(&lacking) {
+        return Some(Megabytes(0));
+    }
+    let (hostname, wanted) = (placement.hostname.clone(), lacking.to_string());
+    draft.wait(index, WaitingReason::Growing { hostname, wanted });
+    amounts::reserve_more(draft, index, offer, placement, lacking);
+    let now = draft.now();
+    amounts::set_over(draft, index, Some(now));
+    // Mesos may drop the reservation, and offer the same again at once.
+    draft.pod_mut(index).failures.retry_at = Some(now.plus(ASK_AGAIN_AFTER));
+    None
+}
+
+/// Why a pod does not run, if its last launch had too little memory.
+pub(crate) fn reason(pod: &Pod) -> Option<WaitingReason> {
+    let EndKind::TooLittleMemory { needed } = pod.last_end()?.kind else {
+        return None;
+    };
+    let (placement, lent) = (pod.placement.as_ref()?, pod.launch.as_ref()?.lent_mem.0);
+    let limit = Megabytes(placement.needs.total_mem().0 + lent);
+    let why = match needed {
+        Some(needed) => {
+            format!("etcd needs {needed} of memory to read its log, and has {limit}")
+        }
+        None => format!("killed by its memory limit ({limit})"),
+    };
+    let enough = needed.map_or(2 * (placement.needs.mem.0 + lent), |it| it.0);
+    Some(WaitingReason::TooLittleMemory { why, enough })
+}

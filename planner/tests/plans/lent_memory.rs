@@ -1,0 +1,103 @@
+//! Starts that need more memory than the member has.
+
+use etcd_launch::{FORMAT, Phase, PodGeneration, Refusal, Report};
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::observed::TaskEnd;
+use etcd_planner::view::notes::notes;
+
+use super::resizing::{Run, bundle, whole};
+use super::*;
+
+const LAUNCHED: &str = "accept agent-1 for etcd-1: launch as existing\n\
+                        etcd-1: starting: the offer is being accepted";
+
+fn end(run: &mut Run, pod: u16, end: TaskEnd, refusal: Option<Refusal>) {
+    let status = TaskStatus {
+        task_id: TaskId(format!("task-{pod}")),
+        agent_id: None,
+        verdict: TaskVerdict::Over(end),
+        words: String::new(),
+        report: refusal.map(|refusal| Report {
+            format: FORMAT,
+            pod: PodIndex(pod),
+            generation: PodGeneration::default(),
+            phase: Phase::Refused(refusal),
+        }),
+    };
+    run.model.apply(Event::TaskStatus(status), run.now);
+}
+
+fn with_a_long_log() -> Run {
+    let mut run = Run::new(|_| {});
+    let refusal = Refusal::TooLittleMemory { needed_mb: 1536 };
+    end(&mut run, 1, TaskEnd::Failed, Some(refusal));
+    run.turn(
+        1,
+        "etcd-1: etcd needs 1536 MB of memory to read its log, and has 1056 MB. Run `update start \
+         --set node.mem=1536`",
+    );
+    run.wait(2);
+    run
+}
+
+fn gets_512_more(run: &mut Run) {
+    run.offers(1, bundle(4096), whole(&needs()), true);
+    run.turn(
+        1,
+        "accept agent-1 for etcd-1: reserve 512 MB of memory more\n\
+         etcd-1: reserving 512 MB of memory more on agent 10.0.0.1",
+    );
+    run.wait(2);
+    run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
+    run.turn(1, LAUNCHED);
+}
+
+#[test]
+fn the_agent_lends_it_for_one_start() {
+    let mut run = with_a_long_log();
+    gets_512_more(&mut run);
+    run.runs(1);
+    run.offers(1, bundle(0), bundle(0), false);
+    run.turn(1, "");
+    assert!(notes(&run.model)[0].starts_with("etcd-1 got 512 MB more memory"));
+
+    run.ends(1);
+    run.wait(5);
+    run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
+    run.turn(1, LAUNCHED);
+    assert!(
+        run.placement(1).over_since.is_some(),
+        "no offers would come"
+    );
+    run.runs(1);
+    run.offers(1, bundle(0), bundle(512), false);
+    run.turn(1, "accept agent-1 for etcd-1: give back 512 MB of memory");
+    assert!(notes(&run.model).is_empty());
+}
+
+#[test]
+fn a_full_agent_lends_nothing() {
+    let mut run = with_a_long_log();
+    run.offers(1, bundle(511), whole(&needs()), true);
+    run.turn(1, LAUNCHED);
+    assert!(notes(&run.model).is_empty());
+}
+
+/// None becomes healthy alone, so none may wait for the update of another.
+#[test]
+fn the_command_helps_all_killed_members_at_once() {
+    let mut run = Run::new(|_| {});
+    for pod in 0..3 {
+        end(&mut run, pod, TaskEnd::OutOfMemory, None);
+    }
+    run.turn(
+        1,
+        "etcd-1: killed by its memory limit (1056 MB). Run `update start --set node.mem=2048`",
+    );
+    run.wants(|target| target.needs.mem = Megabytes(1536));
+    run.wait(2);
+    run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
+    let record = plan(&run.model, &turn_at(run.now)).record;
+    let launch = record.pods[&PodIndex(1)].running().unwrap();
+    assert_eq!(launch.lent_mem, Megabytes(512));
+}
