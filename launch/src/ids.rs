@@ -7,7 +7,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The number of a pod: 2 for `etcd-2`.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
 )]
 pub struct PodIndex(pub u16);
 

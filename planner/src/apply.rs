@@ -12,8 +12,8 @@ use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
 use crate::model::event::{Event, OperationStatus, OperationVerdict};
 use crate::model::observed::{MesosLink, OfferStream, Probe, RoomSeen, Session};
-use crate::model::offer::Offer;
-use crate::model::record::{Pod, Record, ReplaceCause, Resize, ResizeStage, TargetId};
+use crate::model::offer::{Offer, ReservationId};
+use crate::model::record::{Record, ReplaceCause, Resize, ResizeStage, Seat, TargetId};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::places::{amounts, giving_back};
@@ -77,14 +77,12 @@ impl Model {
             Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
             Event::Hashed(round) => self.observed.hashes = Some(round),
             Event::CertificatesSeen { pod, seen } => {
-                self.observed.certificates.insert(pod, seen);
+                self.see(pod, |it| it.certificates = Some(seen));
             }
             Event::CannotSign(why) => self.observed.cannot_sign = why,
             Event::RootPasswordRead => self.observed.root_password_is_new = true,
             Event::CertificatesAnswered { pod, refused } => {
-                let known = &mut self.observed.certificates_refused;
-                known.remove(&pod);
-                known.extend(refused.map(|why| (pod, why)));
+                self.see(pod, |seen| seen.certificates_refused = refused);
             }
             Event::EffectDone { id, outcome } => self.apply_outcome(id, outcome, now),
             Event::SnapshotTaken(taken) => self.record.snapshot = Some(taken),
@@ -108,18 +106,18 @@ impl Model {
 
             // What operators ask for.
             Event::RestartAsked { pod } => {
-                self.change_pod(pod, |pod| pod.restart_asked = true)
+                self.change_seat(pod, |seat| seat.wish.restart_asked = true)
             }
-            Event::ReplaceAsked { pod, how } => self.change_pod(pod, |pod| {
-                pod.ask_to_replace(how, ReplaceCause::Operator, now);
+            Event::ReplaceAsked { pod, how } => self.change_seat(pod, |seat| {
+                seat.ask_to_replace(how, ReplaceCause::Operator, now);
             }),
             Event::ReplaceCanceled { pod } => replace::cancel(&mut self.record, pod),
             Event::AgentGone { host } => agents::note_gone(&mut self.record, &host),
             Event::AgentDrained { host, by } => agents::drain(self, &host, &by, now),
             Event::PauseAsked { pod, by } => {
-                self.change_pod(pod, |pod| agents::stop(pod, &by, now))
+                self.change_seat(pod, |seat| agents::stop(seat, &by, now))
             }
-            Event::ResumeAsked { pod } => self.change_pod(pod, pause::resume),
+            Event::ResumeAsked { pod } => self.change_seat(pod, pause::resume),
             Event::PlanCommand(command) => plan_commands::carry_out(self, &command, now),
             Event::MaintenanceAsked(request) => {
                 defragment::ask(&mut self.record, &request, now);
@@ -149,11 +147,11 @@ impl Model {
         }
         self.give_up_fenced(now);
         stuck_learner::note_progress(self, now);
-        replace::rename(self);
+        replace::hand_over(self);
     }
 
-    fn change_pod(&mut self, pod: PodIndex, change: impl FnOnce(&mut Pod)) {
-        if let Some(pod) = self.record.pods.get_mut(&pod) {
+    fn change_seat(&mut self, pod: PodIndex, change: impl FnOnce(&mut Seat)) {
+        if let Some(pod) = self.record.seats.get_mut(pod) {
             change(pod);
         }
     }
@@ -190,37 +188,43 @@ impl Model {
 
     fn note_probe(&mut self, index: PodIndex, probe: Probe) {
         if !self.runs(index) {
-            // A late answer: the member was renamed since, or has left.
+            // A late answer: the member has a successor by now, or has left.
+            return;
+        }
+        let asked = self.record.reservation_of(index).cloned();
+        if let Ok(answer) = &probe.answer {
+            adoption::learn_members(self, answer, self.clock);
+        }
+        if self.record.reservation_of(index) != asked.as_ref() {
+            // The answer has shown that another seat has this name.
             return;
         }
         self.observed.without_quorum_since.get_or_insert(probe.at);
         if let Ok(answer) = &probe.answer {
-            adoption::learn_members(self, answer, self.clock);
             if answer.linearizable && answer.leader.is_some() {
                 self.observed.without_quorum_since = None;
             }
             reached::note_answer(self, index, answer, self.clock);
-            self.change_pod(index, |pod| pod.host_gone = false);
-            self.observed.silent_since.remove(&index);
-            self.observed
-                .answering_since
-                .entry(index)
-                .or_insert(probe.at);
-            let in_use = (answer.db_size_in_use_bytes, probe.at);
-            let seen = self.observed.in_use.entry(index).or_insert(in_use);
-            if seen.0 != in_use.0 {
-                *seen = in_use;
-            }
-        } else {
-            self.observed.silent_since.entry(index).or_insert(probe.at);
-            self.observed.answering_since.remove(&index);
+            self.change_seat(index, |seat| seat.note(|it| it.host_gone = false));
         }
         let at = probe.at;
-        self.observed.probes.insert(index, probe);
+        self.see(index, |seen| {
+            if let Ok(answer) = &probe.answer {
+                let in_use = answer.db_size_in_use_bytes;
+                seen.silent_since = None;
+                seen.answering_since.get_or_insert(at);
+                seen.in_use.take_if(|(before, _)| *before != in_use);
+                seen.in_use.get_or_insert((in_use, at));
+            } else {
+                seen.silent_since.get_or_insert(at);
+                seen.answering_since = None;
+            }
+            seen.probe = Some(probe);
+        });
         if quorum::is_healthy_voter_seen(self, index) {
-            self.observed.healthy_since.entry(index).or_insert(at);
+            self.see(index, |it| it.healthy_since = it.healthy_since.or(Some(at)));
         } else if !quorum::has_missed_an_answer(self, index) {
-            self.observed.healthy_since.remove(&index);
+            self.see(index, |it| it.healthy_since = None);
         }
         self.forget_leader_moves();
     }
@@ -228,17 +232,12 @@ impl Model {
     /// Forgets requests to move the leadership away from members that no longer lead. If
     /// they lead again, they can be asked again.
     fn forget_leader_moves(&mut self) {
-        if self.observed.leader_moves.is_empty() {
-            return;
+        for index in self.seen_of_all(|seen| seen.leader_move).into_keys() {
+            if quorum::leader(self).is_some() && !quorum::leads(self, &self.record, index)
+            {
+                self.see(index, |seen| seen.leader_move = None);
+            }
         }
-        let Some(leader) = quorum::leader(self) else {
-            return;
-        };
-        let pods = &self.record.pods;
-        self.observed.leader_moves.retain(|index, _| {
-            let member_id = pods.get(index).and_then(|pod| pod.membership.member_id());
-            member_id == Some(leader)
-        });
     }
 
     /// Switches to another target. Errors of a refused target are dropped.
@@ -259,8 +258,8 @@ impl Model {
     /// Records what the agents of places have free, since offers are held only for a
     /// short time.
     fn note_room(&mut self, offers: &[Offer]) {
-        let pods = self.record.pods.values();
-        for placement in pods.filter_map(|pod| pod.placement.as_ref()) {
+        let seats = self.record.seats.values();
+        for placement in seats.filter_map(|seat| seat.placement.as_ref()) {
             let of_agent = offers.iter().filter(|it| it.agent_id == placement.agent_id);
             for seen in of_agent.filter_map(|it| RoomSeen::of(it, placement)) {
                 let id = placement.reservation_id.clone();
@@ -280,8 +279,8 @@ impl Model {
             }
             OperationVerdict::Failed => {}
         }
-        for (index, pod) in &mut self.record.pods {
-            let Some(placement) = &mut pod.placement else {
+        for seat in self.record.seats.values_mut() {
+            let Some(placement) = &mut seat.placement else {
                 continue;
             };
             if let Some(Resize {
@@ -308,8 +307,8 @@ impl Model {
                 continue;
             };
             let why = format!("{what}: {}", status.words);
-            let failed = (placement.reservation_id.clone(), why);
-            self.observed.failed_operations.insert(*index, failed);
+            let seen = self.observed.seats.entry(placement.reservation_id.clone());
+            seen.or_default().failed_operation = Some(why);
         }
     }
 
@@ -391,6 +390,16 @@ impl Model {
         self.observed.refusals = decision.refusals;
         self.observed.volumes_seen = decision.volumes_seen;
         self.observed.unknown_reservations = decision.unknown_reservations;
+        let is_of_seat = |id: &ReservationId| {
+            let mut seats = self.record.seats.values();
+            seats.any(|it| {
+                it.placement
+                    .as_ref()
+                    .is_some_and(|it| it.reservation_id == *id)
+            })
+        };
+        self.observed.seats.retain(|id, _| is_of_seat(id));
+        self.observed.volumes_seen.retain(|id, _| is_of_seat(id));
         decision
             .effects
             .into_iter()
@@ -433,13 +442,13 @@ impl Model {
             | Effect::ChangePeerUrl { .. }
             | Effect::RemoveMember { .. } => self.observed.membership_asked = Some(now),
             Effect::MoveLeader { from, .. } => {
-                self.observed.leader_moves.insert(*from, now);
+                self.see(*from, |it| it.leader_move = Some(now));
             }
             Effect::TryRecipe { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
             }
             Effect::RenewCertificates { pod, .. } => {
-                self.observed.renewals_asked.insert(*pod, now);
+                self.see(*pod, |it| it.renewal_asked = Some(now));
             }
             _ => {}
         }

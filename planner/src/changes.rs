@@ -50,22 +50,22 @@ pub(crate) fn of(plan: PlanName) -> &'static dyn Procedure {
 /// The plan for which a pod must be restarted now, if there is one. The first of several
 /// comes first.
 pub(crate) fn due(model: &Model, record: &Record, index: PodIndex) -> Option<PlanName> {
-    let pod = record.pods.get(&index)?;
+    let seat = record.seats.get(index)?;
     if update::is_spared(model, index) {
         return None;
     }
     let is_due = |plan: &PlanName| {
-        !record.overrides.is_forced(*plan, index) && of(*plan).is_due(model, record, pod)
+        !record.overrides.is_forced(*plan, index) && of(*plan).is_due(model, record, seat)
     };
     PlanName::ALL.into_iter().find(is_due)
 }
 
 /// All pods that must be restarted now.
 pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
-    let due = draft.record.pods.keys().filter_map(|pod| {
-        let plan = due(draft.model, &draft.record, *pod)?;
+    let due = draft.record.seats.names().filter_map(|pod| {
+        let plan = due(draft.model, &draft.record, pod)?;
         Some(Due {
-            pod: *pod,
+            pod,
             plan,
             procedure: of(plan),
         })
@@ -81,7 +81,7 @@ pub(crate) fn is_done(
     plan: PlanName,
     index: PodIndex,
 ) -> bool {
-    let Some(pod) = record.pods.get(&index) else {
+    let Some(pod) = record.seats.get(index) else {
         return true;
     };
     let stops = rolling::is_stopping(pod);

@@ -41,6 +41,7 @@ pub mod plan_command;
 pub mod programs;
 pub mod record;
 pub mod refusal;
+pub mod seen;
 pub mod target;
 pub mod time;
 pub mod versions;
@@ -49,7 +50,7 @@ use effect::{Effect, EffectId, InFlight};
 use observed::{MesosLink, Observed, Session, TaskSeen};
 use offer::DiskKind;
 use programs::Programs;
-use record::{Placement, Pod, Record, TargetId};
+use record::{Placement, Record, Seat, TargetId};
 use target::Target;
 use time::Timestamp;
 
@@ -103,8 +104,8 @@ impl Model {
 
     /// The task of a pod's newest launch, as reported in the present subscription.
     pub fn task(&self, pod: PodIndex) -> Option<&TaskSeen> {
-        let seen = self.observed.tasks.get(&pod)?;
-        let launch = self.record.pods.get(&pod)?.launch.as_ref()?;
+        let seen = self.seen(pod).task.as_ref()?;
+        let launch = self.record.seats.get(pod)?.launch.as_ref()?;
         // What is known of an earlier task says nothing about this one.
         let is_newest = seen.task_id == launch.task_id;
         (is_newest && seen.epoch == self.session()?.epoch).then_some(seen)
@@ -112,7 +113,7 @@ impl Model {
 
     /// Whether the task of this pod runs.
     pub(crate) fn runs(&self, pod: PodIndex) -> bool {
-        self.record.pods.get(&pod).is_some_and(Pod::runs)
+        self.record.seats.get(pod).is_some_and(Seat::runs)
     }
 
     /// Whether a place can be changed to what the target wants, and keep its volume.

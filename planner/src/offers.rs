@@ -131,7 +131,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
         Appetite::Nothing
     };
     draft
-        .recorded_pods()
+        .seat_names()
         .into_iter()
         .map(|index| {
             if draft.accepts.contains_key(&index) || draft.accept_in_flight(index) {
@@ -141,7 +141,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
             {
                 Appetite::AnyAgent
             } else if launching::is_to_be_launched(draft, index) {
-                let failures = &draft.pod(index).failures;
+                let failures = &draft.seat(index).failures;
                 match failures.retry_at {
                     Some(retry_at) if retry_at > draft.now() => Appetite::Soon,
                     _ => Appetite::OwnResources,
@@ -164,6 +164,6 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
 /// Whether the pod will need offers soon: it has no running task, or its task is being
 /// stopped.
 fn will_want_offers(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let pod = draft.pod(index);
-    !pod.runs() || pod.is_told_to_stop()
+    let seat = draft.seat(index);
+    !seat.runs() || seat.is_told_to_stop()
 }

@@ -42,7 +42,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     }
     let is_uninstalled = uninstall::is_asked(model);
     for index in draft.wanted_pods().filter(|_| !is_uninstalled) {
-        draft.pod_mut(index);
+        draft.seat_mut(index);
     }
     if let MesosLink::Disconnected { why } = &model.observed.mesos {
         // Without the master it is not known which tasks run, so the planner only

@@ -6,7 +6,7 @@ use etcd_launch::PodIndex;
 
 use crate::model::Model;
 use crate::model::plan_command::{PlanCommand, PlanRefusal};
-use crate::model::record::{Failures, Pod, Record};
+use crate::model::record::{Failures, Record, Seat};
 use crate::model::target::{Recipe, Target};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -24,7 +24,7 @@ pub(crate) trait Procedure {
     }
 
     /// Whether a pod has to be restarted for it now.
-    fn is_due(&self, _: &Model, _: &Record, _: &Pod) -> bool {
+    fn is_due(&self, _: &Model, _: &Record, _: &Seat) -> bool {
         false
     }
 
@@ -36,13 +36,13 @@ pub(crate) trait Procedure {
     // What is done with a pod that is due.
 
     /// The other recipe that the pod gets, if it gets one.
-    fn recipe(&self, _: &Model, _: &Record, _: &Pod) -> Option<Recipe> {
+    fn recipe(&self, _: &Model, _: &Record, _: &Seat) -> Option<Recipe> {
         None
     }
 
     /// The last step before the restart.
     fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
-        let recipe = self.recipe(draft.model, &draft.record, draft.pod(index));
+        let recipe = self.recipe(draft.model, &draft.record, draft.seat(index));
         Next::Restart(recipe.map(Box::new))
     }
 
@@ -79,9 +79,9 @@ pub(crate) trait Procedure {
     }
 
     /// Does the step of a pod again.
-    fn repeat(&self, pod: &mut Pod) {
-        pod.failures = Failures::default();
-        pod.restart_asked = pod.runs();
+    fn repeat(&self, seat: &mut Seat) {
+        seat.failures = Failures::default();
+        seat.wish.restart_asked = seat.runs();
     }
 
     // What operators see.

@@ -20,7 +20,7 @@ use etcd_planner::offer::{
     AgentId, ExecutorId, Hostname, ReservationId, TaskId, VolumeId,
 };
 use etcd_planner::record::{
-    Cluster, Enrolled, Incarnation, Launch, Membership, Placement, PlacementStage, Pod,
+    Cluster, Enrolled, Incarnation, Launch, Membership, Placement, PlacementStage, Seat,
 };
 use etcd_planner::{Event, Model, Timestamp};
 
@@ -36,7 +36,7 @@ fn check(voters: &str, expected: &str) {
         since: Timestamp(1),
     });
     for (index, known) in (0..).zip(voters.split_whitespace()) {
-        model.record.pods.insert(PodIndex(index), voter(index));
+        model.record.seats.insert(PodIndex(index), voter(index));
         learn(&mut model, index, known);
     }
     let now = T0.plus(Duration::from_secs(10));
@@ -96,14 +96,11 @@ fn learn(model: &mut Model, index: u16, known: &str) {
             };
             model.apply(Event::TaskStatus(status), seconds(5));
         }
-        "ended" => model.record.pods.get_mut(&PodIndex(index)).unwrap().launch = None,
+        "ended" => model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None,
         "lost" => {
-            let pod = model.record.pods.get_mut(&PodIndex(index)).unwrap();
+            let pod = model.record.seats.get_mut(PodIndex(index)).unwrap();
             pod.launch = None;
-            pod.membership = Membership::Lost {
-                member_id: MemberId(index.into()),
-                why: "agent given up".into(),
-            };
+            pod.membership = Membership::lost(MemberId(index.into()), "agent given up");
         }
         other => panic!("{other}"),
     }
@@ -181,10 +178,10 @@ fn told(index: u16, etcd: EtcdSigns) -> RoomReport {
     }
 }
 
-fn voter(index: u16) -> Pod {
+fn voter(index: u16) -> Seat {
     let address = format!("10.0.0.{index}");
     let agent_id = AgentId(format!("agent-{index}"));
-    Pod {
+    Seat {
         membership: Membership::Voter(Enrolled {
             member_id: MemberId(index.into()),
             peer_url: format!("http://{address}:2380"),
@@ -208,6 +205,7 @@ fn voter(index: u16) -> Pod {
             stage: PlacementStage::Confirmed,
             resize: None,
             over_since: None,
+            notes: Default::default(),
         }),
         launch: Some(Launch {
             task_id: TaskId(format!("task-{index}")),
@@ -219,13 +217,13 @@ fn voter(index: u16) -> Pod {
             member_id: None,
             paused: false,
             follows_stop: false,
-            lent_mem: Megabytes(0),
+            lent_mem: Default::default(),
             seen: true,
             stop_asked: None,
             end: None,
         }),
         deployed: true,
-        ..Pod::default()
+        ..Seat::default()
     }
 }
 

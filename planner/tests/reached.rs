@@ -34,7 +34,7 @@ fn launched() -> Model {
     let mut model = subscribed(target);
     model.apply(Event::Offers(vec![offer("a")]), T0);
     let _ = carry_out(&mut model, T0);
-    assert!(model.record.pods[&POD].launch.is_some());
+    assert!(model.record.seats[POD].launch.is_some());
     model
 }
 
@@ -81,7 +81,7 @@ fn probed(model: &mut Model, seconds: u64, answer: MemberAnswer) {
 }
 
 fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
-    let pod = &model.record.pods[&POD];
+    let pod = &model.record.seats[POD];
     let launch = pod.launch.clone().unwrap();
     let report = refusal.map(|refusal| Report {
         format: FORMAT,
@@ -100,7 +100,7 @@ fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
 }
 
 fn recorded(model: &Model) -> String {
-    model.record.pods[&POD]
+    model.record.seats[POD]
         .reached()
         .map_or("nothing".into(), |position| position.to_string())
 }
@@ -169,7 +169,7 @@ fn what_is_not_believed() {
     assert_eq!(recorded(&model), "nothing");
     // What one member had says nothing about the next one in its place.
     probed(&mut model, 4, answer(1, 2, 10, true));
-    let pod = model.record.pods.get_mut(&POD).unwrap();
+    let pod = model.record.seats.get_mut(POD).unwrap();
     pod.membership.enrolled_mut().unwrap().member_id = MemberId(7);
     assert_eq!(recorded(&model), "nothing");
     probed(&mut model, 5, answer(7, 1, 3, true));
@@ -189,7 +189,7 @@ fn at_rest_nothing_is_written() {
 
 /// The pod's own resources, offered once more, and the launch that follows.
 fn relaunched(model: &mut Model, seconds: u64) -> Option<LaunchSpec> {
-    let placement = model.record.pods[&POD].placement.clone().unwrap();
+    let placement = model.record.seats[POD].placement.clone().unwrap();
     let mut offer = offer("a");
     offer.id = OfferId(format!("again-{seconds}"));
     offer.received = after(seconds);
@@ -237,7 +237,7 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
     let mut at = 5;
     for times in ["once", "2 times in a row", "3 times in a row"] {
         ended(&mut model, at, Some(refusal.clone()));
-        let pod = &model.record.pods[&POD];
+        let pod = &model.record.seats[POD];
         assert_eq!(
             pod.launch.as_ref().unwrap().end.as_ref().unwrap().kind,
             kind

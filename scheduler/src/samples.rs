@@ -19,7 +19,7 @@ use etcd_planner::offer::{
 use etcd_planner::programs::Programs;
 use etcd_planner::record::{
     Cluster, Enrolled, Failures, Incarnation, Launch, Membership, Placement,
-    PlacementStage, Pod, Record, TargetId,
+    PlacementStage, Record, Seat, TargetId, Wish,
 };
 use etcd_planner::target::{DiskWish, Needs, Network};
 use etcd_planner::{Model, Target, Timestamp};
@@ -119,16 +119,19 @@ pub(crate) fn formed_record() -> Record {
         cluster_id: ClusterId(0xc1),
         since: Timestamp(1_763_690_000_000),
     });
-    record.pods = (0..3).map(|index| (PodIndex(index), pod(index))).collect();
+    record.seats = (0..3).map(|index| (PodIndex(index), pod(index))).collect();
     record
 }
 
-fn pod(index: u16) -> Pod {
+fn pod(index: u16) -> Seat {
     let address = format!("127.0.0.{}", index + 2);
     let agent_id = AgentId(format!("agent-{index}"));
-    Pod {
+    Seat {
         generation: PodGeneration(2),
-        recipe: Some(target().recipe(TlsStage::Off)),
+        wish: Wish {
+            recipe: Some(target().recipe(TlsStage::Off)),
+            ..Wish::default()
+        },
         membership: Membership::Founder(Enrolled {
             member_id: member_id(index),
             peer_url: format!("http://{address}:2380"),
@@ -152,6 +155,7 @@ fn pod(index: u16) -> Pod {
             stage: PlacementStage::Confirmed,
             resize: None,
             over_since: None,
+            notes: Default::default(),
         }),
         launch: Some(Launch {
             task_id: TaskId(format!("etcd__etcd-{index}-node__{index}")),
@@ -169,14 +173,17 @@ fn pod(index: u16) -> Pod {
             end: None,
         }),
         failures: Failures::default(),
-        ..Pod::default()
+        ..Seat::default()
     }
 }
 
 /// Connected, all tasks running, all members answering; etcd-0 leads.
 pub(crate) fn healthy_model() -> Model {
     let mut record = formed_record();
-    record.pods.values_mut().for_each(|pod| pod.deployed = true);
+    record
+        .seats
+        .values_mut()
+        .for_each(|pod| pod.deployed = true);
     let mut model = Model::new(TargetId("t-1".into()), target(), record);
     model.clock = NOW;
     model.observed.mesos = MesosLink::Connected(Session {
@@ -189,7 +196,7 @@ pub(crate) fn healthy_model() -> Model {
     });
     for index in 0..3 {
         let pod = PodIndex(index);
-        model.observed.tasks.insert(pod, task(index));
+        model.see(pod, |it| it.task = Some(task(index)));
         let room = DiskRoom {
             at: NOW,
             free_bytes: 10 << 30,
@@ -199,14 +206,13 @@ pub(crate) fn healthy_model() -> Model {
             data_bytes: 0,
             etcd: None,
         };
-        model.observed.disk_room.insert(pod, room);
-        model.observed.probes.insert(
-            pod,
-            Probe {
+        model.see(pod, |it| it.disk_room = Some(room));
+        model.see(pod, |it| {
+            it.probe = Some(Probe {
                 at: NOW,
                 answer: Ok(member_answer(index)),
-            },
-        );
+            })
+        });
     }
     model
 }

@@ -12,8 +12,9 @@ use crate::model::offer::{
     AgentFacts, AgentId, Attributes, Domain, ExecutorId, Hostname, Offer, TaskId,
 };
 use crate::model::record::{
-    EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Pod,
+    EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Seat,
 };
+use crate::model::seen::Seen;
 use crate::model::target::Network;
 use crate::model::time::Timestamp;
 
@@ -153,15 +154,17 @@ impl Model {
             }
         }
         let mut ended = Vec::new();
-        for (index, pod) in &mut self.record.pods {
-            let seen = self.observed.tasks.get(index);
-            let is_out_of_reach = seen.is_some_and(|it| it.state.is_out_of_reach());
-            let is_reached = pod.runs() && !is_out_of_reach;
-            let Some(placement) = &mut pod.placement else {
+        let states = self.seen_of_all(|seen| Some(seen.task.as_ref()?.state));
+        for seat in self.record.seats.values_mut() {
+            let is_out_of_reach = states
+                .get(&seat.name())
+                .is_some_and(|it| it.is_out_of_reach());
+            let is_reached = seat.runs() && !is_out_of_reach;
+            let Some(placement) = &mut seat.placement else {
                 continue;
             };
             if find(placement, is_reached).is_some_and(|host| host.has(placement))
-                && let Some(launch) = pod.running()
+                && let Some(launch) = seat.running()
             {
                 ended.push(TaskStatus {
                     task_id: launch.task_id.clone(),
@@ -184,13 +187,13 @@ impl Model {
         let restore = self.record.restore.as_ref();
         let restore = restore.filter(|restore| restore.source().is_some());
         let is_fenced =
-            |index| restore.is_some_and(|restore| restore.fenced.contains(index));
+            |index| restore.is_some_and(|restore| restore.fenced.contains(&index));
         let (mut lost, mut left) = (Vec::new(), Vec::new());
-        for (index, pod) in &self.record.pods {
-            let is_gone = agents::is_given_up(self, *index);
-            let seen = self.task(*index);
+        for (index, seat) in self.record.seats.iter() {
+            let is_gone = agents::is_given_up(self, index);
+            let seen = self.task(index);
             let is_out_of_reach = seen.is_some_and(|it| it.state.is_out_of_reach());
-            match pod.running() {
+            match seat.running() {
                 Some(launch) if (is_gone || is_fenced(index)) && is_out_of_reach => {
                     lost.push(TaskStatus {
                         task_id: launch.task_id.clone(),
@@ -200,7 +203,7 @@ impl Model {
                         report: None,
                     });
                 }
-                None if is_gone && !self.lists_agent_of(pod) => left.push(*index),
+                None if is_gone && !self.lists_agent_of(seat) => left.push(index),
                 _ => {}
             }
         }
@@ -208,16 +211,16 @@ impl Model {
             self.apply_status(status, now);
         }
         for index in left {
-            let pod = self.record.pods.get_mut(&index);
-            if let Some(placement) = pod.and_then(|pod| pod.placement.as_mut()) {
+            let seat = self.record.seats.get_mut(index);
+            if let Some(placement) = seat.and_then(|seat| seat.placement.as_mut()) {
                 placement.stage = PlacementStage::GivenUp;
             }
         }
     }
 
     /// Whether the master still lists the agent of a pod's place.
-    fn lists_agent_of(&self, pod: &Pod) -> bool {
-        let (agents, placement) = (&self.observed.agents, &pod.placement);
+    fn lists_agent_of(&self, seat: &Seat) -> bool {
+        let (agents, placement) = (&self.observed.agents, &seat.placement);
         let listed = agents.as_ref().zip(placement.as_ref());
         listed.is_some_and(|(agents, place)| agents.contains_key(&place.agent_id))
     }
@@ -229,7 +232,7 @@ impl Model {
         agent_id: &AgentId,
         executor_id: Option<&ExecutorId>,
     ) {
-        let launches = self.record.pods.values().filter_map(Pod::running);
+        let launches = self.record.seats.values().filter_map(Seat::running);
         let doubted: Vec<TaskId> = launches
             .filter(|launch| launch.agent_id == *agent_id)
             .filter(|launch| executor_id.is_none_or(|id| *id == launch.executor_id))
@@ -244,15 +247,16 @@ impl Model {
 
     /// The pod whose newest launch has this task, if the launch has not ended.
     fn pod_of_live_launch(&self, task_id: &TaskId) -> Option<PodIndex> {
-        let mut pods = self.record.pods.iter();
-        let is_its = |pod: &Pod| pod.running().is_some_and(|it| it.task_id == *task_id);
-        pods.find(|(_, pod)| is_its(pod)).map(|(index, _)| *index)
+        let mut seats = self.record.seats.iter();
+        let is_its =
+            |seat: &Seat| seat.running().is_some_and(|it| it.task_id == *task_id);
+        seats.find(|(_, seat)| is_its(seat)).map(|(index, _)| index)
     }
 
     /// The master has answered about a placement that its agent is gone for good.
     fn note_agent_given_up(&mut self, inquiry: &TaskId) {
-        for pod in self.record.pods.values_mut() {
-            if let Some(placement) = &mut pod.placement
+        for seat in self.record.seats.values_mut() {
+            if let Some(placement) = &mut seat.placement
                 && placement.inquiry() == *inquiry
             {
                 placement.stage = PlacementStage::GivenUp;
@@ -283,69 +287,62 @@ impl Model {
         now: Timestamp,
     ) {
         let epoch = self.session().map_or(0, |session| session.epoch);
+        let before = self
+            .seen(index)
+            .task
+            .as_ref()
+            .and_then(|it| it.report.clone());
         let report = status.report.filter(|report| {
             report.pod.successor() == index.successor()
                 && self.record.is_present(index, report.generation)
         });
-        let Some(pod) = self.record.pods.get_mut(&index) else {
+        let Some(seat) = self.record.seats.get_mut(index) else {
             return;
         };
-        if let (Some(launch), false) = (&mut pod.launch, state.is_out_of_reach()) {
+        if let (Some(launch), false) = (&mut seat.launch, state.is_out_of_reach()) {
             launch.seen = true;
         }
-        if let Some(placement) = &mut pod.placement {
+        if let Some(placement) = &mut seat.placement {
             // A task runs on the place, so Mesos has granted the reservation.
             if matches!(state, TaskState::Starting | TaskState::Running) {
                 placement.stage = PlacementStage::Confirmed;
             }
         }
-        let before = self.observed.tasks.remove(&index);
-        let is_news =
-            before.as_ref().and_then(|seen| seen.report.as_ref()) != report.as_ref();
-        let crash = report
-            .as_ref()
-            .filter(|report| is_news && matches!(report.phase, Phase::Crashed { .. }));
-        if crash.is_some() {
-            // Answers of etcd from before the crash are outdated.
-            self.observed.probes.remove(&index);
-            self.observed.answering_since.remove(&index);
-            self.observed.healthy_since.remove(&index);
-        }
+        let phase = report.as_ref().map(|report| &report.phase);
+        let has_crashed =
+            report != before && matches!(phase, Some(Phase::Crashed { .. }));
         // Mesos repeats statuses without the executor's data.
-        let report =
-            report.or_else(|| before.as_ref().and_then(|seen| seen.report.clone()));
+        let report = report.or(before);
         let phase = report.as_ref().map(|report| &report.phase);
         if let Some(
             Phase::EtcdStarted | Phase::Answering { .. } | Phase::Crashed { .. },
         ) = phase
         {
-            pod.note_started();
+            seat.note_started();
         }
-        self.observed.tasks.insert(
-            index,
-            TaskSeen {
-                task_id: status.task_id,
-                epoch,
-                state,
-                at: now,
-                words: status.words,
-                report,
-            },
-        );
+        if has_crashed {
+            self.see(index, Seen::forget_answers);
+        }
+        let task = TaskSeen {
+            task_id: status.task_id,
+            epoch,
+            state,
+            at: now,
+            words: status.words,
+            report,
+        };
+        self.see(index, |seen| seen.task = Some(task));
     }
 
     /// What was seen of a pod while its task ran is outdated.
     fn forget_task(&mut self, index: PodIndex, now: Timestamp) {
         // The next launch is told how far the member has come.
         reached::write_down(self, now);
-        let observed = &mut self.observed;
-        observed.tasks.remove(&index);
-        observed.leader_moves.remove(&index);
-        observed.disk_room.remove(&index);
-        observed.probes.remove(&index);
-        observed.answering_since.remove(&index);
-        observed.healthy_since.remove(&index);
-        observed.silent_since.remove(&index);
+        self.see(index, |seen| {
+            seen.forget_answers();
+            (seen.task, seen.leader_move) = (None, None);
+            (seen.disk_room, seen.silent_since) = (None, None);
+        });
         // Offers from before say nothing about a place that was in use.
         let unseen = VolumeSeen {
             present: false,
@@ -353,7 +350,8 @@ impl Model {
             offers: 0,
             newest: now,
         };
-        observed.volumes_seen.insert(index, unseen);
+        let id = self.record.reservation_of(index).cloned();
+        self.observed.volumes_seen.extend(id.zip(Some(unseen)));
     }
 
     fn note_over(
@@ -376,7 +374,7 @@ impl Model {
                 }
                 _ => None,
             });
-        let Some(pod) = self.record.pods.get_mut(&index) else {
+        let Some(seat) = self.record.seats.get_mut(index) else {
             return;
         };
         // An executor's statuses come in order, and its agent has stored the one that
@@ -384,14 +382,14 @@ impl Model {
         // shows whether etcd ever started. Only the master's own message that a task is
         // gone can come before that status.
         let is_masters_word = matches!(end, TaskEnd::Gone | TaskEnd::GoneByOperator);
-        if is_masters_word && pod.launch.as_ref().is_some_and(|launch| launch.seen) {
-            pod.note_started();
+        if is_masters_word && seat.launch.as_ref().is_some_and(|launch| launch.seen) {
+            seat.note_started();
         }
         // Records of older releases have this fact with the member, not with the place.
-        let place_was_used =
-            pod.place_was_used || pod.membership.enrolled().is_some_and(|it| it.started);
-        let was_never_seen = self.record.adopted.is_some() && pod.reached().is_none();
-        let Some(launch) = pod.launch.as_mut() else {
+        let place_was_used = seat.notes().was_used
+            || seat.membership.enrolled().is_some_and(|it| it.started);
+        let was_never_seen = self.record.adopted.is_some() && seat.reached().is_none();
+        let Some(launch) = seat.launch.as_mut() else {
             return;
         };
         let kind = end_kind(end, launch, refusal, place_was_used);
@@ -407,10 +405,10 @@ impl Model {
             why: status.words.clone(),
         });
         if let Some(Refusal::DataBehind { reached, .. }) = refusal {
-            reached::raise(pod, *reached, now);
+            reached::raise(seat, *reached, now);
         }
         match kind {
-            EndKind::Asked => pod.failures = Failures::default(),
+            EndKind::Asked => seat.failures = Failures::default(),
             // If Mesos drops a launch at once, the next one needs a back-off. A launch
             // that had run for some time needs none.
             EndKind::Gone if now.since(issued) >= STEADY_AFTER => {}
@@ -420,7 +418,7 @@ impl Model {
             | EndKind::DataBehind
             | EndKind::DataDamaged
             | EndKind::Gone => {
-                pod.failures.note(&status.words, now);
+                seat.failures.note(&status.words, now);
             }
             EndKind::DataMissing | EndKind::AgentGivenUp => {}
         }

@@ -17,7 +17,7 @@ use crate::health::serving::{self, Serving};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::record::{
-    HowToReplace, NewPlace, Paused, Placement, Pod, Record, Replace, ReplaceCause,
+    Fate, HowToReplace, NewPlace, Paused, Placement, Record, Replace, ReplaceCause, Seat,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -64,12 +64,12 @@ fn is_on(placement: &Placement, host: &Hostname) -> bool {
 
 /// The pods with a place on this agent.
 fn pods_on(record: &Record, host: &Hostname) -> Vec<PodIndex> {
-    let is_there = |pod: &Pod| {
-        let placement = pod.placement.as_ref();
+    let is_there = |seat: &Seat| {
+        let placement = seat.placement.as_ref();
         placement.is_some_and(|placement| is_on(placement, host))
     };
-    let pods = record.pods.iter().filter(|(_, pod)| is_there(pod));
-    pods.map(|(index, _)| *index).collect()
+    let seats = record.seats.iter().filter(|(_, seat)| is_there(seat));
+    seats.map(|(index, _)| index).collect()
 }
 
 fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRefusal> {
@@ -100,8 +100,8 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, Agent
 /// Notes that a host is gone for good.
 pub(crate) fn note_gone(record: &mut Record, host: &Hostname) {
     for index in pods_on(record, host) {
-        if let Some(pod) = record.pods.get_mut(&index) {
-            pod.host_gone = true;
+        if let Some(seat) = record.seats.get_mut(index) {
+            seat.note(|place| place.host_gone = true);
         }
     }
 }
@@ -109,7 +109,11 @@ pub(crate) fn note_gone(record: &mut Record, host: &Hostname) {
 /// Whether the member of a host that is gone is given up now.
 pub(crate) fn is_given_up(model: &Model, index: PodIndex) -> bool {
     let record = &model.record;
-    let Some(pod) = record.pods.get(&index).filter(|pod| pod.host_gone) else {
+    let Some(seat) = record
+        .seats
+        .get(index)
+        .filter(|seat| seat.notes().host_gone)
+    else {
         return false;
     };
     let restore = record.restore.as_ref();
@@ -118,7 +122,7 @@ pub(crate) fn is_given_up(model: &Model, index: PodIndex) -> bool {
     let (others, voters) = quorum::health_without(model, record, index);
     is_restored
         || !is_formed
-        || !pod.membership.has_vote()
+        || !seat.membership.has_vote()
         || others >= quorum::majority(voters)
 }
 
@@ -154,30 +158,29 @@ pub fn judge_drain(
 /// What has to be finished before this host is emptied. A member that leaves the host already does
 /// not count.
 fn another_at_work(record: &Record, host: &Hostname) -> Option<Cause> {
-    let at_work = |(index, pod): &(&PodIndex, &Pod)| {
-        let is_there = pod.placement.as_ref().is_some_and(|it| is_on(it, host));
-        is_on_its_way(**index, pod) && !(is_there && leaves_agent(**index, pod))
+    let at_work = |(index, seat): &(PodIndex, &Seat)| {
+        let is_there = seat.placement.as_ref().is_some_and(|it| is_on(it, host));
+        is_on_its_way(*index, seat) && !(is_there && leaves_agent(*index, seat))
     };
-    if let Some((busy, _)) = record.pods.iter().find(at_work) {
+    if let Some((busy, _)) = record.seats.iter().find(at_work) {
         return Some(Cause::JoiningOrLeaving(busy.successor()));
     }
     let mut others = record.abandoned.iter();
-    let is_needed = others.any(|old| {
-        !old.can_be_missed && !old.awaits_approval && !is_on(&old.placement, host)
-    });
+    let is_needed =
+        others.any(|old| old.fate == Fate::Keep && !is_on(&old.placement, host));
     is_needed.then_some(Cause::LastReplacement)
 }
 
 /// Whether a pod's member joins, leaves, or is to be replaced.
-fn is_on_its_way(index: PodIndex, pod: &Pod) -> bool {
-    let changes = pod.membership.joins() || pod.membership.is_lost();
-    index.is_leaving() || changes || pod.is_to_be_replaced()
+fn is_on_its_way(index: PodIndex, seat: &Seat) -> bool {
+    let changes = seat.membership.joins() || seat.membership.is_lost();
+    index.is_leaving() || changes || seat.is_to_be_replaced()
 }
 
 /// Whether a pod's member goes to another agent, or its successor does.
-fn leaves_agent(index: PodIndex, pod: &Pod) -> bool {
+fn leaves_agent(index: PodIndex, seat: &Seat) -> bool {
     let is_elsewhere = |it: &Replace| it.how.place == NewPlace::Elsewhere;
-    index.is_leaving() || pod.replace.as_ref().is_some_and(is_elsewhere)
+    index.is_leaving() || seat.duty.request().as_ref().is_some_and(is_elsewhere)
 }
 
 pub(super) const HOW_TO_DRAIN: HowToReplace = HowToReplace {
@@ -190,19 +193,19 @@ pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp
     let drained = judge_drain(model, host).unwrap_or_default();
     for (index, drained) in drained {
         let is_new = replace::judge(model, index, HOW_TO_DRAIN).is_ok();
-        let Some(pod) = model.record.pods.get_mut(&index) else {
+        let Some(seat) = model.record.seats.get_mut(index) else {
             continue;
         };
         match drained {
             Drained::Moves if !is_new => {}
-            Drained::Moves => pod.ask_to_replace(HOW_TO_DRAIN, ReplaceCause::Drain, now),
-            Drained::Stops => stop(pod, by, now),
+            Drained::Moves => seat.ask_to_replace(HOW_TO_DRAIN, ReplaceCause::Drain, now),
+            Drained::Stops => stop(seat, by, now),
         }
     }
 }
 
 /// Stops a pod until an operator resumes it.
-pub(crate) fn stop(pod: &mut Pod, by: &str, since: Timestamp) {
+pub(crate) fn stop(seat: &mut Seat, by: &str, since: Timestamp) {
     let by = by.to_owned();
-    pod.paused.get_or_insert(Paused { by, since });
+    seat.wish.paused.get_or_insert(Paused { by, since });
 }

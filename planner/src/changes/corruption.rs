@@ -32,10 +32,11 @@ pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
         .filter(|alarm| alarm.kind == AlarmKind::Corrupt);
     let named: Vec<MemberId> = corrupt.map(|alarm| alarm.member_id).collect();
     for member_id in &named {
-        let mut pods = model.record.pods.iter();
-        let pod = pods.find(|(_, pod)| pod.membership.member_id() == Some(*member_id));
-        match pod {
-            Some((index, _)) => exchange(draft, *index),
+        let mut seats = model.record.seats.iter();
+        let seat =
+            seats.find(|(_, seat)| seat.membership.member_id() == Some(*member_id));
+        match seat {
+            Some((index, _)) => exchange(draft, index),
             // Alarms of former members are cleared elsewhere.
             None if *member_id != MemberId(0) => {}
             None => {
@@ -56,8 +57,8 @@ pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
 }
 
 fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
-    let pod = draft.pod(index);
-    if pod.is_to_be_replaced() || pod.membership.enrolled().is_none() {
+    let seat = draft.seat(index);
+    if seat.is_to_be_replaced() || seat.membership.enrolled().is_none() {
         return;
     }
     let agree = others_agree(draft.model, index);
@@ -73,7 +74,7 @@ fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
         let why = Cause::CorruptAndStuck(refusal.to_string()).into();
         draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
     } else {
-        draft.pod_mut(index).exchange_asked = Some(Exchange::InPlace);
+        draft.seat_mut(index).duty.choose(Exchange::InPlace);
     }
 }
 
@@ -95,10 +96,10 @@ fn others_agree(model: &Model, index: PodIndex) -> bool {
 fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<PodIndex>> {
     let mut groups: BTreeMap<(i64, u32), Vec<PodIndex>> = BTreeMap::new();
     for (index, seen) in &round.hashes {
-        let pod = model.record.pods.get(index);
-        let is_its_own = pod.is_some_and(|pod| {
-            pod.membership.has_vote()
-                && pod.membership.member_id() == Some(seen.member_id)
+        let seat = model.record.seats.get(*index);
+        let is_its_own = seat.is_some_and(|seat| {
+            seat.membership.has_vote()
+                && seat.membership.member_id() == Some(seen.member_id)
         });
         if is_its_own {
             let group = groups

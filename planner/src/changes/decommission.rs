@@ -5,7 +5,7 @@
 use etcd_launch::PodIndex;
 
 use crate::members::{giving_up, removal};
-use crate::model::record::{Membership, Pod, Record, RestoreSource};
+use crate::model::record::{Fate, Membership, Record, RestoreSource, Seat};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -14,15 +14,13 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     /// Who has left does not leave again.
-    fn repeat(&self, _pod: &mut Pod) {}
+    fn repeat(&self, _pod: &mut Seat) {}
 }
 
 /// Pods that the target does not want. The next one to leave is first.
 pub(crate) fn surplus(record: &Record, target: &Target) -> Vec<PodIndex> {
-    let pods = record.pods.keys().rev();
-    pods.filter(|index| !target.wants(**index))
-        .copied()
-        .collect()
+    let seats = record.seats.names().rev();
+    seats.filter(|index| !target.wants(*index)).collect()
 }
 
 /// Removes pods whose member has left. If a member has voted on the volume, an operator
@@ -32,17 +30,18 @@ pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
         let source = draft.record.restore_source();
         let is_source =
             matches!(source, Some(RestoreSource::Member { pod, .. }) if *pod == index);
-        let pod = draft.pod(index);
+        let seat = draft.seat(index);
         let has_left =
-            pod.membership == Membership::Absent && !draft.has_task_to_stop(index);
+            seat.membership == Membership::Absent && !draft.has_task_to_stop(index);
         if !has_left || is_source {
             continue;
         }
-        let had_place = pod.placement.is_some();
+        let had_place = seat.placement.is_some();
         giving_up::abandon_placement(draft, index, removal::DECOMMISSIONED);
-        draft.record.pods.remove(&index);
-        if let Some(place) = draft.record.abandoned.last_mut().filter(|_| had_place) {
-            place.awaits_approval = !place.can_be_missed;
+        draft.record.seats.remove(index);
+        let left = draft.record.abandoned.last_mut();
+        if let Some(place) = left.filter(|it| had_place && it.fate == Fate::Keep) {
+            place.fate = Fate::KeepForOperator;
         }
     }
 }

@@ -207,7 +207,7 @@ fn choose(draft: &Draft<'_>, pending: &[PodIndex]) -> Option<PodIndex> {
 }
 
 fn member_id(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
-    draft.pod(index).membership.member_id()
+    draft.seat(index).membership.member_id()
 }
 
 fn wait_for(draft: &mut Draft<'_>, busy: PodIndex) {

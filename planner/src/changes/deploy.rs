@@ -5,7 +5,7 @@ use etcd_config::DeployStrategy;
 use crate::floor::plan_order;
 use crate::model::Model;
 use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
-use crate::model::record::{Pod, Record};
+use crate::model::record::{Record, Seat};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::words::WaitingReason;
@@ -27,9 +27,9 @@ impl Procedure for Plan {
         };
     }
 
-    fn repeat(&self, pod: &mut Pod) {
-        pod.deployed = false;
-        Recovery.repeat(pod);
+    fn repeat(&self, seat: &mut Seat) {
+        seat.deployed = false;
+        Recovery.repeat(seat);
     }
 
     fn strategy(&self, target: &Target) -> DeployStrategy {

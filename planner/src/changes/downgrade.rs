@@ -122,7 +122,7 @@ fn ask(draft: &mut Draft<'_>, question: Effect) -> Cause {
 /// A member's answer from after the last request to etcd.
 fn answer_to_last_question(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
     let asked: Option<Timestamp> = model.observed.membership_asked;
-    let at = model.observed.probes.get(&index)?.at;
+    let at = model.seen(index).probe.as_ref()?.at;
     quorum::fresh_answer(model, index).filter(|_| asked.is_none_or(|asked| at > asked))
 }
 

@@ -10,7 +10,7 @@ use etcd_launch::PodIndex;
 use crate::floor::stopping;
 use crate::members::newest_data;
 use crate::model::Model;
-use crate::model::record::{Pod, StopCause};
+use crate::model::record::{Seat, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
@@ -46,18 +46,18 @@ pub fn judge(model: &Model, index: PodIndex) -> Result<(), PauseRefusal> {
 }
 
 /// Lets a pod go on.
-pub(crate) fn resume(pod: &mut Pod) {
-    if !newest_data::is_compared(pod) {
-        pod.paused = None;
+pub(crate) fn resume(seat: &mut Seat) {
+    if !newest_data::is_compared(seat) {
+        seat.wish.paused = None;
     }
 }
 
 /// Stops tasks that must be launched again, because their pod was paused or resumed.
 pub(crate) fn stop_paused_and_resumed(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let pod = draft.pod(index);
-        let wanted = pod.paused.is_some();
-        if pod.running().is_some_and(|launch| launch.paused != wanted) {
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let wanted = seat.wish.paused.is_some();
+        if seat.running().is_some_and(|launch| launch.paused != wanted) {
             stopping::stop(draft, index, StopCause::Pause);
         }
     }
@@ -65,7 +65,7 @@ pub(crate) fn stop_paused_and_resumed(draft: &mut Draft<'_>) {
 
 /// The waiting reason of a paused pod.
 pub(crate) fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let pod = draft.pod(index);
-    let runs_no_etcd = pod.running().is_some_and(|launch| launch.paused);
-    newest_data::why_paused(pod).filter(|_| runs_no_etcd)
+    let seat = draft.seat(index);
+    let runs_no_etcd = seat.running().is_some_and(|launch| launch.paused);
+    newest_data::why_paused(seat).filter(|_| runs_no_etcd)
 }

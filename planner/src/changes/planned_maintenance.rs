@@ -16,7 +16,7 @@ use crate::changes::agents::{self, HOW_TO_DRAIN};
 use crate::changes::{pause, replace};
 use crate::floor::plan_order;
 use crate::model::offer::AgentFacts;
-use crate::model::record::{Pod, ReplaceCause};
+use crate::model::record::{Duty, ReplaceCause, Seat};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -30,8 +30,8 @@ const STOPS_BEFORE: Duration = Duration::from_secs(60);
 pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
     let agents = draft.model.observed.agents.iter().flatten();
     let agents: Vec<&AgentFacts> = agents.map(|(_, agent)| agent).collect();
-    for index in draft.recorded_pods() {
-        let placement = draft.pod(index).placement.as_ref();
+    for index in draft.seat_names() {
+        let placement = draft.seat(index).placement.as_ref();
         let id = placement.map(|placement| &placement.agent_id);
         // Mesos does not list an agent that is off.
         let Some(agent) = agents.iter().find(|agent| Some(&agent.id) == id) else {
@@ -51,19 +51,18 @@ pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
 
 /// Ends a pause that was made for a window.
 fn come_back(draft: &mut Draft<'_>, index: PodIndex) {
-    let pod = draft.pod_mut(index);
-    if pod.left_for.take().is_some() {
-        pod.paused = pod.paused.take().filter(|paused| paused.by != WINDOW);
-    }
+    let seat = draft.seat_mut(index);
+    seat.note(|place| place.left_for = None);
+    seat.wish.paused.take_if(|paused| paused.by == WINDOW);
 }
 
 fn may_leave(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let (record, pod) = (&draft.record, draft.pod(index));
+    let (record, seat) = (&draft.record, draft.seat(index));
     let is_being_replaced = index.is_leaving()
-        || record.pods.contains_key(&index.leaving())
-        || pod.is_to_be_replaced();
+        || record.seats.has(index.leaving())
+        || seat.is_to_be_replaced();
     let is_held = plan_order::obstacle_to_repair(record, index).is_some();
-    pod.votes() && pod.paused.is_none() && !is_being_replaced && !is_held
+    seat.votes() && seat.wish.paused.is_none() && !is_being_replaced && !is_held
 }
 
 /// Moves or stops a member, if that is possible and due. Returns whether it does.
@@ -71,23 +70,26 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
     let now = draft.now();
     let begins = agent.unavailable_from.filter(|_| !agent.is_drained);
     let begins = begins.unwrap_or_default();
-    let has_tried = draft.pod(index).left_for == Some(begins);
+    let has_tried = draft.seat(index).notes().left_for == Some(begins);
     if !has_tried && replace::judge(draft.model, index, HOW_TO_DRAIN).is_ok() {
-        draft.pod_mut(index).left_for = Some(begins);
+        draft
+            .seat_mut(index)
+            .note(|place| place.left_for = Some(begins));
         replace::ask(draft, index, HOW_TO_DRAIN, ReplaceCause::Maintenance);
         return true;
     }
     // An operator has resumed it.
-    let is_wanted_back = has_tried && draft.pod(index).not_replaced.is_none();
+    let is_wanted_back = has_tried && draft.seat(index).duty.given_up().is_none();
     let is_due = !agent.is_drained && now.plus(STOPS_BEFORE) >= begins;
     if is_wanted_back || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }
-    stop(draft.pod_mut(index), begins, now);
+    stop(draft.seat_mut(index), begins, now);
     true
 }
 
-fn stop(pod: &mut Pod, begins: Timestamp, now: Timestamp) {
-    (pod.left_for, pod.not_replaced) = (Some(begins), None);
-    agents::stop(pod, WINDOW, now);
+fn stop(seat: &mut Seat, begins: Timestamp, now: Timestamp) {
+    seat.note(|place| place.left_for = Some(begins));
+    seat.duty = Duty::Serve;
+    agents::stop(seat, WINDOW, now);
 }

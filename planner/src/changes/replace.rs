@@ -6,23 +6,20 @@
 //! | the same volume | no other agent is suitable | the old member leaves first; its data is set aside |
 //! | another volume, perhaps on the same agent | its volume is not what the target wants | the old member leaves first; its place keeps only the volume |
 //!
-//! A member that leaves last continues under another name ([`PodIndex::leaving`]), while
-//! its pod gets the new member. The old volume is kept until the new member votes and all
+//! A member that leaves last keeps its seat, while its pod gets a second one for the new
+//! member ([`Duty`]). The old volume is kept until the new member votes and all
 //! members are healthy ([`crate::places::giving_back`]).
 
+mod hand_over;
 mod judging;
 mod policy;
-mod renaming;
+mod way;
 
+pub(crate) use hand_over::hand_over;
 pub(crate) use judging::cancel;
 pub use judging::{CancelRefusal, ReplaceRefusal, judge, judge_cancel};
 pub(crate) use policy::replace_what_is_down_for_long;
-pub(crate) use renaming::rename;
 
-use judging::may_be_elsewhere;
-use renaming::last_replacement_is_finished;
-
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
@@ -32,10 +29,9 @@ use crate::floor::stopping;
 use crate::health::{alarms, member_list, quorum, quorum_loss};
 use crate::members::{giving_up, removal};
 use crate::model::record::{
-    Enrolled, Exchange, Failures, HowToReplace, Membership, NewPlace, Pod, Replace,
-    ReplaceCause, Restore, StopCause,
+    Duty, Enrolled, Exchange, Failures, HowToReplace, Membership, ReplaceCause, Restore,
+    Seat, StopCause,
 };
-use crate::places::{offers_refused, placing};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, StopWouldCostQuorum, WaitingReason};
 
@@ -54,7 +50,7 @@ pub(crate) fn ask(
     cause: ReplaceCause,
 ) {
     let now = draft.now();
-    draft.pod_mut(index).ask_to_replace(how, cause, now);
+    draft.seat_mut(index).ask_to_replace(how, cause, now);
     // Present offers are kept for the new member, which is placed in the next turn.
     draft.keeps_offers = true;
     draft.wake_in(Duration::from_secs(1));
@@ -62,31 +58,31 @@ pub(crate) fn ask(
 
 /// Does the next step of the present replacement.
 pub(crate) fn replace_members(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         if index.is_leaving() {
             leave_if_not_needed(draft, index);
             continue;
         }
-        let pod = draft.pod_mut(index);
-        if pod.placement.is_none() && pod.membership == Membership::Absent {
+        let seat = draft.seat_mut(index);
+        if seat.placement.is_none() && seat.membership == Membership::Absent {
             // It has nothing to replace, and gets a new member anyway.
-            (pod.replace, pod.exchange_asked) = (None, None);
+            seat.duty.serve();
         }
     }
-    let mut asked = draft.recorded_pods();
-    asked.retain(|index| !index.is_leaving() && draft.pod(*index).is_to_be_replaced());
+    let mut asked = draft.seat_names();
+    asked.retain(|index| !index.is_leaving() && draft.seat(*index).is_to_be_replaced());
     // A healthy voter can begin to leave only while no other member is joining.
     asked.sort_by_key(|index| {
-        let pod = draft.pod(*index);
-        let since = pod.replace.map(|replace| replace.since);
+        let seat = draft.seat(*index);
+        let since = seat.duty.request().map(|replace| replace.since);
         let is_healthy = condition(draft, *index) == Condition::Healthy;
-        (pod.exchange_asked.is_none(), is_healthy, since, *index)
+        (seat.duty.way().is_none(), is_healthy, since, *index)
     });
     let Some((busy, others)) = asked.split_first() else {
         return;
     };
-    if draft.pod(*busy).exchange_asked.is_none() {
-        choose_way(draft, *busy);
+    if let Duty::Replace(asked) = draft.seat(*busy).duty {
+        way::choose(draft, *busy, asked);
     }
     leave_first(draft, *busy);
     for index in others {
@@ -94,120 +90,20 @@ pub(crate) fn replace_members(draft: &mut Draft<'_>) {
     }
 }
 
-/// Decides where the new member goes, and whether the old one leaves first.
-fn choose_way(draft: &mut Draft<'_>, index: PodIndex) {
-    let Some(replace) = draft.pod(index).replace else {
-        return;
-    };
-    let condition = condition(draft, index);
-    if let Some(reason) = why_not_yet(draft, index, condition) {
-        draft.wait(index, reason);
-        draft.wake_in(Duration::from_secs(1));
-        // The search for another agent begins when the member's turn comes.
-        let now = draft.now();
-        let is_old = now.since(replace.since) > LOOKS_ELSEWHERE_FOR / 2;
-        if is_old && condition != Condition::Unknown {
-            draft.pod_mut(index).replace = Some(Replace {
-                since: now,
-                ..replace
-            });
-        }
-        return;
-    }
-    let is_alone = quorum::voters(&draft.record) == [index];
-    let place = replace.how.place;
-    let is_healthy = condition == Condition::Healthy;
-    let leaves_first = !is_alone && (replace.how.force || !is_healthy);
-    let elsewhere = place != NewPlace::InPlace
-        && may_be_elsewhere(draft.model, &draft.record, index, leaves_first);
-    if elsewhere && !is_healthy && !is_alone {
-        return decide(draft, index, Exchange::LeaveFirst);
-    }
-    let placement = draft.pod(index).placement.as_ref();
-    let keeps_volume = placement.is_some_and(|it| draft.model.suits_place(it));
-    let may_stay = !is_alone && place != NewPlace::Elsewhere;
-    let mut refusals = BTreeMap::new();
-    if elsewhere {
-        match placing::could_move(draft, index, leaves_first) {
-            Ok(()) if leaves_first => return decide(draft, index, Exchange::LeaveFirst),
-            Ok(()) => return decide(draft, index, Exchange::JoinFirst),
-            Err(found) => refusals.extend(found),
-        }
-    }
-    // The new member gets another volume on the same agent.
-    let until = replace.since.plus(LOOKS_ELSEWHERE_FOR);
-    let (could_stay, awaited_until) = match placing::could_stay(draft, index) {
-        _ if keeps_volume || !may_stay => (false, until),
-        Ok(()) => (true, until),
-        // The pod's agent has made no offer in this turn.
-        Err(found) if found.is_empty() => (false, until.plus(LOOKS_ELSEWHERE_FOR)),
-        Err(found) => {
-            refusals.extend(found);
-            (false, until)
-        }
-    };
-    let refusals = offers_refused::explained(draft, &refusals);
-    let is_awaited = elsewhere || may_stay && !keeps_volume && !could_stay;
-    if is_awaited && draft.now() < awaited_until {
-        draft.wait(index, WaitingReason::LookingElsewhere { until, refusals });
-        draft.wake_at(until);
-    } else if !is_healthy && !is_there(draft, index) {
-        let hostname = draft.pod(index).hostname();
-        draft.wait(index, WaitingReason::NoAgentLeft { hostname });
-    } else if may_stay && keeps_volume {
-        decide(draft, index, Exchange::InPlace);
-    } else if could_stay {
-        decide(draft, index, Exchange::LeaveFirst);
-    } else {
-        let why = WaitingReason::OffersRefused(refusals);
-        give_up(draft, index, &why.to_string());
-    }
-}
-
-/// Why the way is not chosen yet. A dead member does not wait for the last replacement to finish,
-/// which may even need its successor. `leave_first` reports when the replacement can begin.
-fn why_not_yet(
-    draft: &Draft<'_>,
-    index: PodIndex,
-    condition: Condition,
-) -> Option<WaitingReason> {
-    if condition == Condition::Unknown {
-        return Some(WaitingReason::Reconciling);
-    }
-    let is_down = condition == Condition::Down;
-    let busy = another_at_work(draft, index, condition);
-    if busy.is_some() || !is_down && !last_replacement_is_finished(&draft.record) {
-        return Some(why_it_waits(busy));
-    }
-    let why = member_list::unsettled(draft).filter(|_| !is_down)?;
-    Some(WaitingReason::MembershipUnsettled { why })
-}
-
-fn decide(draft: &mut Draft<'_>, index: PodIndex, way: Exchange) {
-    draft.pod_mut(index).exchange_asked = Some(way);
-    // Present offers are kept for the new member, which is placed in the next turn.
-    draft.keeps_offers |= way != Exchange::InPlace;
-    draft.wake_in(Duration::from_secs(1));
-}
-
 /// Drops the request. The old member continues.
 fn give_up(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     let now = draft.now();
     let can_stop = pause::judge(draft.model, index).is_ok();
-    let pod = draft.pod_mut(index);
-    let cause = pod.replace.take().map(|replace| replace.cause);
-    pod.updating = None;
+    let seat = draft.seat_mut(index);
+    let cause = std::mem::take(&mut seat.duty)
+        .request()
+        .map(|replace| replace.cause);
+    seat.wish.updating = None;
     if cause == Some(ReplaceCause::Drain) && can_stop {
-        agents::stop(pod, "`agent drain`", now);
+        agents::stop(seat, "`agent drain`", now);
     } else {
-        pod.not_replaced = Some(format!("{why}. Add an agent, and try again"));
+        seat.duty = Duty::ServeOn(format!("{why}. Add an agent, and try again"));
     }
-}
-
-/// Whether a pod's agent can stop its task, or offers its volume.
-fn is_there(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let is_offered = draft.volumes_seen.get(&index).is_some_and(|it| it.present);
-    draft.has_task_to_stop(index) || !draft.pod(index).runs() && is_offered
 }
 
 /// The state of a member as far as a replacement needs it.
@@ -227,13 +123,14 @@ fn condition(draft: &Draft<'_>, index: PodIndex) -> Condition {
         return Condition::Healthy;
     }
     let answer = quorum::fresh_answer(model, index);
-    if !draft.pod(index).membership.has_vote() || answer.is_some_and(alarms::is_corrupt) {
+    if !draft.seat(index).membership.has_vote() || answer.is_some_and(alarms::is_corrupt)
+    {
         // The other members do not need it for quorum.
         return Condition::Down;
     }
     let is_silent = quorum::is_silent(draft, index, quorum::SILENT_IS_REPLACED_AFTER);
     let is_known = model.task(index).is_some();
-    match !draft.pod(index).runs() || !draft.is_reachable(index) || is_known && is_silent
+    match !draft.seat(index).runs() || !draft.is_reachable(index) || is_known && is_silent
     {
         true => Condition::Down,
         false => Condition::Unknown,
@@ -252,11 +149,11 @@ fn why_it_waits(busy: Option<PodIndex>) -> WaitingReason {
 /// Lets a member leave before its successor has joined. It is down, or its successor
 /// needs its volume, or the operator wants it.
 fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
-    let Some(how) = draft.pod(index).exchange_asked else {
+    let Some(how) = draft.seat(index).duty.way() else {
         return;
     };
     if !is_told_to_leave(draft, index) {
-        if draft.pod(index).membership.is_learner()
+        if draft.seat(index).membership.is_learner()
             && !member_list::is_proven_learner(draft, index)
         {
             let why = Cause::LearnerUnconfirmed(index);
@@ -268,7 +165,7 @@ fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
         let busy = another_at_work(draft, index, condition);
         let reason = match condition {
             _ if busy.is_some() => Some(why_it_waits(busy)),
-            // `rename` begins this when events are applied.
+            // `hand_over` begins this when events are applied.
             Condition::Healthy if how == Exchange::JoinFirst => {
                 let why = Cause::NewMemberJoins;
                 Some(WaitingReason::MembershipUnsettled { why })
@@ -284,17 +181,14 @@ fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
             // The resources that were found for its successor may be gone by then, and a member
             // that is down may go first.
             let may_change = how == Exchange::LeaveFirst || busy.is_some();
-            let pod = draft.pod_mut(index);
-            if condition == Condition::Healthy && may_change && pod.replace.is_some() {
-                pod.exchange_asked = None;
+            if condition == Condition::Healthy && may_change {
+                draft.seat_mut(index).duty.choose_again();
             }
             return;
         }
     }
     if leave(draft, index, how) {
-        let pod = draft.pod_mut(index);
-        pod.exchange_asked = None;
-        pod.replace = None;
+        draft.seat_mut(index).duty.serve();
     }
 }
 
@@ -303,12 +197,12 @@ fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
 /// voter is down.
 fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
     let successor = index.successor();
-    match draft.pod(index).membership {
+    match draft.seat(index).membership {
         Membership::Absent if !draft.has_task_to_stop(index) => {
             // The member has left the cluster. Its place is kept as an old place.
-            let why = why_replaced(draft.pod(index));
+            let why = why_replaced(draft.seat(index));
             giving_up::abandon_placement(draft, index, why);
-            draft.record.pods.remove(&index);
+            draft.record.seats.remove(index);
             return;
         }
         Membership::Absent | Membership::Lost { .. } => return,
@@ -317,32 +211,32 @@ fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
     if removal::has_been_succeeded(draft, index) {
         return;
     }
-    if draft.pod(index).stays {
+    if draft.seat(index).duty.stays() {
         send_away(draft, successor);
     }
-    let new = draft.record.pods.get(&successor);
+    let new = draft.record.seats.get(successor);
     let has_failed = new.is_some_and(|new| {
         let is_late = |since| draft.now().since(since) >= DOWN_LEAVES_FIRST_AFTER;
-        new.votes() && new.down_since.is_some_and(is_late) && new.exchange_asked.is_none()
+        new.votes() && new.down_since.is_some_and(is_late) && new.duty.way().is_none()
     });
     if has_failed {
         // The successor votes but is down. It leaves, and the old member gets its pod
         // back.
-        draft.pod_mut(successor).exchange_asked = Some(Exchange::LeaveFirst);
+        draft.seat_mut(successor).duty.choose(Exchange::LeaveFirst);
     }
-    let new = draft.record.pods.get(&successor);
+    let new = draft.record.seats.get(successor);
     let can_join = new.is_some_and(|it| it.placement.is_some() && !it.membership.joins());
-    let down_since = draft.pod(index).down_since;
+    let down_since = draft.seat(index).down_since;
     let is_down_for_long = down_since
         .is_some_and(|since| draft.now().since(since) >= DOWN_LEAVES_FIRST_AFTER);
     let makes_way = is_down_for_long && can_join;
-    if !draft.pod(index).stays && (makes_way || is_told_to_leave(draft, index)) {
+    if !draft.seat(index).duty.stays() && (makes_way || is_told_to_leave(draft, index)) {
         leave(draft, index, Exchange::LeaveFirst);
     }
     if quorum::is_healthy_voter_seen(draft.model, index) {
-        let why = if draft.pod(index).stays {
+        let why = if draft.seat(index).duty.stays() {
             Cause::Leaving(successor)
-        } else if draft.record.pods.get(&successor).is_some_and(Pod::votes) {
+        } else if draft.record.seats.get(successor).is_some_and(Seat::votes) {
             Cause::Unproved(successor)
         } else {
             Cause::SuccessorJoins(successor)
@@ -353,15 +247,15 @@ fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
 
 /// Removes the successor, because the old member stays.
 fn send_away(draft: &mut Draft<'_>, successor: PodIndex) {
-    let Some(pod) = draft.record.pods.get(&successor) else {
+    let Some(seat) = draft.record.seats.get(successor) else {
         return;
     };
-    if pod.votes() {
+    if seat.votes() {
         // A healthy one is removed while it runs.
         if !removal::is_not_needed(draft, successor) {
             leave(draft, successor, Exchange::LeaveFirst);
         }
-    } else if pod.membership.is_learner()
+    } else if seat.membership.is_learner()
         && member_list::is_proven_learner(draft, successor)
     {
         if draft.has_task_to_stop(successor) {
@@ -383,8 +277,7 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
             voters: 1,
         };
         draft.wait(index, cost.into());
-        if !index.is_leaving() && draft.pod(index).replace.is_some() {
-            draft.pod_mut(index).exchange_asked = None;
+        if !index.is_leaving() && draft.seat(index).duty.request().is_some() {
             give_up(draft, index, "it has become the only voter");
         }
         return false;
@@ -393,40 +286,40 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
         stopping::stop(draft, index, StopCause::Replace);
         return false;
     }
-    if draft.pod(index).runs() && how == Exchange::InPlace {
+    if draft.seat(index).runs() && how == Exchange::InPlace {
         // The volume is in use until the task has ended. Another agent may be suitable.
-        let hostname = draft.pod(index).hostname();
+        let hostname = draft.seat(index).hostname();
         draft.wait(index, WaitingReason::NoAgentLeft { hostname });
-        let pod = draft.pod_mut(index);
-        if pod.replace.is_some() {
-            pod.exchange_asked = None;
-        }
+        draft.seat_mut(index).duty.choose_again();
         return false;
     }
     // A member on an unreachable agent cannot be stopped, but it can be removed, and the
     // others then ignore it. If its agent returns, its task is killed.
     if let Err(cost) = quorum::may_stop(draft.model, &draft.record, index)
-        && draft.pod(index).membership.has_vote()
+        && draft.seat(index).membership.has_vote()
     {
         draft.wait(index, cost.into());
         return false;
     }
-    let why = why_replaced(draft.pod(index));
-    let pod = draft.pod_mut(index);
-    let stays_on_volume = how == Exchange::InPlace && pod.replace.is_some();
-    pod.may_return = pod
+    let why = why_replaced(draft.seat(index));
+    let seat = draft.seat_mut(index);
+    let stays_on_volume = how == Exchange::InPlace && seat.duty.request().is_some();
+    let returns = seat
         .membership
         .enrolled()
         .filter(|_| stays_on_volume)
         .cloned();
-    pod.launch = None;
-    pod.down_since = None;
-    pod.failures = Failures::default();
+    seat.launch = None;
+    seat.down_since = None;
+    seat.failures = Failures::default();
     if how != Exchange::InPlace {
         giving_up::abandon_placement(draft, index, why);
         look_again_for_successor(draft, index);
     }
     giving_up::lose_member(draft, index, why);
+    if let Membership::Lost { may_return, .. } = &mut draft.seat_mut(index).membership {
+        *may_return = returns;
+    }
     true
 }
 
@@ -445,19 +338,18 @@ pub(crate) fn take_back(draft: &mut Draft<'_>) {
     let is_member = |it: &Enrolled| {
         members.is_none_or(|all| all.iter().any(|seen| seen.member_id == it.member_id))
     };
-    for index in draft.recorded_pods() {
-        let pod = draft.pod_mut(index);
-        let own_id = pod
-            .membership
-            .member_id()
-            .filter(|_| pod.membership.is_lost());
-        let returns = pod
-            .may_return
-            .take_if(|it| Some(it.member_id) == own_id && is_member(it));
-        if let Some(enrolled) = returns {
-            pod.membership = Membership::Voter(enrolled);
+    for index in draft.seat_names() {
+        let seat = draft.seat_mut(index);
+        if let Membership::Lost {
+            may_return: Some(enrolled),
+            ..
+        } = &seat.membership
+            && seat.placement.is_some()
+            && is_member(enrolled)
+        {
+            seat.membership = Membership::Voter(enrolled.clone());
             let why = "the other members lost their quorum meanwhile. Try again";
-            pod.not_replaced = Some(why.to_owned());
+            seat.duty = Duty::ServeOn(why.to_owned());
         }
     }
 }
@@ -466,24 +358,23 @@ pub(crate) fn take_back(draft: &mut Draft<'_>) {
 /// time again.
 fn look_again_for_successor(draft: &mut Draft<'_>, successor: PodIndex) {
     let now = draft.now();
-    if let Some(old) = draft.record.pods.get_mut(&successor.leaving()) {
-        old.leaving_since = Some(now);
-        if let Some(replace) = &mut old.replace {
-            replace.since = now;
-        }
+    if let Some(old) = draft.record.seats.get_mut(successor.leaving())
+        && let Duty::HandOver(asked, since) = &mut old.duty
+    {
+        (asked.since, *since) = (now, now);
     }
 }
 
 /// The reason as operators see it. Stuck learners and members with damaged data are
 /// replaced without a request.
-fn why_replaced(pod: &Pod) -> &'static str {
-    let replace = pod.replace.as_ref();
+fn why_replaced(seat: &Seat) -> &'static str {
+    let replace = seat.duty.request();
     replace.map_or("its data is built anew", |replace| replace.cause.as_str())
 }
 
 /// Whether the member's task was told to stop for the replacement.
 fn is_told_to_leave(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let launch = draft.pod(index).launch.as_ref();
+    let launch = draft.seat(index).launch.as_ref();
     launch.is_some_and(|launch| launch.stop_asked == Some(StopCause::Replace))
 }
 
@@ -494,11 +385,11 @@ fn another_at_work(
     index: PodIndex,
     condition: Condition,
 ) -> Option<PodIndex> {
-    let mut pods = draft.record.pods.iter();
-    let at_work = |(other, pod): &(&PodIndex, &Pod)| {
-        let joins = other.is_leaving() || pod.membership.joins();
+    let mut seats = draft.record.seats.iter();
+    let at_work = |(other, seat): &(PodIndex, &Seat)| {
+        let joins = other.is_leaving() || seat.membership.joins();
         let waits_for_joining = condition != Condition::Down;
-        **other != index && (pod.membership.is_lost() || waits_for_joining && joins)
+        *other != index && (seat.membership.is_lost() || waits_for_joining && joins)
     };
-    pods.find(at_work).map(|(other, _)| *other)
+    seats.find(at_work).map(|(other, _)| other)
 }

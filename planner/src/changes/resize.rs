@@ -17,7 +17,7 @@ use crate::changes::replace;
 use crate::health::quorum;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
-use crate::model::record::{HowToReplace, Pod, Resize, ResizeStage};
+use crate::model::record::{HowToReplace, Resize, ResizeStage, Seat};
 use crate::model::target::Needs;
 use crate::places::{amounts, offers_refused, placing};
 use crate::turn::draft::Draft;
@@ -39,8 +39,9 @@ enum Room {
     Unknown,
 }
 
-fn room(draft: &Draft<'_>, pod: &Pod, lacking: &Bundle) -> Room {
-    let (Some(session), Some(placement)) = (draft.model.session(), &pod.placement) else {
+fn room(draft: &Draft<'_>, seat: &Seat, lacking: &Bundle) -> Room {
+    let (Some(session), Some(placement)) = (draft.model.session(), &seat.placement)
+    else {
         return Room::Unknown;
     };
     let OfferStream::Flowing { begun, .. } = session.offers else {
@@ -55,7 +56,7 @@ fn room(draft: &Draft<'_>, pod: &Pod, lacking: &Bundle) -> Room {
     match seen.filter(is_fresh) {
         Some(seen) => {
             let lacking =
-                lacking.without(&amounts::extra(pod, &seen.reserved, seen.has_volume));
+                lacking.without(&amounts::extra(seat, &seen.reserved, seen.has_volume));
             if seen.free.covers(&lacking) {
                 Room::Enough
             } else {
@@ -69,8 +70,9 @@ fn room(draft: &Draft<'_>, pod: &Pod, lacking: &Bundle) -> Room {
 
 /// A member that is down is restarted first, with the resources that it has.
 fn restarts_before_resize(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let pod = draft.pod(index);
-    let has_recipe = pod.recipe.as_ref() == Some(&draft.model.target.recipe_for(pod));
+    let seat = draft.seat(index);
+    let has_recipe =
+        seat.wish.recipe.as_ref() == Some(&draft.model.target.recipe_for(seat));
     !has_recipe && !quorum::is_healthy_voter_seen(draft.model, index)
 }
 
@@ -81,7 +83,7 @@ fn without_room(
     lacking: &Bundle,
     free: Option<&Bundle>,
 ) -> Result<(), WaitingReason> {
-    let hostname = hostname(draft.pod(index));
+    let hostname = hostname(draft.seat(index));
     let wanted = lacking.to_string();
     let lacking = lacking
         .without(free.unwrap_or(&Bundle::default()))
@@ -108,20 +110,20 @@ fn without_room(
     })
 }
 
-fn hostname(pod: &Pod) -> Hostname {
-    pod.hostname().unwrap_or_else(Hostname::unknown)
+fn hostname(seat: &Seat) -> Hostname {
+    seat.hostname().unwrap_or_else(Hostname::unknown)
 }
 
 /// Why the update skips this member: its agent cannot provide the new amounts.
 pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let pod = draft.pod(index);
-    let to = amounts::wanted(draft.model, pod)?;
-    let placement = pod.placement.as_ref()?;
+    let seat = draft.seat(index);
+    let to = amounts::wanted(draft.model, seat)?;
+    let placement = seat.placement.as_ref()?;
     let lacking = amounts::lacking(placement, &to);
     match &placement.resize {
         Some(resize) if resize.to == to => match &resize.stage {
             ResizeStage::Refused { until, why } if *until > draft.now() => {
-                let (hostname, why) = (hostname(pod), why.clone());
+                let (hostname, why) = (hostname(seat), why.clone());
                 return Some(WaitingReason::GrowthRefused { hostname, why });
             }
             ResizeStage::Refused { .. } => {}
@@ -134,7 +136,7 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
     if lacking.is_empty() || restarts_before_resize(draft, index) {
         return None;
     }
-    match room(draft, pod, &lacking) {
+    match room(draft, seat, &lacking) {
         Room::TooLittle(free) => {
             without_room(draft, index, &lacking, free.as_ref()).err()
         }
@@ -154,13 +156,14 @@ pub(crate) enum Next {
 
 /// Reserves the missing resources while the member continues to run.
 pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
-    let pod = draft.pod(index);
-    let (Some(to), Some(placement)) = (amounts::wanted(draft.model, pod), &pod.placement)
+    let seat = draft.seat(index);
+    let (Some(to), Some(placement)) =
+        (amounts::wanted(draft.model, seat), &seat.placement)
     else {
         return Next::Restart;
     };
     let lacking = amounts::lacking(placement, &to);
-    let hostname = hostname(pod);
+    let hostname = hostname(seat);
     let stage = placement.resize.as_ref().filter(|resize| resize.to == to);
     match stage.map(|resize| &resize.stage) {
         Some(ResizeStage::Asked(_)) => {
@@ -173,7 +176,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
     if lacking.is_empty() || restarts_before_resize(draft, index) {
         return Next::Restart;
     }
-    match room(draft, pod, &lacking) {
+    match room(draft, seat, &lacking) {
         Room::Enough => ask(draft, index, to),
         Room::Unknown => Next::Wait(WaitingReason::RoomUnknown { hostname }),
         Room::TooLittle(free) => {
@@ -189,9 +192,9 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
 /// before the call is sent.
 fn ask(draft: &mut Draft<'_>, index: PodIndex, to: Needs) -> Next {
     let now = draft.now();
-    let pod = draft.pod(index);
-    let hostname = hostname(pod);
-    let Some(placement) = pod.placement.clone() else {
+    let seat = draft.seat(index);
+    let hostname = hostname(seat);
+    let Some(placement) = seat.placement.clone() else {
         return Next::Restart;
     };
     let lacking = amounts::lacking(&placement, &to);
@@ -199,7 +202,7 @@ fn ask(draft: &mut Draft<'_>, index: PodIndex, to: Needs) -> Next {
     let found = offers.into_iter().find_map(|offer| {
         let seen = RoomSeen::of(offer, &placement)?;
         let lacking =
-            lacking.without(&amounts::extra(pod, &seen.reserved, seen.has_volume));
+            lacking.without(&amounts::extra(seat, &seen.reserved, seen.has_volume));
         let is_there = seen.free.covers(&lacking);
         (is_there && !draft.accept_in_flight(index)).then_some((offer, lacking))
     });

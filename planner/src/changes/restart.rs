@@ -31,13 +31,13 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
     }
     forget_restarts_of_stopped_pods(draft);
     let asked: Vec<PodIndex> = draft
-        .recorded_pods()
+        .seat_names()
         .into_iter()
-        .filter(|index| draft.pod(*index).restart_asked)
+        .filter(|index| draft.seat(*index).wish.restart_asked)
         .collect();
     let asked = without_held(draft, asked);
     let mut all = asked.iter().copied();
-    let begun = all.find(|index| draft.pod(*index).is_told_to_stop());
+    let begun = all.find(|index| draft.seat(*index).is_told_to_stop());
     let Some(chosen) = begun.or_else(|| asked.first().copied()) else {
         return;
     };
@@ -54,8 +54,8 @@ fn without_held(draft: &mut Draft<'_>, asked: Vec<PodIndex>) -> Vec<PodIndex> {
     asked
         .into_iter()
         .filter(|index| {
-            let pod = draft.pod(*index);
-            if pod.is_told_to_stop() || pod.deployed {
+            let seat = draft.seat(*index);
+            if seat.is_told_to_stop() || seat.deployed {
                 return true;
             }
             let Some(reason) = plan_order::obstacle_to_repair(&draft.record, *index)
@@ -70,11 +70,11 @@ fn without_held(draft: &mut Draft<'_>, asked: Vec<PodIndex>) -> Vec<PodIndex> {
 
 /// A pod without a running task needs no stop. It is launched again without back-off.
 fn forget_restarts_of_stopped_pods(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let pod = draft.pod_mut(index);
-        if pod.restart_asked && !pod.runs() {
-            pod.restart_asked = false;
-            pod.failures = Failures::default();
+    for index in draft.seat_names() {
+        let seat = draft.seat_mut(index);
+        if seat.wish.restart_asked && !seat.runs() {
+            seat.wish.restart_asked = false;
+            seat.failures = Failures::default();
         }
     }
 }

@@ -32,7 +32,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::DiskRoom;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::record::{
-    Cluster, Failures, Pod, Record, Restore, RestoreSource, RestoreStage,
+    Cluster, Failures, Record, Restore, RestoreSource, RestoreStage, Seat,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -162,7 +162,7 @@ pub(crate) fn cancel(record: &mut Record) -> bool {
         .source()
         .is_some_and(|it| restore.before.contains(it));
     // The data from before may not be usable, either. Then it is the turn of another member's.
-    let has_failed = record.pods.values().any(|pod| pod.failures.in_a_row > 0);
+    let has_failed = record.seats.values().any(|seat| seat.failures.in_a_row > 0);
     let is_final = is_from_before && !has_failed;
     let Some(from) = next_source(record, &restore).filter(|_| !is_final) else {
         return false;
@@ -185,8 +185,8 @@ fn next_source(record: &Record, restore: &Restore) -> Option<RestoreSource> {
         RestoreSource::Backup { .. } => true,
         // It deletes its old data when the new cluster has formed.
         RestoreSource::Member { pod, .. } => {
-            let pod = record.pods.get(pod);
-            pod.is_some_and(|pod| pod.placement.is_some())
+            let pod = record.seats.get(*pod);
+            pod.is_some_and(|seat| seat.placement.is_some())
         }
     };
     let mut others = restore
@@ -268,34 +268,33 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
         return;
     };
     let is_over =
-        |since: Option<&Timestamp>| since.is_some_and(|it| now >= it.plus(after));
+        |since: Option<Timestamp>| since.is_some_and(|it| now >= it.plus(after));
     // Others may come back with newer data.
-    let has_data = |pod: &&Pod| pod.votes() && !pod.host_gone;
-    let with_data = draft.record.pods.values().filter(has_data).count();
+    let has_data = |seat: &&Seat| seat.votes() && !seat.notes().host_gone;
+    let with_data = draft.record.seats.values().filter(has_data).count();
     let voters = quorum::voters(&draft.record).len();
     let can_return = with_data >= quorum::majority(voters);
-    if can_return || !is_over(model.observed.without_quorum_since.as_ref()) {
+    if can_return || !is_over(model.observed.without_quorum_since) {
         return;
     }
-    let pods = draft.record.pods.keys().copied();
+    let seats = draft.record.seats.names();
     // An etcd that was started without a quorum never answers. Its log tells that it stands still.
     let stands_since = |index: &PodIndex| {
-        let answering = model.observed.answering_since.get(index);
+        let answering = model.seen(*index).answering_since;
         let log = || {
             model
-                .observed
+                .seen(*index)
                 .disk_room
-                .get(index)
                 .filter(|it| it.log_end.is_some())
         };
-        answering.or_else(|| log().map(|it| &it.log_since))
+        answering.or_else(|| log().map(|it| it.log_since))
     };
-    let left = pods
+    let left = seats
         .filter(|index| is_over(stands_since(index)))
         .filter(|index| judge_member(model, *index, &[]).is_ok());
     let left: Vec<PodIndex> = left.collect();
     let end = |index: &PodIndex| {
-        let end = model.observed.disk_room.get(index)?.log_end?;
+        let end = model.seen(*index).disk_room?.log_end?;
         Some((end.term, end.index))
     };
     let knows_all = left.iter().all(|index| end(index).is_some());
@@ -304,9 +303,9 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
         let end = end(index).filter(|_| knows_all);
         Reverse((end, answer.map(|answer| answer.raft_index)))
     });
-    if let Some(pod) = newest {
+    if let Some(seat) = newest {
         let by = "service.reseed_after".to_owned();
-        ask_member(&mut draft.record, pod, Vec::new(), by, now);
+        ask_member(&mut draft.record, seat, Vec::new(), by, now);
     }
 }
 
@@ -347,9 +346,9 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
 /// No host has to be brought back if no member has data there.
 fn explain_total_loss(draft: &mut Draft<'_>) {
     let record = &draft.record;
-    let mut pods = record.pods.values();
-    let has_lost_all =
-        pods.any(|pod| pod.membership.is_lost()) && !record.pods.values().any(Pod::votes);
+    let mut seats = record.seats.values();
+    let has_lost_all = seats.any(|seat| seat.membership.is_lost())
+        && !record.seats.values().any(Seat::votes);
     let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
     if has_lost_all && !is_restored && record.cluster.is_formed() {
         let what = "the data of all members is lost. Go back to the newest backup with \
@@ -371,13 +370,13 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
     if !is_forming || !is_backup {
         return None;
     }
-    let pods = draft.record.pods.iter();
+    let seats = draft.record.seats.iter();
     let founders =
-        pods.filter_map(|(index, pod)| Some((index, pod.membership.enrolled()?)));
+        seats.filter_map(|(index, seat)| Some((index, seat.membership.enrolled()?)));
     let (started, others): (Vec<_>, Vec<_>) = founders.partition(|(_, it)| it.started);
     let majority = quorum::majority(started.len() + others.len());
     let failing = others.iter().filter_map(|(index, _)| {
-        let why = recipe::failing(draft, **index)?;
+        let why = recipe::failing(draft, *index)?;
         Some(format!("{index}: {why}"))
     });
     let failing: Vec<String> = failing.collect();
@@ -402,8 +401,8 @@ fn choose_other_source(draft: &mut Draft<'_>, mut restore: Restore) {
         return;
     };
     let index = *pod;
-    let pod = draft.record.pods.get(&index);
-    if pod.is_some_and(|pod| pod.placement.is_some()) {
+    let pod = draft.record.seats.get(index);
+    if pod.is_some_and(|seat| seat.placement.is_some()) {
         return;
     }
     restore.stage = match next_source(&draft.record, &restore) {
@@ -424,8 +423,8 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     else {
         return;
     };
-    let mut running = draft.record.pods.iter().filter(|(_, pod)| pod.runs());
-    if running.any(|(index, _)| draft.model.task(*index).is_none()) {
+    let is_unknown = |seat: &Seat| seat.runs() && draft.model.task(seat.name()).is_none();
+    if draft.record.seats.values().any(is_unknown) {
         // Mesos will tell.
         return;
     }
@@ -442,7 +441,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         let why = format!("{} is restored", restore.what);
         let incarnation = old;
         draft.record.cluster = Cluster::Abandoning { incarnation, why };
-        for pod in draft.record.pods.values_mut() {
+        for pod in draft.record.seats.values_mut() {
             pod.failures = Failures::default();
         }
     }
@@ -467,7 +466,8 @@ fn why_no_room(model: &Model, restore: &Restore) -> Option<String> {
     if restore.deletes_old {
         return None;
     }
-    let mut rooms = model.observed.disk_room.iter();
+    let rooms = model.seen_of_all(|seen| seen.disk_room);
+    let mut rooms = rooms.iter();
     match restore.source()? {
         RestoreSource::Backup { bytes, .. } => {
             let (pod, room) = rooms.find(|(_, room)| room.snapshot_bytes < *bytes)?;
@@ -498,17 +498,15 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
     // Pods that leave the service are forgotten when their members have stopped.
     let stays =
         |index: &PodIndex| !index.is_leaving() && draft.model.target.wants(*index);
-    let pods = draft
-        .record
-        .pods
-        .iter()
-        .filter(|(index, pod)| stays(index) && pod.paused.is_none() && pod.votes());
+    let pods = draft.record.seats.iter().filter(|(index, seat)| {
+        stays(index) && seat.wish.paused.is_none() && seat.votes()
+    });
     let mut found: Vec<_> = pods
         .filter_map(|(pod, _)| {
-            let answer = quorum::fresh_answer(draft.model, *pod);
+            let answer = quorum::fresh_answer(draft.model, pod);
             let answer = answer.filter(|answer| !alarms::is_corrupt(answer))?;
-            let identity = draft.record.superseded_identity_of(*pod)?;
-            Some((answer.raft_applied_index, *pod, identity))
+            let identity = draft.record.superseded_identity_of(pod)?;
+            Some((answer.raft_applied_index, pod, identity))
         })
         .collect();
     found.sort_by_key(|(applied, pod, _)| std::cmp::Reverse((*applied, *pod)));

@@ -3,7 +3,7 @@
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{Pod, Record, RollingRestart};
+use crate::model::record::{Record, RollingRestart, Seat};
 use crate::procedure::Procedure;
 
 pub(crate) struct Plan;
@@ -13,10 +13,10 @@ impl Procedure for Plan {
         record.rolling_restart.is_none()
     }
 
-    fn is_due(&self, _: &Model, record: &Record, pod: &Pod) -> bool {
+    fn is_due(&self, _: &Model, record: &Record, seat: &Seat) -> bool {
         let restart = record.rolling_restart.as_ref();
         let restart = restart.filter(|restart| !restart.is_complete);
-        let mut launches = restart.zip(pod.running()).into_iter();
+        let mut launches = restart.zip(seat.running()).into_iter();
         launches.any(|(restart, launch)| launch.issued < restart.since)
     }
 

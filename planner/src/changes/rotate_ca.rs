@@ -19,7 +19,7 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::record::{Authority, Pod, Record, Rotation, RotationStage};
+use crate::model::record::{Authority, Record, Rotation, RotationStage, Seat};
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -36,11 +36,11 @@ impl Procedure for Plan {
         record.authority == Authority::default()
     }
 
-    fn is_due(&self, _: &Model, record: &Record, pod: &Pod) -> bool {
+    fn is_due(&self, _: &Model, record: &Record, seat: &Seat) -> bool {
         let rotation = record.authority.rotation.as_ref();
         rotation.is_some_and(|rotation| {
             rotation.stage != RotationStage::Renew
-                && pod.running().is_some_and(|it| it.issued < rotation.since)
+                && seat.running().is_some_and(|it| it.issued < rotation.since)
         })
     }
 
@@ -51,9 +51,9 @@ impl Procedure for Plan {
     /// The new authority is in use, and clients need it before the old one is forgotten.
     fn awaits(&self, model: &Model, record: &Record) -> Option<WaitingReason> {
         let rotation = record.authority.rotation.as_ref();
-        let mut pods = record.pods.iter();
+        let mut seats = record.seats.iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)
-            && pods.all(|(index, pod)| !has_old_certificate(model, *index, pod));
+            && seats.all(|(index, pod)| !has_old_certificate(model, index, pod));
         is_renewed.then_some(WaitingReason::ClientsRenew)
     }
 
@@ -123,12 +123,13 @@ pub fn next_authorities(model: &Model, command: &PlanCommand) -> Option<Authorit
 
 /// Whether a member with TLS is not known to use a certificate of the new authority for its
 /// peers.
-fn has_old_certificate(model: &Model, index: PodIndex, pod: &Pod) -> bool {
-    let has_some = pod
+fn has_old_certificate(model: &Model, index: PodIndex, seat: &Seat) -> bool {
+    let has_some = seat
+        .wish
         .recipe
         .as_ref()
         .is_some_and(|it| it.tls.has_certificates());
-    let seen = model.observed.certificates.get(&index);
+    let seen = model.seen(index).certificates.as_ref();
     let peers = seen.and_then(|seen| seen.peers.as_ref());
     let next = model.record.authority.number + 1;
     has_some && peers.and_then(|seen| seen.authority) != Some(next)
@@ -144,10 +145,10 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
         return;
     }
     let is_ready = |index: &PodIndex| {
-        !Plan.is_due(draft.model, &draft.record, draft.pod(*index))
+        !Plan.is_due(draft.model, &draft.record, draft.seat(*index))
             && member_list::is_settled(draft, *index)
     };
-    if !draft.recorded_pods().iter().all(is_ready) {
+    if !draft.seat_names().iter().all(is_ready) {
         return;
     }
     let now = draft.now();
@@ -163,13 +164,13 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
 
 /// Has executors ask for new certificates until their members use them.
 fn renew_certificates(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let pod = draft.pod(index);
-        let Some(launch) = pod.running() else {
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let Some(launch) = seat.running() else {
             continue;
         };
-        let asked = draft.model.observed.renewals_asked.get(&index).copied();
-        let is_old = has_old_certificate(draft.model, index, pod);
+        let asked = draft.model.seen(index).renewal_asked;
+        let is_old = has_old_certificate(draft.model, index, seat);
         let is_time = asked.is_none_or(|at| draft.now().since(at) >= ASK_AGAIN_AFTER);
         if is_old && is_time {
             let effect = Effect::RenewCertificates {

@@ -17,24 +17,28 @@ const STUCK_AFTER: Duration = Duration::from_secs(300);
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// Records how much of the log each learner has applied, and how much of the database it has received.
-/// Forgets pods whose member is no learner any more.
 pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
-    let observed = &mut model.observed;
-    let mut known = std::mem::take(&mut observed.learners);
-    for (index, pod) in &model.record.pods {
-        let Membership::Learner(enrolled) = &pod.membership else {
+    for seat in model.record.seats.values() {
+        let Some(placement) = &seat.placement else {
             continue;
         };
-        let answer = observed
-            .probes
-            .get(index)
+        let Membership::Learner(enrolled) = &seat.membership else {
+            continue;
+        };
+        let seen = model
+            .observed
+            .seats
+            .entry(placement.reservation_id.clone())
+            .or_default();
+        let answer = seen
+            .probe
+            .as_ref()
             .and_then(|probe| probe.answer.as_ref().ok())
             .filter(|answer| answer.member_id == enrolled.member_id);
         let applied = answer.map_or(0, |answer| answer.raft_applied_index);
-        let told = observed.disk_room.get(index);
-        let received = told.map_or(0, |told| told.data_bytes);
-        let before = known
-            .remove(index)
+        let received = seen.disk_room.map_or(0, |told| told.data_bytes);
+        let before = seen
+            .learner
             .filter(|before| before.member_id == enrolled.member_id);
         let stands_still = |before: &LearnerProgress| {
             applied <= before.applied && received <= before.received
@@ -48,20 +52,21 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
                 since: now,
             },
         };
-        observed.learners.insert(*index, progress);
+        seen.learner = Some(progress);
     }
 }
 
 /// Replaces a stuck learner: on its own volume if its task can be stopped, otherwise on
 /// another agent. A learner has never voted, so no data is lost.
 pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
-    for (index, progress) in &draft.model.observed.learners {
-        let pod = draft.pod(*index);
-        let is_learner = pod.membership.is_learner();
-        if !is_learner || pod.paused.is_some() || pod.is_to_be_replaced() {
+    for (index, progress) in draft.model.seen_of_all(|seen| seen.learner) {
+        let seat = draft.seat(index);
+        let is_learner = seat.membership.is_learner()
+            && seat.membership.member_id() == Some(progress.member_id);
+        if !is_learner || seat.wish.paused.is_some() || seat.is_to_be_replaced() {
             continue;
         }
-        let patience = match draft.is_reachable(*index) {
+        let patience = match draft.is_reachable(index) {
             true => STUCK_AFTER,
             false => LOST_AFTER,
         };
@@ -70,32 +75,32 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
             draft.wake_at(due);
             continue;
         }
-        let is_known = draft.model.task(*index).is_some();
-        let how = if is_known && draft.has_task_to_stop(*index) {
+        let is_known = draft.model.task(index).is_some();
+        let how = if is_known && draft.has_task_to_stop(index) {
             Exchange::InPlace
         } else {
             Exchange::LeaveFirst
         };
-        draft.pod_mut(*index).exchange_asked = Some(how);
+        draft.seat_mut(index).duty.choose(how);
     }
 }
 
 /// Gives members that do not vote yet another place if the target no longer accepts the
 /// present one. An operator may have taken back options that failed.
 pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let pod = draft.pod(index);
-        let place = pod.placement.as_ref();
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let place = seat.placement.as_ref();
         let suits = place.is_none_or(|place| draft.model.suits_place(place));
         let is_formed = draft.record.cluster.is_formed();
-        if suits || !is_formed || index.is_leaving() || pod.paused.is_some() {
+        if suits || !is_formed || index.is_leaving() || seat.wish.paused.is_some() {
             continue;
         }
-        match pod.membership {
-            Membership::Learner(_) if !pod.is_to_be_replaced() => {
-                draft.pod_mut(index).exchange_asked = Some(Exchange::LeaveFirst);
+        match seat.membership {
+            Membership::Learner(_) if !seat.is_to_be_replaced() => {
+                draft.seat_mut(index).duty.choose(Exchange::LeaveFirst);
             }
-            Membership::Absent if !pod.runs() && !draft.accept_in_flight(index) => {
+            Membership::Absent if !seat.runs() && !draft.accept_in_flight(index) => {
                 let why = "the options want another place";
                 giving_up::abandon_placement(draft, index, why);
             }

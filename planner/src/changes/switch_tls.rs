@@ -12,7 +12,7 @@ use etcd_launch::{PodIndex, TlsStage};
 use crate::changes::update;
 use crate::members::recipe;
 use crate::model::Model;
-use crate::model::record::{Pod, Record};
+use crate::model::record::{Record, Seat};
 use crate::model::target::Recipe;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -22,24 +22,27 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     /// Other changes of the options come first.
-    fn is_due(&self, model: &Model, record: &Record, pod: &Pod) -> bool {
-        let own = pod.recipe.as_ref();
-        let own = own.filter(|_| pod.votes() && pod.launch.is_some());
+    fn is_due(&self, model: &Model, record: &Record, seat: &Seat) -> bool {
+        let own = seat.wish.recipe.as_ref();
+        let own = own.filter(|_| seat.votes() && seat.launch.is_some());
         own.is_some_and(|own| next_stage(model, record).is_some_and(|it| it != own.tls))
-            && recipe::kept_back(model, pod).is_none()
-            && !record.pods.values().any(|pod| update::differs(model, pod))
+            && recipe::kept_back(model, seat).is_none()
+            && !record
+                .seats
+                .values()
+                .any(|seat| update::differs(model, seat))
     }
 
     fn is_left(&self, model: &Model, record: &Record, index: PodIndex) -> Option<bool> {
-        let pod = record.pods.get(&index)?;
-        let own = pod.recipe.as_ref();
+        let seat = record.seats.get(index)?;
+        let own = seat.wish.recipe.as_ref();
         let is_other = own.is_some_and(|own| own.tls != model.target.tls);
-        Some(is_other || recipe::is_switching_tls(pod))
+        Some(is_other || recipe::is_switching_tls(seat))
     }
 
-    fn recipe(&self, model: &Model, record: &Record, pod: &Pod) -> Option<Recipe> {
+    fn recipe(&self, model: &Model, record: &Record, seat: &Seat) -> Option<Recipe> {
         let tls = next_stage(model, record)?;
-        let own = pod.recipe.clone()?;
+        let own = seat.wish.recipe.clone()?;
         Some(Recipe { tls, ..own })
     }
 
@@ -51,7 +54,10 @@ impl Procedure for Plan {
     /// no client uses the old one.
     fn awaits(&self, model: &Model, record: &Record) -> Option<WaitingReason> {
         let reached = recipe::tls_of_new_members(model, record);
-        let is_under_way = record.pods.values().any(|pod| pod.updating.is_some());
+        let is_under_way = record
+            .seats
+            .values()
+            .any(|seat| seat.wish.updating.is_some());
         let to = model.target.tls.client_scheme();
         (needs_approval(model, record, reached)
             && is_even(record, reached)
@@ -67,8 +73,8 @@ impl Procedure for Plan {
         true
     }
 
-    fn repeat(&self, pod: &mut Pod) {
-        update::Plan.repeat(pod);
+    fn repeat(&self, seat: &mut Seat) {
+        update::Plan.repeat(seat);
     }
 }
 
@@ -88,9 +94,10 @@ fn next_stage(model: &Model, record: &Record) -> Option<TlsStage> {
 /// Whether all members have reached a stage. Learners that run have to follow before the others
 /// go on: they are restarted once they vote.
 fn is_even(record: &Record, stage: TlsStage) -> bool {
-    let calls = |pod: &&Pod| pod.votes() || pod.membership.is_learner() && pod.runs();
-    let members = record.pods.values().filter(calls);
-    let mut recipes = members.filter_map(|pod| pod.recipe.as_ref());
+    let calls =
+        |seat: &&Seat| seat.votes() || seat.membership.is_learner() && seat.runs();
+    let members = record.seats.values().filter(calls);
+    let mut recipes = members.filter_map(|seat| seat.wish.recipe.as_ref());
     recipes.all(|recipe| recipe.tls == stage)
 }
 

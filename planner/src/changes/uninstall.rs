@@ -11,7 +11,9 @@ use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname};
-use crate::model::record::{AbandonedPlacement, Placement, Record, StopCause, Uninstall};
+use crate::model::record::{
+    AbandonedPlacement, Fate, Placement, Record, StopCause, Uninstall,
+};
 use crate::model::time::Timestamp;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
@@ -68,8 +70,8 @@ pub(crate) fn note_framework_removed(record: &mut Record) {
     let Some(uninstall) = &mut record.uninstall else {
         return;
     };
-    let pods = std::mem::take(&mut record.pods).into_values();
-    let of_pods = pods.filter_map(|pod| pod.placement);
+    let seats = std::mem::take(&mut record.seats);
+    let of_pods = seats.values().filter_map(|seat| seat.placement.clone());
     let abandoned = std::mem::take(&mut record.abandoned).into_iter();
     let places = of_pods.chain(abandoned.map(|place| place.placement));
     let hosts = places.map(|place| place.hostname);
@@ -79,18 +81,17 @@ pub(crate) fn note_framework_removed(record: &mut Record) {
 
 /// Does the next steps. Quorum does not matter any more, so all members stop at once.
 pub(crate) fn remove_service(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         remove_pod(draft, index);
     }
     for place in &mut draft.record.abandoned {
         // While the place was kept, its offers were declined.
-        draft.wants_declined_offers |= !place.can_be_missed;
-        place.can_be_missed = true;
-        place.awaits_approval = false;
+        draft.wants_declined_offers |= place.fate != Fate::GiveBack;
+        place.fate = Fate::GiveBack;
     }
     giving_back::give_back_places(draft);
     leave_lost_agents(draft);
-    let is_empty = draft.record.pods.is_empty() && draft.record.abandoned.is_empty();
+    let is_empty = draft.record.seats.is_empty() && draft.record.abandoned.is_empty();
     let is_asked = |effect: &Effect| *effect == Effect::TearDown;
     if is_empty && !draft.model.is_in_flight(is_asked) {
         draft.effects.push(Effect::TearDown);
@@ -100,13 +101,13 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
 
 /// Stops the pod's task. Once the task has ended, only the pod's place is left.
 fn remove_pod(draft: &mut Draft<'_>, index: PodIndex) {
-    let running = draft.pod(index).running();
+    let running = draft.seat(index).running();
     let agent_id = running.map(|launch| launch.agent_id.clone());
     if agent_id.is_some_and(|agent_id| !is_given_up(draft, &agent_id)) {
         stopping::stop_now(draft, index, StopCause::Uninstall);
     } else if !draft.accept_in_flight(index) {
         giving_up::abandon_placement(draft, index, "the service is uninstalled");
-        draft.record.pods.remove(&index);
+        draft.record.seats.remove(index);
     }
 }
 
@@ -142,8 +143,8 @@ fn is_lost(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
 }
 
 fn reason(draft: &Draft<'_>) -> WaitingReason {
-    let of_pods = draft.record.pods.values();
-    let of_pods = of_pods.filter_map(|pod| pod.placement.as_ref());
+    let of_pods = draft.record.seats.values();
+    let of_pods = of_pods.filter_map(|seat| seat.placement.as_ref());
     let abandoned = draft.record.abandoned.iter().map(|place| &place.placement);
     let places = of_pods.chain(abandoned);
     let (lost, present): (Vec<_>, Vec<_>) =

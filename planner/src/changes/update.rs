@@ -12,7 +12,9 @@ use crate::health::{member_list, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::record::{Failures, HowToReplace, Pod, Record, ReplaceCause, Updating};
+use crate::model::record::{
+    Failures, HowToReplace, Record, ReplaceCause, Seat, Updating,
+};
 use crate::model::target::{Recipe, Target};
 use crate::places::amounts;
 use crate::procedure::{Next, Procedure, rolling};
@@ -22,29 +24,29 @@ use crate::words::{Cause, WaitingReason};
 pub(crate) struct Plan;
 
 impl Procedure for Plan {
-    fn is_due(&self, model: &Model, _: &Record, pod: &Pod) -> bool {
-        differs(model, pod)
+    fn is_due(&self, model: &Model, _: &Record, seat: &Seat) -> bool {
+        differs(model, seat)
     }
 
     fn is_left(&self, model: &Model, record: &Record, index: PodIndex) -> Option<bool> {
-        let pod = record.pods.get(&index)?;
-        let is_updating = pod.updating.is_some() && !recipe::is_switching_tls(pod);
-        Some(differs(model, pod) || is_updating)
+        let seat = record.seats.get(index)?;
+        let is_updating = seat.wish.updating.is_some() && !recipe::is_switching_tls(seat);
+        Some(differs(model, seat) || is_updating)
     }
 
-    fn recipe(&self, model: &Model, _: &Record, pod: &Pod) -> Option<Recipe> {
-        Some(model.target.recipe_for(pod))
+    fn recipe(&self, model: &Model, _: &Record, seat: &Seat) -> Option<Recipe> {
+        Some(model.target.recipe_for(seat))
     }
 
     fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
-        let recipe = Box::new(draft.model.target.recipe_for(draft.pod(index)));
+        let recipe = Box::new(draft.model.target.recipe_for(draft.seat(index)));
         let reason = if let Some(reason) = upgrade::obstacle(draft, index) {
             match upgrade::all_but_etcd(draft, index) {
                 Some(rest) => return Next::Restart(Some(Box::new(rest))),
                 None => reason,
             }
         } else {
-            let next = match is_misplaced(draft.model, draft.pod(index)) {
+            let next = match is_misplaced(draft.model, draft.seat(index)) {
                 true => resize::Next::Move,
                 false => resize::prepare(draft, index),
             };
@@ -58,7 +60,7 @@ impl Procedure for Plan {
                         return Next::Wait;
                     }
                     Err(refusal)
-                        if draft.pod(index).recipe.as_ref() == Some(&*recipe) =>
+                        if draft.seat(index).wish.recipe.as_ref() == Some(&*recipe) =>
                     {
                         let why = refusal.to_string();
                         WaitingReason::CannotMove { why }
@@ -73,7 +75,7 @@ impl Procedure for Plan {
     }
 
     fn held_back(&self, draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-        let stays = !is_misplaced(draft.model, draft.pod(index));
+        let stays = !is_misplaced(draft.model, draft.seat(index));
         why_stopped(draft)
             .or_else(|| self.awaits(draft.model, &draft.record))
             .or_else(|| resize::obstacle(draft, index).filter(|_| stays))
@@ -87,16 +89,16 @@ impl Procedure for Plan {
         if !target.update_strategy.has_canary() || approved {
             return None;
         }
-        let is_done = |pod: &Pod| {
-            let has_recipe = pod.recipe.as_ref() == Some(&target.recipe_for(pod));
-            pod.launch.is_some() && has_recipe && !differs(model, pod)
+        let is_done = |seat: &Seat| {
+            let has_recipe = seat.wish.recipe.as_ref() == Some(&target.recipe_for(seat));
+            seat.launch.is_some() && has_recipe && !differs(model, seat)
         };
-        let is_next = |(index, pod): (&PodIndex, &Pod)| {
-            let is_forced = record.overrides.is_forced(PlanName::Update, *index);
-            differs(model, pod) && !is_forced && !is_spared(model, *index)
+        let is_next = |(index, seat): (PodIndex, &Seat)| {
+            let is_forced = record.overrides.is_forced(PlanName::Update, index);
+            differs(model, seat) && !is_forced && !is_spared(model, index)
         };
         let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
-        (record.pods.values().any(is_done) && record.pods.iter().any(is_next))
+        (record.seats.values().any(is_done) && record.seats.iter().any(is_next))
             .then_some(WaitingReason::AwaitsApproval { part })
     }
 
@@ -106,10 +108,15 @@ impl Procedure for Plan {
 
     /// Tries the update again with the present target. Members that have it already are not
     /// restarted.
-    fn repeat(&self, pod: &mut Pod) {
-        pod.failures = Failures::default();
-        if pod.kept_back.take().is_some_and(|kept| !kept.went_back) {
-            pod.restart_asked = pod.runs();
+    fn repeat(&self, seat: &mut Seat) {
+        seat.failures = Failures::default();
+        if seat
+            .wish
+            .kept_back
+            .take()
+            .is_some_and(|kept| !kept.went_back)
+        {
+            seat.wish.restart_asked = seat.runs();
         }
     }
 
@@ -142,31 +149,33 @@ pub(crate) fn is_spared(model: &Model, index: PodIndex) -> bool {
 }
 
 /// Whether the pod must be updated: its recipe, place or amounts differ from the target.
-pub(crate) fn differs(model: &Model, pod: &Pod) -> bool {
-    let was_launched = pod.votes() && pod.launch.is_some();
-    let is_other = pod.recipe.as_ref() != Some(&model.target.recipe_for(pod));
+pub(crate) fn differs(model: &Model, seat: &Seat) -> bool {
+    let was_launched = seat.votes() && seat.launch.is_some();
+    let is_other = seat.wish.recipe.as_ref() != Some(&model.target.recipe_for(seat));
     was_launched
-        && (is_other || is_misplaced(model, pod) || amounts::wanted(model, pod).is_some())
-        && recipe::kept_back(model, pod).is_none()
+        && (is_other
+            || is_misplaced(model, seat)
+            || amounts::wanted(model, seat).is_some())
+        && recipe::kept_back(model, seat).is_none()
 }
 
 /// Whether a voter has to move because its place cannot be changed to what the target
 /// wants.
-fn is_misplaced(model: &Model, pod: &Pod) -> bool {
+fn is_misplaced(model: &Model, seat: &Seat) -> bool {
     // The founders' member ids are computed from their places, so they cannot move yet.
     let is_formed = model.record.cluster.is_formed();
-    let placement = pod.placement.as_ref().filter(|_| pod.votes());
+    let placement = seat.placement.as_ref().filter(|_| seat.votes());
     is_formed && placement.is_some_and(|it| !model.suits_place(it))
 }
 
 /// Has the member replaced by one at another place.
 fn begin_move(draft: &mut Draft<'_>, index: PodIndex, how: HowToReplace) {
     let now = draft.now();
-    let pod = draft.pod_mut(index);
-    pod.updating = Some(Updating {
+    let seat = draft.seat_mut(index);
+    seat.wish.updating = Some(Updating {
         since: now,
-        generation: pod.generation,
-        from: pod.recipe.clone(),
+        generation: seat.generation,
+        from: seat.wish.recipe.clone(),
         needs: None,
     });
     replace::ask(draft, index, how, ReplaceCause::Update);
@@ -175,18 +184,18 @@ fn begin_move(draft: &mut Draft<'_>, index: PodIndex, how: HowToReplace) {
 /// Cancels a replacement that an update has begun, if the target accepts the member's
 /// present place again.
 fn cancel_unneeded_moves(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let pod = draft.pod(index);
-        let cause = pod.replace.map(|replace| replace.cause);
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let cause = seat.duty.request().map(|replace| replace.cause);
         let is_for_update = cause == Some(ReplaceCause::Update);
-        let needs = pod.placement.as_ref().map(|placement| placement.needs);
-        let suits = !is_misplaced(draft.model, pod)
+        let needs = seat.placement.as_ref().map(|placement| placement.needs);
+        let suits = !is_misplaced(draft.model, seat)
             && needs.is_none_or(|needs| needs == draft.model.target.needs);
         let successor = index.successor();
         if is_for_update && suits && replace::judge_cancel(draft.model, successor).is_ok()
         {
             replace::cancel(&mut draft.record, successor);
-            draft.pod_mut(index).updating = None;
+            draft.seat_mut(index).wish.updating = None;
         }
     }
 }
@@ -196,34 +205,34 @@ pub(crate) fn watch(draft: &mut Draft<'_>) {
     cancel_unneeded_moves(draft);
     let limit = Duration::from_millis(draft.model.target.update_timeout_ms);
     let is_formed = draft.record.cluster.is_formed();
-    for index in draft.recorded_pods() {
-        let pod = draft.pod(index);
-        let Some(updating) = pod.updating.clone() else {
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let Some(updating) = seat.wish.updating.clone() else {
             continue;
         };
-        let goes_on = pod.running().is_some_and(|launch| {
+        let goes_on = seat.running().is_some_and(|launch| {
             launch.generation <= updating.generation && launch.stop_asked.is_none()
         });
-        if goes_on && pod.replace.is_none() {
+        if goes_on && seat.duty.request().is_none() {
             // The stop was taken back, since the other members lost quorum without this
             // one. It is updated later.
             amounts::set_resize(draft, index, None);
-            let pod = draft.pod_mut(index);
-            (pod.recipe, pod.updating) = (updating.from, None);
+            let seat = draft.seat_mut(index);
+            (seat.wish.recipe, seat.wish.updating) = (updating.from, None);
             continue;
         }
-        if !is_formed && !rolling::is_stopping(pod) {
+        if !is_formed && !rolling::is_stopping(seat) {
             // Founders become healthy only together.
-            draft.pod_mut(index).updating = None;
+            draft.seat_mut(index).wish.updating = None;
         }
         // A member that does not vote yet has no recipe to return to.
-        if !is_formed || !draft.pod(index).votes() {
+        if !is_formed || !draft.seat(index).votes() {
             continue;
         }
-        let launch = draft.pod(index).launch.as_ref();
+        let launch = draft.seat(index).launch.as_ref();
         let is_new = launch.is_some_and(|it| it.generation > updating.generation);
         if is_new && member_list::is_settled(draft, index) {
-            draft.pod_mut(index).updating = None;
+            draft.seat_mut(index).wish.updating = None;
             continue;
         }
         let took = draft.now().since(updating.since);
@@ -250,24 +259,30 @@ fn give_up(draft: &mut Draft<'_>, index: PodIndex, updating: Updating, why: Stri
         && updating.from.as_ref().is_some_and(can_go_back);
     // The failed recipe may belong to an earlier target. Then the present target is not
     // at fault.
-    let wanted = draft.model.target.recipe_for(draft.pod(index));
-    let is_wanted = draft.pod(index).recipe.as_ref().is_some_and(|recipe| {
-        let from = updating.from.as_ref().map(|from| &from.program);
-        let mut all_but_program = wanted.clone();
-        all_but_program.program.clone_from(&recipe.program);
-        let kept_program = from == Some(&recipe.program) && *recipe == all_but_program;
-        *recipe == wanted || kept_program
-    });
+    let wanted = draft.model.target.recipe_for(draft.seat(index));
+    let is_wanted = draft
+        .seat(index)
+        .wish
+        .recipe
+        .as_ref()
+        .is_some_and(|recipe| {
+            let from = updating.from.as_ref().map(|from| &from.program);
+            let mut all_but_program = wanted.clone();
+            all_but_program.program.clone_from(&recipe.program);
+            let kept_program =
+                from == Some(&recipe.program) && *recipe == all_but_program;
+            *recipe == wanted || kept_program
+        });
     let target = &draft.model.target_id;
-    let pod = draft.pod_mut(index);
+    let seat = draft.seat_mut(index);
     if is_wanted {
-        pod.keep_back(target, why, goes_back);
+        seat.keep_back(target, why, goes_back);
     }
-    pod.updating = None;
+    seat.wish.updating = None;
     if goes_back {
-        amounts::go_back(pod, updating.needs);
-        pod.recipe = updating.from;
-        pod.failures = Failures::default();
-        pod.restart_asked = true;
+        amounts::go_back(seat, updating.needs);
+        seat.wish.recipe = updating.from;
+        seat.failures = Failures::default();
+        seat.wish.restart_asked = true;
     }
 }

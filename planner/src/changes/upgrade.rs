@@ -37,7 +37,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
         let why = forms_first(draft, next)?;
         return Some(WaitingReason::BeforeAnotherEtcd { why });
     }
-    let own = draft.pod(next).recipe.as_ref().map(|it| &it.program);
+    let own = draft.seat(next).wish.recipe.as_ref().map(|it| &it.program);
     if own.is_some_and(|own| own.has_same_etcd(target)) {
         return None;
     }
@@ -75,10 +75,10 @@ pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<Recipe>
     if quorum::is_healthy_voter_seen(draft.model, index) {
         return None;
     }
-    let own = draft.pod(index).recipe.as_ref()?;
+    let own = draft.seat(index).wish.recipe.as_ref()?;
     let rest = Recipe {
         program: own.program.clone(),
-        ..draft.model.target.recipe_for(draft.pod(index))
+        ..draft.model.target.recipe_for(draft.seat(index))
     };
     (rest != *own).then_some(rest)
 }
@@ -86,7 +86,7 @@ pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<Recipe>
 /// Whether an upgrade cannot begin before an operator has resolved an alarm.
 pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: PodIndex) -> bool {
     let target = &draft.model.target.program;
-    let own = draft.pod(index).recipe.as_ref().map(|it| &it.program);
+    let own = draft.seat(index).wish.recipe.as_ref().map(|it| &it.program);
     own.is_some_and(|own| !own.has_same_etcd(target))
         && !recipe::has_begun(&draft.record, target)
         && !alarms::raised(draft.model).is_empty()
@@ -96,11 +96,11 @@ pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// formed. The cluster may have formed without the scheduler seeing it, and work as the
 /// newer version.
 fn forms_first(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
-    let pod = draft.pod(next);
-    let own = pod.recipe.as_ref()?.program.version?;
+    let seat = draft.seat(next);
+    let own = seat.wish.recipe.as_ref()?.program.version?;
     let to = draft.model.target.program.version?;
     let is_older = (to.major, to.minor) < (own.major, own.minor);
-    (is_older && pod.launch.is_some()).then(|| {
+    (is_older && seat.launch.is_some()).then(|| {
         let (own, to) = (own.minor_version(), to.minor_version());
         Cause::FormsFirst { own, to }
     })
@@ -114,7 +114,7 @@ pub(crate) fn may_be_given_again(
     index: PodIndex,
     before: &Programs,
 ) -> bool {
-    let Some(own) = draft.pod(index).recipe.as_ref().map(|it| &it.program) else {
+    let Some(own) = draft.seat(index).wish.recipe.as_ref().map(|it| &it.program) else {
         return true;
     };
     let Some(to) = before.version.filter(|_| !own.has_same_etcd(before)) else {
@@ -142,7 +142,7 @@ fn running_versions(draft: &Draft<'_>) -> Vec<EtcdVersion> {
 fn running_version(draft: &Draft<'_>, voter: PodIndex) -> Option<EtcdVersion> {
     let answer = quorum::fresh_answer(draft.model, voter);
     let said = answer.and_then(|answer| EtcdVersion::parse(&answer.version));
-    said.or_else(|| draft.pod(voter).launched_recipe()?.program.version)
+    said.or_else(|| draft.seat(voter).launched_recipe()?.program.version)
 }
 
 /// Why the upgrade cannot begin yet.
@@ -160,10 +160,10 @@ fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
             member: alarm.member_id,
         });
     }
-    let mut pods = draft.record.pods.iter();
-    let is_joining = pods.find(|(_, pod)| pod.membership.joins());
+    let mut seats = draft.record.seats.iter();
+    let is_joining = seats.find(|(_, seat)| seat.membership.joins());
     if let Some((index, _)) = is_joining {
-        return Some(Cause::NotVoter(*index));
+        return Some(Cause::NotVoter(index));
     }
     let Some(members) = member_list::members_now(model) else {
         return Some(Cause::NoMemberList);
@@ -196,7 +196,7 @@ fn has_quorum(draft: &Draft<'_>) -> bool {
 /// keeps crashing, or cannot be downloaded any more, or is left over from a failed
 /// upgrade and no other member has it.
 fn can_only_go_on(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let Some(own) = draft.pod(index).recipe.as_ref().map(|it| &it.program) else {
+    let Some(own) = draft.seat(index).wish.recipe.as_ref().map(|it| &it.program) else {
         return false;
     };
     let mut others =

@@ -31,9 +31,9 @@ fn note_restarted(draft: &mut Draft<'_>) {
     let plan = PlanName::RollingRestart;
     let is_done = |index: PodIndex| {
         // A member that also waits for an update is restarted with that, unless it is taken back.
-        let pod = draft.record.pods.get(&index);
-        let is_old = pod.is_some_and(|pod| {
-            changes::of(plan).is_due(draft.model, &draft.record, pod)
+        let seat = draft.record.seats.get(index);
+        let is_old = seat.is_some_and(|seat| {
+            changes::of(plan).is_due(draft.model, &draft.record, seat)
                 && !draft.record.overrides.is_forced(plan, index)
         });
         !is_old
@@ -59,17 +59,17 @@ pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     }
     let wanted: Vec<PodIndex> = draft.wanted_pods().collect();
     // A pod that comes back later begins anew.
-    let pods = &draft.record.pods;
-    let is_there = |pod: &PodIndex| wanted.contains(pod) || pods.contains_key(pod);
+    let seats = &draft.record.seats;
+    let is_there = |pod: &PodIndex| wanted.contains(pod) || seats.has(*pod);
     let forced = &mut draft.record.overrides.forced;
     forced.retain(|step| is_there(&step.pod));
     let is_well = |draft: &Draft<'_>, index: PodIndex| {
         quorum::is_healthy_voter_seen(draft.model, index)
-            && !draft.pod(index).restart_asked
+            && !draft.seat(index).wish.restart_asked
     };
     let mut recovered = true;
-    for index in draft.recorded_pods() {
-        let (well, deployed) = (is_well(draft, index), draft.pod(index).deployed);
+    for index in draft.seat_names() {
+        let (well, deployed) = (is_well(draft, index), draft.seat(index).deployed);
         let overrides = &mut draft.record.overrides;
         if deployed {
             overrides.step_completed(PlanName::Deploy, index);

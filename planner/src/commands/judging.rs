@@ -178,7 +178,7 @@ impl Command {
             Command::TellPlan { .. } => None,
             _ => self.pod(),
         };
-        if let Some(pod) = pod.filter(|pod| !model.record.pods.contains_key(pod)) {
+        if let Some(pod) = pod.filter(|pod| !model.record.seats.has(*pod)) {
             return Err(CommandRefusal::UnknownPod(pod));
         }
         match &self {

@@ -19,7 +19,7 @@ use crate::changes;
 use crate::model::Model;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{AbandonedPlacement, Record};
+use crate::model::record::{AbandonedPlacement, Fate, Record};
 use crate::model::time::Timestamp;
 use crate::view::plans;
 use crate::view::plans::{PhaseView, PlanView, Status, StepView};
@@ -158,9 +158,9 @@ fn selected_steps<'a>(
 /// failures.
 fn is_to_be_done(record: &Record, step: &StepView) -> bool {
     let failed = record
-        .pods
-        .get(&step.pod)
-        .is_some_and(|pod| pod.failures.in_a_row > 0);
+        .seats
+        .get(step.pod)
+        .is_some_and(|seat| seat.failures.in_a_row > 0);
     step.status == Status::Pending && !failed
 }
 
@@ -199,7 +199,8 @@ fn awaits_approval(model: &Model, part: &PlanPart) -> bool {
 
 /// Whether an old place waits for an operator to continue this part of a plan.
 fn is_kept(place: &AbandonedPlacement, part: &PlanPart) -> bool {
-    place.awaits_approval && part.contains(PlanName::Decommission, place.pod)
+    place.fate == Fate::KeepForOperator
+        && part.contains(PlanName::Decommission, place.pod)
 }
 
 /// Ends the widest interruption of this part. Returns whether there was one.
@@ -219,8 +220,7 @@ fn go_on(model: &mut Model, part: &PlanPart) {
     }
     for place in &mut model.record.abandoned {
         if is_kept(place, part) {
-            place.awaits_approval = false;
-            place.can_be_missed = true;
+            place.fate = Fate::GiveBack;
         }
     }
     if awaits_approval(model, part) {
@@ -236,8 +236,8 @@ fn force(record: &mut Record, plan: PlanName, pods: &[PodIndex]) {
             .insert(ForcedStep { plan, pod: *pod });
         // A forced restart that has not begun is dropped. Maintenance restarts no pod.
         let is_for_restart = plan != PlanName::Maintenance;
-        if let Some(pod) = record.pods.get_mut(pod).filter(|_| is_for_restart) {
-            pod.restart_asked &= pod.is_told_to_stop();
+        if let Some(seat) = record.seats.get_mut(*pod).filter(|_| is_for_restart) {
+            seat.wish.restart_asked &= seat.is_told_to_stop();
         }
     }
 }
@@ -248,8 +248,8 @@ fn restart(record: &mut Record, plan: PlanName, pods: &[PodIndex]) {
             .overrides
             .forced
             .remove(&ForcedStep { plan, pod: *pod });
-        if let Some(pod) = record.pods.get_mut(pod) {
-            changes::of(plan).repeat(pod);
+        if let Some(seat) = record.seats.get_mut(*pod) {
+            changes::of(plan).repeat(seat);
         }
     }
 }

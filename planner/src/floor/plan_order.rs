@@ -23,7 +23,7 @@ pub(crate) fn plan_of(record: &Record, index: PodIndex) -> PlanName {
 /// Whether the pod's step of the deploy plan is complete: the pod was a healthy voter, or
 /// an operator forced the step to complete.
 pub(crate) fn is_deployed(record: &Record, index: PodIndex) -> bool {
-    record.pods.get(&index).is_some_and(|pod| pod.deployed)
+    record.seats.get(index).is_some_and(|seat| seat.deployed)
         || record.overrides.is_forced(PlanName::Deploy, index)
 }
 
@@ -52,9 +52,9 @@ pub(crate) fn obstacle_to_launch(
     record: &Record,
     index: PodIndex,
 ) -> Option<WaitingReason> {
-    let pod = record.pods.get(&index)?;
-    let recovers = plan_of(record, index) == PlanName::Recovery && pod.votes();
-    let ended_by_itself = pod.last_end().is_some_and(|it| it.kind != EndKind::Asked);
+    let seat = record.seats.get(index)?;
+    let recovers = plan_of(record, index) == PlanName::Recovery && seat.votes();
+    let ended_by_itself = seat.last_end().is_some_and(|it| it.kind != EndKind::Asked);
     if recovers && ended_by_itself {
         obstacle_to_repair(record, index)
     } else {
@@ -80,8 +80,9 @@ pub(crate) fn awaits_approval(record: &Record, target: &Target) -> bool {
 /// Whether later pods may continue. A running voter with a requested restart must not
 /// hold them back: of two voters neither can stop before a third has joined.
 fn lets_others_begin(record: &Record, index: PodIndex) -> bool {
-    let pod = record.pods.get(&index);
-    let is_to_be_restarted = pod.is_some_and(|pod| pod.restart_asked && pod.votes());
+    let seat = record.seats.get(index);
+    let is_to_be_restarted =
+        seat.is_some_and(|seat| seat.wish.restart_asked && seat.votes());
     is_to_be_restarted || is_deployed(record, index)
 }
 

@@ -8,7 +8,7 @@ use crate::health::{defragmenting, member_list, quorum};
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname, TaskId};
-use crate::model::record::{Cluster, Pod, Record, StopCause};
+use crate::model::record::{Cluster, Record, Seat, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason, WouldLoseQuorum};
 
@@ -28,30 +28,29 @@ const CRASHES_IN_A_ROW: u32 = 2;
 ///
 /// Which pods must come back first.
 pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuorum> {
-    let pods = model.record.pods.iter();
-    let pods = pods.filter(|(index, pod)| !index.is_leaving() && pod.deployed);
+    let seats = model.record.seats.iter();
+    let seats = seats.filter(|(index, seat)| !index.is_leaving() && seat.deployed);
     let (mut voters, mut left) = (0, 0);
     let (mut paused, mut down) = (Vec::new(), Vec::new());
-    for (other, pod) in pods {
+    for (other, seat) in seats {
         voters += 1;
-        if *other == index {
+        if other == index {
             continue;
         }
-        let was_asked = model.observed.probes.contains_key(other);
+        let was_asked = model.seen(other).probe.is_some();
         // The pod's member is being replaced.
-        let is_replaced = pod.replace.is_some()
-            || pod.exchange_asked.is_some()
-            || !pod.votes() && pod.placement.is_some();
-        let is_up = quorum::is_healthy_voter_seen(model, *other)
-            || pod.runs() && quorum::has_missed_an_answer(model, *other)
-            || model.record.pods.contains_key(&other.leaving())
-            || (!was_asked && pod.runs());
-        if pod.paused.is_some() {
-            paused.push(*other);
-        } else if is_up || is_replaced || is_down_by_us(model, *other, pod) {
+        let is_replaced =
+            seat.is_to_be_replaced() || !seat.votes() && seat.placement.is_some();
+        let is_up = quorum::is_healthy_voter_seen(model, other)
+            || seat.runs() && quorum::has_missed_an_answer(model, other)
+            || model.record.seats.has(other.leaving())
+            || (!was_asked && seat.runs());
+        if seat.wish.paused.is_some() {
+            paused.push(other);
+        } else if is_up || is_replaced || is_down_by_us(model, other, seat) {
             left += 1;
         } else {
-            down.push(*other);
+            down.push(other);
         }
     }
     if voters <= 1 || left >= quorum::majority(voters) {
@@ -67,16 +66,16 @@ pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuoru
 
 /// Whether the scheduler itself has stopped the member and will bring it back without
 /// help. A member that fails when it is launched again does not count.
-fn is_down_by_us(model: &Model, index: PodIndex, pod: &Pod) -> bool {
+fn is_down_by_us(model: &Model, index: PodIndex, seat: &Seat) -> bool {
     let is_lost = model
         .task(index)
         .is_some_and(|it| it.state.is_out_of_reach());
-    let stops = pod.launch.as_ref().is_some_and(|launch| {
-        let returns = launch.follows_stop && pod.failures.in_a_row == 0;
+    let stops = seat.launch.as_ref().is_some_and(|launch| {
+        let returns = launch.follows_stop && seat.failures.in_a_row == 0;
         let is_healthy = quorum::is_healthy_voter_seen(model, index);
         launch.stop_asked.is_some() || returns && !is_healthy
     });
-    pod.paused.is_none() && !is_lost && (stops || pod.membership.joins())
+    seat.wish.paused.is_none() && !is_lost && (stops || seat.membership.joins())
 }
 
 /// Why a member may not stop now. Every procedure checks this before it stops a member or
@@ -95,9 +94,9 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
     if let Err(cost) = quorum::may_stop(model, record, index) {
         return Some(cost.into());
     }
-    let mut others = record.pods.iter().filter(|(other, _)| **other != index);
-    let is_down = |(other, pod): &(&PodIndex, &Pod)| is_down_by_us(model, **other, pod);
-    if let Some((&busy, _)) = others.find(is_down) {
+    let mut others = record.seats.iter().filter(|(other, _)| *other != index);
+    let is_down = |(other, pod): &(PodIndex, &Seat)| is_down_by_us(model, *other, pod);
+    if let Some((busy, _)) = others.find(is_down) {
         return Some(WaitingReason::OneAtATime { busy });
     }
     let changes = draft.effects.iter().any(Effect::changes_members);
@@ -109,7 +108,7 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
 
 /// The next step to stop a task: check quorum, move the leadership away, send the kill.
 pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
-    if !draft.pod(index).is_told_to_stop() {
+    if !draft.seat(index).is_told_to_stop() {
         if draft.model.task(index).is_none() {
             draft.wait(index, WaitingReason::Reconciling);
             return;
@@ -139,7 +138,11 @@ fn would_stay_away(
     index: PodIndex,
     comes_back: bool,
 ) -> Option<WaitingReason> {
-    let placement = draft.pod(index).placement.as_ref().filter(|_| comes_back)?;
+    let placement = draft
+        .seat(index)
+        .placement
+        .as_ref()
+        .filter(|_| comes_back)?;
     let agents = draft.model.observed.agents.as_ref()?;
     let agent = agents.get(&placement.agent_id)?;
     let hostname = placement.hostname.clone();
@@ -150,7 +153,7 @@ fn would_stay_away(
 
 /// Stops a task without checking quorum.
 pub(crate) fn stop_now(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
-    let Some(launch) = draft.pod_mut(index).launch.as_mut() else {
+    let Some(launch) = draft.seat_mut(index).launch.as_mut() else {
         return;
     };
     launch.stop_asked.get_or_insert(cause);
@@ -161,7 +164,7 @@ pub(crate) fn stop_now(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause)
         // The task cannot be told to stop.
         false => WaitingReason::AgentUnreachable {
             hostname: draft
-                .pod(index)
+                .seat(index)
                 .hostname()
                 .unwrap_or_else(Hostname::unknown),
         },
@@ -173,8 +176,8 @@ pub(crate) fn stop_now(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause)
 /// wanted. But if the task has not received the kill and the others would lose quorum
 /// without the member, the stop is taken back.
 pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let running = draft.pod(index).running();
+    for index in draft.seat_names() {
+        let running = draft.seat(index).running();
         let Some(launch) = running.filter(|it| it.stop_asked.is_some()) else {
             continue;
         };
@@ -182,7 +185,7 @@ pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
         if is_unheard(draft, index, &task_id)
             && quorum::may_stop(draft.model, &draft.record, index).is_err()
         {
-            if let Some(launch) = &mut draft.pod_mut(index).launch {
+            if let Some(launch) = &mut draft.seat_mut(index).launch {
                 launch.stop_asked = None;
             }
         } else {
@@ -210,7 +213,7 @@ pub(crate) fn runs_no_etcd(model: &Model, record: &Record, index: PodIndex) -> b
         report.map(|report| &report.phase),
         Some(Phase::Crashed { crashes, .. }) if *crashes >= CRASHES_IN_A_ROW
     );
-    let running = record.pods.get(&index).and_then(Pod::running);
+    let running = record.seats.get(index).and_then(Seat::running);
     has_crashed || running.is_none_or(|launch| launch.paused)
 }
 
@@ -227,12 +230,12 @@ pub(crate) fn move_leader_away(draft: &mut Draft<'_>, index: PodIndex) -> bool {
 /// The healthy voter that has applied most of the log, if the pod leads and there is
 /// still time to move the leadership.
 fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
-    let own_id = draft.pod(index).membership.member_id()?;
+    let own_id = draft.seat(index).membership.member_id()?;
     if quorum::leader(draft.model)? != own_id {
         return None;
     }
-    let asked = draft.model.observed.leader_moves.get(&index);
-    if asked.is_some_and(|at| draft.now().since(*at) >= GIVE_UP_MOVING_LEADER_AFTER) {
+    let asked = draft.model.seen(index).leader_move;
+    if asked.is_some_and(|at| draft.now().since(at) >= GIVE_UP_MOVING_LEADER_AFTER) {
         return None;
     }
     quorum::voters(&draft.record)
@@ -246,7 +249,7 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
 
 fn move_leader(draft: &mut Draft<'_>, from: PodIndex, to: MemberId) {
     draft.wait(from, WaitingReason::MovingLeader { to });
-    let asked = draft.model.observed.leader_moves.get(&from).copied();
+    let asked = draft.model.seen(from).leader_move;
     match asked {
         Some(at) => draft.wake_at(at.plus(GIVE_UP_MOVING_LEADER_AFTER)),
         None => draft.effects.push(Effect::MoveLeader { from, to }),

@@ -7,7 +7,7 @@ use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
-use crate::model::record::Pod;
+use crate::model::record::Seat;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -37,12 +37,12 @@ fn still_raised(model: &Model) -> Vec<Alarm> {
 }
 
 fn reported_by(model: &Model, asked_at: impl Fn(Timestamp) -> bool) -> Vec<Alarm> {
-    let answers = model.record.pods.keys().filter(|index| {
-        let probe = model.observed.probes.get(index);
+    let answers = model.record.seats.names().filter(|index| {
+        let probe = model.seen(*index).probe.as_ref();
         probe.is_some_and(|probe| asked_at(probe.at))
     });
     let answers =
-        answers.filter_map(|index| crate::health::quorum::fresh_answer(model, *index));
+        answers.filter_map(|index| crate::health::quorum::fresh_answer(model, index));
     let mut alarms: Vec<Alarm> = answers
         .flat_map(|answer| &answer.errors)
         .filter_map(|error| Alarm::parse(error))
@@ -91,9 +91,10 @@ pub(crate) fn of_members(model: &Model, kind: &AlarmKind) -> Vec<Alarm> {
 }
 
 fn pod_of(model: &Model, alarm: &Alarm) -> Option<PodIndex> {
-    let mut pods = model.record.pods.iter();
-    pods.find(|(_, pod)| pod.membership.member_id() == Some(alarm.member_id))
-        .map(|(index, _)| *index)
+    let mut seats = model.record.seats.iter();
+    seats
+        .find(|(_, seat)| seat.membership.member_id() == Some(alarm.member_id))
+        .map(|(index, _)| index)
 }
 
 /// Clears NOSPACE alarms once every member has room again, because an operator set a
@@ -106,8 +107,8 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     }
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
     let has_room = |index: PodIndex| {
-        let recipe = draft.pod(index).launched_recipe();
-        let probe = draft.model.observed.probes.get(&index);
+        let recipe = draft.seat(index).launched_recipe();
+        let probe = draft.model.seen(index).probe.as_ref();
         let answer = quorum::fresh_answer(draft.model, index);
         let is_new = probe.is_some_and(|probe| probe.at > asked);
         answer.zip(recipe).is_some_and(|(answer, recipe)| {
@@ -150,7 +151,7 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
 }
 
 fn said_of(draft: &Draft<'_>, index: PodIndex) -> String {
-    let quota = quota(draft.pod(index)).unwrap_or_default();
+    let quota = quota(draft.seat(index)).unwrap_or_default();
     quorum::fresh_answer(draft.model, index).map_or_else(
         || index.to_string(),
         |answer| fullness(index, answer, quota),
@@ -158,8 +159,8 @@ fn said_of(draft: &Draft<'_>, index: PodIndex) -> String {
 }
 
 /// The quota in bytes that a pod's member runs with.
-pub fn quota(pod: &Pod) -> Option<u64> {
-    let recipe = pod.recipe.as_ref()?;
+pub fn quota(seat: &Seat) -> Option<u64> {
+    let recipe = seat.wish.recipe.as_ref()?;
     Some(recipe.tuning.quota_backend_bytes)
 }
 

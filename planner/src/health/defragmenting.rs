@@ -59,7 +59,7 @@ pub(crate) fn seen_after(
     index: PodIndex,
     at: Timestamp,
 ) -> Option<&MemberAnswer> {
-    let probe = model.observed.probes.get(&index)?;
+    let probe = model.seen(index).probe.as_ref()?;
     quorum::fresh_answer(model, index)
         .filter(|answer| probe.at > at && answer.linearizable)
 }

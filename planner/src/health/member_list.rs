@@ -37,9 +37,9 @@ pub(crate) struct MemberList<'m> {
 /// The member list from a member that has just confirmed it with a quorum.
 pub(crate) fn member_list(model: &Model) -> Option<MemberList<'_>> {
     let asked = model.observed.membership_asked;
-    let answers = model.record.pods.keys().filter_map(|index| {
-        let at = model.observed.probes.get(index)?.at;
-        Some((at, quorum::fresh_answer(model, *index)?))
+    let answers = model.record.seats.names().filter_map(|index| {
+        let at = model.seen(index).probe.as_ref()?.at;
+        Some((at, quorum::fresh_answer(model, index)?))
     });
     answers
         .filter(|(_, answer)| {
@@ -67,8 +67,8 @@ pub(crate) fn members_now(model: &Model) -> Option<&[MemberSeen]> {
 /// The newest member list that any member has. Members know it without a quorum, too.
 pub(crate) fn unconfirmed<'m>(draft: &Draft<'m>) -> Option<&'m [MemberSeen]> {
     let cluster_id = draft.record.cluster.incarnation()?.cluster_id;
-    let pods = draft.model.record.pods.keys();
-    let answers = pods.filter_map(|index| quorum::fresh_answer(draft.model, *index));
+    let seats = draft.model.record.seats.names();
+    let answers = seats.filter_map(|index| quorum::fresh_answer(draft.model, index));
     let answers =
         answers.filter(|it| it.cluster_id == cluster_id && !it.members.is_empty());
     let newest = answers.max_by_key(|it| it.raft_applied_index)?;
@@ -80,8 +80,9 @@ pub(crate) fn unconfirmed<'m>(draft: &Draft<'m>) -> Option<&'m [MemberSeen]> {
 pub(crate) fn last_change_has_shown(model: &Model) -> bool {
     let answered = model
         .observed
-        .probes
+        .seats
         .values()
+        .filter_map(|seen| seen.probe.as_ref())
         .filter(|probe| probe.answer.is_ok())
         .map(|probe| probe.at)
         .max();
@@ -123,7 +124,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
     let has_peers = voters.len() > 1;
     for voter in voters {
         if !quorum::is_healthy_voter_seen(draft.model, voter) {
-            let is_paused = draft.pod(voter).paused.is_some();
+            let is_paused = draft.seat(voter).wish.paused.is_some();
             return Some(match is_paused {
                 true => Cause::Paused(voter),
                 false => Cause::NotHealthy(voter),
@@ -141,8 +142,8 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
 /// its vote.
 pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: PodIndex) -> bool {
     let model = draft.model;
-    let pod = model.record.pods.get(&index);
-    let member_id = pod.and_then(|pod| pod.membership.member_id());
+    let pod = model.record.seats.get(index);
+    let member_id = pod.and_then(|seat| seat.membership.member_id());
     let is_promotion =
         |effect: &Effect| matches!(effect, Effect::Promote { pod, .. } if *pod == index);
     if model.is_in_flight(is_promotion) || draft.effects.iter().any(is_promotion) {
@@ -179,9 +180,9 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
 /// A member that belongs to no pod and keeps etcd from adding others. Its owner may be
 /// about to start it, so only an operator may remove it.
 pub(crate) fn unfinished(model: &Model) -> Option<Cause> {
-    let pods = model.record.pods.values();
+    let seats = model.record.seats.values();
     let is_ours = |member: &MemberSeen| {
-        pods.clone().any(|pod| match &pod.membership {
+        seats.clone().any(|seat| match &seat.membership {
             Membership::Adding { peer_url } => member.peer_urls.contains(peer_url),
             known => known.member_id() == Some(member.member_id),
         })

@@ -24,24 +24,24 @@ pub(crate) const SILENT_IS_REPLACED_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether a member's etcd has not answered for at least this long.
 pub(crate) fn is_silent(draft: &Draft<'_>, index: PodIndex, after: Duration) -> bool {
-    let since = draft.model.observed.silent_since.get(&index);
-    since.is_some_and(|since| draft.now().since(*since) >= after)
+    let since = draft.model.seen(index).silent_since;
+    since.is_some_and(|since| draft.now().since(since) >= after)
 }
 
 /// Whether a member's etcd has answered this scheduler, and is silent now, but not for long enough to
 /// be shown as down. A busy disk is enough for that.
 pub(crate) fn has_missed_an_answer(model: &Model, index: PodIndex) -> bool {
-    let observed = &model.observed;
-    let since = observed.silent_since.get(&index);
+    let seen = model.seen(index);
+    let since = seen.silent_since;
     let is_short =
-        since.is_some_and(|since| model.clock.since(*since) < SILENT_IS_SHOWN_AFTER);
+        since.is_some_and(|since| model.clock.since(since) < SILENT_IS_SHOWN_AFTER);
     let task = model.task(index);
     let is_lost = task.is_some_and(|task| task.state.is_out_of_reach());
-    let probe = observed.probes.get(&index);
+    let probe = seen.probe.as_ref();
     let refused = probe.and_then(|probe| probe.answer.as_ref().err());
     let is_refused = refused.is_some_and(|refused| refused.wants_user);
     // Every answer tells the size in use.
-    is_short && !is_lost && !is_refused && observed.in_use.contains_key(&index)
+    is_short && !is_lost && !is_refused && seen.in_use.is_some()
 }
 
 /// Whether a member's etcd has answered without a break for at least this long.
@@ -50,8 +50,8 @@ pub(crate) fn has_answered_for(
     index: PodIndex,
     time: Duration,
 ) -> bool {
-    let since = draft.model.observed.answering_since.get(&index);
-    since.is_some_and(|since| draft.now().since(*since) >= time)
+    let since = draft.model.seen(index).answering_since;
+    since.is_some_and(|since| draft.now().since(since) >= time)
 }
 
 /// How many healthy voters the cluster needs to accept writes.
@@ -61,7 +61,7 @@ pub fn majority(voters: usize) -> usize {
 
 /// The newest answer of a pod's etcd, if it is fresh.
 pub fn fresh_answer(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
-    let probe = model.observed.probes.get(&index)?;
+    let probe = model.seen(index).probe.as_ref()?;
     let fresh = model.clock.since(probe.at) <= ANSWER_IS_FRESH;
     probe.answer.as_ref().ok().filter(|_| fresh)
 }
@@ -85,10 +85,10 @@ pub fn is_healthy_voter_seen(model: &Model, index: PodIndex) -> bool {
 /// The pods whose members are voters.
 pub fn voters(record: &Record) -> Vec<PodIndex> {
     record
-        .pods
+        .seats
         .iter()
-        .filter(|(_, pod)| pod.membership.has_vote())
-        .map(|(index, _)| *index)
+        .filter(|(_, seat)| seat.membership.has_vote())
+        .map(|(index, _)| index)
         .collect()
 }
 
@@ -107,8 +107,8 @@ pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize
 
 /// Whether a pod's member was told to stop, or an operator has paused it.
 fn is_going_down(record: &Record, index: PodIndex) -> bool {
-    let pod = record.pods.get(&index);
-    pod.is_some_and(|pod| pod.paused.is_some() || pod.is_told_to_stop())
+    let seat = record.seats.get(index);
+    seat.is_some_and(|seat| seat.wish.paused.is_some() || seat.is_told_to_stop())
 }
 
 /// Whether the cluster still accepts writes while this pod is stopped.
@@ -133,8 +133,8 @@ pub fn may_stop(
 
 /// Whether a pod's member leads.
 pub(crate) fn leads(model: &Model, record: &Record, index: PodIndex) -> bool {
-    let pod = record.pods.get(&index);
-    let member_id = pod.and_then(|pod| pod.membership.member_id());
+    let seat = record.seats.get(index);
+    let member_id = seat.and_then(|seat| seat.membership.member_id());
     member_id.is_some() && leader(model) == member_id
 }
 
@@ -142,9 +142,9 @@ pub(crate) fn leads(model: &Model, record: &Record, index: PodIndex) -> bool {
 pub fn leader(model: &Model) -> Option<MemberId> {
     model
         .record
-        .pods
-        .keys()
-        .filter_map(|index| fresh_answer(model, *index))
+        .seats
+        .names()
+        .filter_map(|index| fresh_answer(model, index))
         .filter(|answer| answer.leader.is_some())
         // A member that was cut off still names the leader of an old term.
         .max_by_key(|answer| answer.raft_term)

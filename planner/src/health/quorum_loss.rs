@@ -10,7 +10,7 @@ use etcd_launch::{LogPosition, PodIndex};
 use crate::health::quorum;
 use crate::health::serving::{self, Serving, Witness};
 use crate::model::Model;
-use crate::model::record::{Pod, Restore};
+use crate::model::record::Restore;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -22,9 +22,9 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
         return None;
     }
     let model = draft.model;
-    let mut pods = draft.record.pods.keys();
-    if pods
-        .any(|pod| serving::of_member(model, *pod) == Serving::Seen(Witness::Scheduler))
+    let mut seats = draft.record.seats.names();
+    if seats
+        .any(|seat| serving::of_member(model, seat) == Serving::Seen(Witness::Scheduler))
     {
         return None;
     }
@@ -49,8 +49,8 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
         return Some(WaitingReason::ShutOut { is_served, members });
     }
     let is_gone = |index: &&PodIndex| {
-        let pod = draft.record.pods.get(index);
-        pod.is_some_and(|pod| !pod.votes() || pod.host_gone)
+        let seat = draft.record.seats.get(**index);
+        seat.is_some_and(|seat| !seat.votes() || seat.notes().host_gone)
     };
     let with_data: Vec<PodIndex> =
         voters.iter().filter(|it| !is_gone(it)).copied().collect();
@@ -91,10 +91,10 @@ fn do_not_meet(draft: &Draft<'_>, voters: &[PodIndex]) -> bool {
     let runs = |voter: &&PodIndex| {
         let task = draft.model.task(**voter);
         let is_seen = task.is_some_and(|task| !task.state.is_out_of_reach());
-        is_seen && draft.record.pods.get(voter).is_some_and(Pod::runs)
+        is_seen && draft.seat(**voter).runs()
     };
     let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
-    let has_moved = |index| draft.record.pods.get(index).is_some_and(Pod::has_moved);
+    let has_moved = |index: &PodIndex| draft.seat(*index).has_moved();
     voters.len() > 1
         && running.len() >= quorum::majority(voters.len())
         && running.into_iter().all(has_moved)
@@ -143,11 +143,7 @@ fn begin_anew(model: &Model, with_data: &[PodIndex]) -> String {
 
 /// How far a member's data goes, as etcd or its executor has told.
 fn last_entry(model: &Model, index: PodIndex) -> Option<LogPosition> {
-    let told = model
-        .observed
-        .disk_room
-        .get(&index)
-        .and_then(|told| told.log_end);
+    let told = model.seen(index).disk_room.and_then(|told| told.log_end);
     let answered = quorum::fresh_answer(model, index).map(|answer| LogPosition {
         term: answer.raft_term,
         index: answer.raft_index,
@@ -175,8 +171,8 @@ fn standing(draft: &Draft<'_>, index: PodIndex) -> Standing {
     let is_lost = model
         .task(index)
         .is_some_and(|it| it.state.is_out_of_reach());
-    let pod = draft.record.pods.get(&index);
-    if let Some(why) = pod.and_then(serving::why_stopped) {
+    let seat = draft.record.seats.get(index);
+    if let Some(why) = seat.and_then(serving::why_stopped) {
         return Standing::Down(why.to_owned());
     }
     if quorum::fresh_answer(model, index).is_some() {
@@ -193,7 +189,7 @@ fn standing(draft: &Draft<'_>, index: PodIndex) -> Standing {
 }
 
 fn why_silent(model: &Model, index: PodIndex) -> String {
-    let probe = model.observed.probes.get(&index);
+    let probe = model.seen(index).probe.as_ref();
     let silent = probe.and_then(|probe| probe.answer.as_ref().err());
     silent.map_or_else(String::new, |silent| silent.why.clone())
 }

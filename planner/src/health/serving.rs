@@ -13,7 +13,7 @@ use etcd_launch::{Phase, PodIndex};
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::observed::TaskState;
-use crate::model::record::Pod;
+use crate::model::record::Seat;
 
 /// How long it counts that an executor has seen its member serve. One message may be lost.
 const SERVES_COUNTS_FOR: Duration = TOLD_EVERY.saturating_mul(2);
@@ -45,7 +45,7 @@ pub enum Witness {
 
 /// Whether a pod's member serves clients.
 pub fn of_member(model: &Model, index: PodIndex) -> Serving {
-    let Some(pod) = model.record.pods.get(&index) else {
+    let Some(pod) = model.record.seats.get(index) else {
         return Serving::Absent("not there".to_owned());
     };
     match why_stopped(pod) {
@@ -55,34 +55,34 @@ pub fn of_member(model: &Model, index: PodIndex) -> Serving {
 }
 
 /// Why no etcd runs, by what Mesos or an operator has said.
-pub(crate) fn why_stopped(pod: &Pod) -> Option<&'static str> {
-    if pod.membership.is_lost() {
+pub(crate) fn why_stopped(seat: &Seat) -> Option<&'static str> {
+    if seat.membership.is_lost() {
         return Some("data lost");
     }
-    if pod.host_gone {
+    if seat.notes().host_gone {
         return Some("host gone");
     }
-    match pod.running() {
+    match seat.running() {
         None => Some("not running"),
         Some(launch) => launch.paused.then_some("paused"),
     }
 }
 
-fn of_running(model: &Model, index: PodIndex, pod: &Pod) -> Serving {
+fn of_running(model: &Model, index: PodIndex, seat: &Seat) -> Serving {
     if let Some(answer) = quorum::fresh_answer(model, index) {
         return match answer.linearizable && answer.leader.is_some() {
             true => Serving::Seen(Witness::Scheduler),
             false => Serving::Absent("etcd has no quorum".to_owned()),
         };
     }
-    let probe = model.observed.probes.get(&index);
+    let probe = model.seen(index).probe.as_ref();
     let silent = probe.and_then(|probe| probe.answer.as_ref().err());
     if silent.is_some_and(|silent| silent.wants_user) {
         return Serving::Seen(Witness::Refused);
     }
     let task = model.task(index);
     if task.is_some_and(|task| task.state.is_out_of_reach()) {
-        let host = pod.placement.as_ref().map(|place| &place.hostname);
+        let host = seat.placement.as_ref().map(|place| &place.hostname);
         let host = host.map_or_else(String::new, |host| format!(" {host}"));
         return Serving::NotKnown(format!("agent{host} unreachable"));
     }
@@ -94,7 +94,7 @@ fn of_running(model: &Model, index: PodIndex, pod: &Pod) -> Serving {
     if let Some(phase) = phase.filter(|_| !may_run) {
         return Serving::Absent(phase.to_string());
     }
-    let told = model.observed.disk_room.get(&index);
+    let told = model.seen(index).disk_room;
     if let Some((told, signs)) = told.and_then(|told| Some((told, told.etcd?))) {
         let age = model.clock.since(told.at);
         // It may have begun to answer since.
@@ -136,10 +136,8 @@ impl NobodyIsServed {
     ) -> Result<Self, Vec<(PodIndex, Serving)>> {
         let voters = quorum::voters(&model.record);
         // A lost member may have been a learner, without a vote.
-        let pods = &model.record.pods;
-        let is_lost = |voter: &&PodIndex| {
-            pods.get(voter).is_some_and(|pod| pod.membership.is_lost())
-        };
+        let seats = &model.record.seats;
+        let is_lost = |voter: &&PodIndex| seats[**voter].membership.is_lost();
         let lost = voters.iter().filter(is_lost).count();
         let majority = quorum::majority(voters.len() - lost);
         let others = voters.into_iter().filter(|voter| !fenced.contains(voter));

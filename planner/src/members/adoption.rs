@@ -25,11 +25,11 @@ use crate::members::peer_url::is_same_address;
 use crate::model::Model;
 use crate::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use crate::model::observed::{MemberAnswer, MemberSeen};
-use crate::model::offer::{AgentId, FrameworkId, Hostname, Offer, TaskId};
+use crate::model::offer::{Hostname, Offer};
 use crate::model::programs::EtcdVersion;
 use crate::model::record::{
-    AbandonedPlacement, Cluster, Enrolled, Incarnation, Launch, Membership, Placement,
-    Pod, Record, TargetId,
+    AbandonedPlacement, Cluster, Duty, Enrolled, Fate, Incarnation, Launch, Membership,
+    Placement, Record, Seat, Seats, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -50,7 +50,7 @@ pub fn adopt(
         Some(newest) => take_over(found, newest, (target_id, target), now)?,
         None => start_again(found, (target_id, target), now)?,
     };
-    let last = record.pods.keys().map(|index| index.successor().0).max();
+    let last = record.seats.names().map(|index| index.successor().0).max();
     let count = last.map_or(0, |last| last + 1);
     match count > target.members && !target.allow_scale_in {
         // The number of members is odd.
@@ -66,35 +66,62 @@ fn take_over(
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Result<Record, NotAdopted> {
-    let mut places = found.places.clone();
-    let mut members: BTreeMap<PodIndex, Vec<Pod>> = BTreeMap::new();
-    for member in &newest.members {
-        let named = PodIndex::of_task_name(&member.name);
-        let place = take_place(&mut places, member, named);
-        // A member without either was added by hand.
-        let Some(index) = place.as_ref().map(|place| place.pod).or(named) else {
-            continue;
-        };
-        let task = place.as_ref().and_then(|place| task_in(found, place));
-        let pod = pod(member, place, task, (target_id, target), now);
-        members.entry(index).or_default().push(pod);
-    }
     let mut record = begin(found, (target_id, target), newest.cluster_id, now);
-    for (index, members) in members {
-        enter(&mut record, index, members, now);
-    }
-    record.abandoned = places.into_iter().map(|it| left_over(it, now)).collect();
-    // A task that the record lacks would be killed.
-    let runs = |id: MemberId| {
-        let mut pods = record.pods.values();
-        pods.any(|pod| pod.membership.member_id() == Some(id) && pod.launch.is_some())
-    };
-    let is_member = |id: MemberId| newest.members.iter().any(|it| it.member_id == id);
+    seat_members(
+        &mut record,
+        newest,
+        found.places.clone(),
+        now,
+        |member, place| {
+            let task = place.as_ref().and_then(|place| task_in(found, place));
+            seat(member, place, task, (target_id, target), now)
+        },
+    );
     let mut answering = found.answers.iter().map(|answer| answer.member_id);
-    match answering.any(|id| is_member(id) && !runs(id)) {
+    match answering.any(|id| lacks_task(&record, newest, id)) {
         true => Err(NotAdopted::PlacesUnknown),
         false => Ok(record),
     }
+}
+
+/// Gives each member that a quorum has named the seat at its address. The other places are left over.
+fn seat_members(
+    record: &mut Record,
+    answer: &MemberAnswer,
+    mut places: Vec<PlaceFound>,
+    now: Timestamp,
+    seat_of: impl Fn(&MemberSeen, Option<PlaceFound>) -> Seat,
+) {
+    let mut members: BTreeMap<PodIndex, Vec<Seat>> = BTreeMap::new();
+    for member in &answer.members {
+        let named = PodIndex::of_task_name(&member.name);
+        let place = take_place(&mut places, member, named);
+        // A member without either was added by hand.
+        if let Some(pod) = place.as_ref().map(|place| place.pod).or(named) {
+            members.entry(pod).or_default().push(seat_of(member, place));
+        }
+    }
+    record.seats = Seats::default();
+    for (pod, members) in members {
+        enter(record, pod, members, now);
+    }
+    record.abandoned = places.into_iter().map(|it| left_over(it, now)).collect();
+}
+
+/// Whether a member that answers has no task in the record. Its task would be killed.
+fn lacks_task(record: &Record, list: &MemberAnswer, id: MemberId) -> bool {
+    let has_it = |seat: &Seat| seat.membership.member_id() == Some(id) && seat.runs();
+    list.members.iter().any(|it| it.member_id == id) && !record.seats.values().any(has_it)
+}
+
+fn formed(cluster_id: ClusterId, since: Timestamp) -> Cluster {
+    // Only the members know the real token. Their ids were made from it.
+    let token = token(cluster_id);
+    Cluster::Formed(Incarnation {
+        token,
+        cluster_id,
+        since,
+    })
 }
 
 /// What the tokens of clusters begin with that were taken over.
@@ -116,12 +143,7 @@ fn begin(
     record.reserved_as.clone_from(&found.reserved_as);
     record.adopted = Some(now);
     record.authentication_in_doubt = target.tls.has_certificates();
-    record.cluster = Cluster::Formed(Incarnation {
-        // Only the members know the real one. Their ids were made from it.
-        token: token(cluster_id),
-        cluster_id,
-        since: now,
-    });
+    record.cluster = formed(cluster_id, now);
     record
 }
 
@@ -152,25 +174,24 @@ fn start_again(
             is_learner: false,
         };
         let task = task_in(found, place);
-        let pod = Pod {
-            // An etcd that has answered may serve clients. One that starts may found a new cluster.
-            paused: newest_data::pause(now)
-                .filter(|_| task.is_none_or(|task| !task.has_answered)),
-            ..pod(&member, Some(place.clone()), task, (target_id, target), now)
-        };
+        let mut seat = seat(&member, Some(place.clone()), task, (target_id, target), now);
+        // An etcd that has answered may serve clients. One that starts may found a new cluster.
+        seat.wish.paused = newest_data::pause(now)
+            .filter(|_| task.is_none_or(|task| !task.has_answered));
         // A member that was being replaced has a successor. More volumes wait for what a quorum says.
-        let names = [place.pod, place.pod.leaving()];
-        let free = names.into_iter().find(|it| !record.pods.contains_key(it));
-        match free {
-            Some(index) => drop(record.pods.insert(index, pod)),
-            None => record.abandoned.push(AbandonedPlacement {
-                awaits_approval: true,
+        if record.seats.has(place.pod) {
+            seat.duty = Duty::handing_over(now);
+        }
+        match record.seats.has(place.pod.leaving()) {
+            false => drop(record.seats.insert(place.pod, seat)),
+            true => record.abandoned.push(AbandonedPlacement {
+                fate: Fate::KeepForOperator,
                 ..left_over(place.clone(), now)
             }),
         }
     }
     let wanted = (0..target.members).map(PodIndex);
-    let missing = wanted.filter(|index| !record.pods.contains_key(index));
+    let missing = wanted.filter(|index| !record.seats.has(*index));
     let missing: Vec<PodIndex> = missing.collect();
     let wanted = usize::from(target.members);
     if wanted - missing.len() < quorum::majority(wanted) {
@@ -182,23 +203,20 @@ fn start_again(
         });
     }
     for index in missing {
-        let pod = Pod {
+        let pod = Seat {
             generation: PodGeneration(1),
             membership: without_place(member_id),
             deployed: true,
-            ..Pod::default()
+            ..Seat::default()
         };
-        record.pods.insert(index, pod);
+        record.seats.insert(index, pod);
     }
     Ok(record)
 }
 
 /// A member that can never start again.
 fn without_place(member_id: MemberId) -> Membership {
-    Membership::Lost {
-        member_id,
-        why: Cause::PlaceGone.into(),
-    }
+    Membership::lost(member_id, Cause::PlaceGone)
 }
 
 /// Notes why a service is not taken over, and which of its reservations operators see.
@@ -222,74 +240,59 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     if !old.is_cluster_unknown() || !answer.linearizable {
         return;
     }
-    let places = old.pods.iter().filter_map(|(index, pod)| {
-        let (pod, placement) = (index.successor(), pod.placement.clone()?);
-        Some(PlaceFound { pod, placement })
-    });
-    let left = old.abandoned.iter().map(|left| PlaceFound {
-        pod: left.pod,
-        placement: left.placement.clone(),
-    });
-    let tasks = old.pods.values().filter_map(|pod| {
-        let launch = pod.running()?;
-        Some(TaskFound {
-            reservation_id: pod.placement.as_ref()?.reservation_id.clone(),
-            task_id: launch.task_id.clone(),
-            executor_id: launch.executor_id.clone(),
-            agent_id: launch.agent_id.clone(),
-            since: launch.issued,
-            has_answered: true,
-        })
-    });
-    let found = Found {
-        framework_id: old
-            .framework_id
-            .clone()
-            .unwrap_or(FrameworkId(String::new())),
-        framework_user: old.framework_user.clone().unwrap_or_default(),
-        reserved_as: old.reserved_as.clone(),
-        places: places.chain(left).collect(),
-        tasks: tasks.collect(),
-        answers: vec![answer.clone()],
-    };
-    let target = (&model.target_id, &model.target);
-    let Ok(mut learned) = take_over(&found, answer, target, now) else {
+    let places = old
+        .seats
+        .values()
+        .filter_map(|it| Some((it.pod, it.placement.clone()?)));
+    let left = old
+        .abandoned
+        .iter()
+        .map(|it| (it.pod, it.placement.clone()));
+    let places = places
+        .chain(left)
+        .map(|(pod, placement)| PlaceFound { pod, placement });
+    let mut learned = old.clone();
+    learned.cluster = formed(answer.cluster_id, now);
+    seat_members(
+        &mut learned,
+        answer,
+        places.collect(),
+        now,
+        |member, place| {
+            let target = (&model.target_id, &model.target);
+            with_launch_of(old, seat(member, place, None, target, now))
+        },
+    );
+    if lacks_task(&learned, answer, answer.member_id) {
         return;
-    };
-    let reservation = |pod: &Pod| Some(pod.placement.as_ref()?.reservation_id.clone());
-    let recipe = old.pods.values().find_map(|pod| pod.recipe.clone());
-    for pod in learned.pods.values_mut() {
-        // The target may have changed since.
-        pod.recipe.clone_from(&recipe);
-        let (id, member_id) = (reservation(pod), pod.membership.member_id());
-        let mut pods = old.pods.values();
-        if let Some(old) = pods.find(|old| id.is_some() && reservation(old) == id) {
-            pod.generation = old.generation;
-            pod.recipe.clone_from(&old.recipe);
-            pod.launch.clone_from(&old.launch);
-            if let Some(launch) = &mut pod.launch {
-                launch.member_id = member_id;
-            }
+    }
+    // Former members have started, too. Mesos has told of their tasks before.
+    let strays = &mut model.observed.stray_tasks;
+    for launch in old.seats.values().filter_map(Seat::running) {
+        let mut kept = learned.seats.values().filter_map(Seat::running);
+        if kept.all(|kept| kept.task_id != launch.task_id) {
+            strays.insert(launch.task_id.clone(), launch.agent_id.clone());
         }
     }
-    let running = |pods: &BTreeMap<PodIndex, Pod>| -> BTreeMap<TaskId, AgentId> {
-        let launches = pods.values().filter_map(Pod::running);
-        let launches = launches.map(|it| (it.task_id.clone(), it.agent_id.clone()));
-        launches.collect()
-    };
-    // Former members have started, too. Mesos has told of their tasks before.
-    let (mut strays, known) = (running(&old.pods), running(&learned.pods));
-    strays.retain(|task_id, _| !known.contains_key(task_id));
-    model.observed.stray_tasks.extend(strays);
-    let record = &mut model.record;
-    (record.cluster, record.pods) = (learned.cluster, learned.pods);
-    record.abandoned = learned.abandoned;
-    // Pods may have other names now. Mesos and etcd are asked again.
-    model.observed.tasks.clear();
-    model.observed.probes.clear();
-    model.observed.answering_since.clear();
-    model.observed.healthy_since.clear();
-    model.observed.reconcile_again();
+    model.record = learned;
+}
+
+/// The seat of a member that is known now, with what was launched there before.
+fn with_launch_of(old: &Record, mut seat: Seat) -> Seat {
+    // The target may have changed since.
+    seat.wish.recipe = old.recipes_in_use().next().cloned();
+    let id = seat.placement.as_ref().map(|it| &it.reservation_id);
+    let is_same = |it: &&Seat| id.is_some() && old.reservation_of(it.name()) == id;
+    if let Some(before) = old.seats.values().find(is_same) {
+        let member_id = seat.membership.member_id();
+        if let Some(enrolled) = seat.membership.enrolled_mut() {
+            enrolled.launched = before.runs();
+        }
+        seat.generation = before.generation;
+        seat.wish.recipe.clone_from(&before.wish.recipe);
+        seat.launch = before.launch.clone().map(|it| Launch { member_id, ..it });
+    }
+    seat
 }
 
 /// The newest answer that a quorum has confirmed.
@@ -352,13 +355,13 @@ fn task_in<'f>(found: &'f Found, place: &PlaceFound) -> Option<&'f TaskFound> {
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
 
-fn pod(
+fn seat(
     member: &MemberSeen,
     place: Option<PlaceFound>,
     task: Option<&TaskFound>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Pod {
+) -> Seat {
     let enrolled = Enrolled {
         member_id: member.member_id,
         peer_url: member.peer_urls.first().cloned().unwrap_or_default(),
@@ -386,9 +389,8 @@ fn pod(
         stop_asked: None,
         end: None,
     });
-    Pod {
+    let mut seat = Seat {
         generation,
-        place_was_used: !member.is_learner,
         membership: match member.is_learner {
             _ if place.is_none() => without_place(member.member_id),
             true => Membership::Learner(enrolled),
@@ -396,36 +398,34 @@ fn pod(
         },
         placement: place.map(|place| place.placement),
         launch,
-        recipe: Some(target.recipe(tls)),
         deployed: true,
-        ..Pod::default()
-    }
+        ..Seat::default()
+    };
+    seat.wish.recipe = Some(target.recipe(tls));
+    seat.note(|place| place.was_used = !member.is_learner);
+    seat
 }
 
 /// Of two members of a pod, the newer one is replacing the older one.
-fn enter(record: &mut Record, index: PodIndex, mut members: Vec<Pod>, now: Timestamp) {
-    let since = |pod: &Pod| pod.launch.as_ref().map(|launch| launch.issued);
-    members.sort_by_key(|pod| (!pod.votes(), since(pod)));
+fn enter(record: &mut Record, index: PodIndex, mut members: Vec<Seat>, now: Timestamp) {
+    let since = |seat: &Seat| seat.running().map(|launch| launch.issued);
+    members.sort_by_key(|seat| (!seat.votes(), since(seat)));
     let newest = members.pop();
     if let Some(mut old) = members.pop() {
-        old.leaving_since = Some(now);
-        record.pods.insert(index.leaving(), old);
+        old.duty = Duty::handing_over(now);
+        record.seats.insert(index, old);
     }
-    record.pods.extend(newest.map(|newest| (index, newest)));
+    if let Some(newest) = newest {
+        record.seats.insert(index, newest);
+    }
 }
 
 /// A place without a member. It may be kept for a pod that has none.
 fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
+    let why = Cause::FoundUnused.to_string();
     AbandonedPlacement {
-        pod: place.pod,
-        placement: place.placement,
-        since: now,
-        why: Cause::FoundUnused.into(),
-        awaits_approval: false,
-        can_be_missed: false,
         superseded: BTreeSet::from([SupersededIdentity::ANY]),
-        partial_since: None,
-        absent_since: None,
+        ..AbandonedPlacement::new(place.pod, place.placement, now, &why, Fate::Keep)
     }
 }
 
@@ -448,8 +448,8 @@ pub(crate) fn complete_places(record: &mut Record, offers: &[Offer]) {
             placement.domain.clone_from(&offer.domain);
         }
     };
-    let of_pods = record.pods.values_mut();
-    let of_pods = of_pods.filter_map(|pod| pod.placement.as_mut());
+    let of_pods = record.seats.values_mut();
+    let of_pods = of_pods.filter_map(|seat| seat.placement.as_mut());
     let old = record.abandoned.iter_mut().map(|old| &mut old.placement);
     let unknown = |placement: &&mut Placement| placement.volume_id.0.is_empty();
     of_pods.chain(old).filter(unknown).for_each(complete);

@@ -9,7 +9,7 @@ use crate::health::quorum;
 use crate::members::giving_up;
 use crate::model::overrides::PlanName;
 use crate::model::record::{
-    Cluster, Enrolled, Incarnation, Membership, Pod, RestoreSource, StopCause,
+    Cluster, Enrolled, Incarnation, Membership, RestoreSource, Seat, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -23,7 +23,7 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
         return;
     }
     if draft.record.awaits_source() {
-        for index in draft.recorded_pods() {
+        for index in draft.seat_names() {
             let why = "it waits for a backup. Start `restore BACKUP`".to_owned();
             draft.wait(index, WaitingReason::AbandoningBirth { why });
         }
@@ -36,7 +36,7 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
     let homeless: Vec<PodIndex> = pods
         .iter()
         .copied()
-        .filter(|index| draft.pod(*index).placement.is_none())
+        .filter(|index| draft.seat(*index).placement.is_none())
         .collect();
     if !homeless.is_empty() {
         for index in pods {
@@ -69,7 +69,7 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
         }
     };
     for ((index, founder), member_id) in pods.into_iter().zip(founders).zip(member_ids) {
-        draft.pod_mut(index).membership = Membership::Founder(Enrolled {
+        draft.seat_mut(index).membership = Membership::Founder(Enrolled {
             member_id,
             peer_url: founder.peer_url,
             launched: false,
@@ -90,7 +90,7 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
 fn founders(draft: &Draft<'_>) -> Vec<PodIndex> {
     match draft.record.restore_source() {
         Some(RestoreSource::Member { pod, .. }) => {
-            let is_there = draft.record.pods.contains_key(pod);
+            let is_there = draft.record.seats.has(*pod);
             return is_there.then_some(*pod).into_iter().collect();
         }
         Some(RestoreSource::Backup { .. }) => {
@@ -113,9 +113,9 @@ fn founders(draft: &Draft<'_>) -> Vec<PodIndex> {
     };
     draft
         .wanted_pods()
-        .filter(|index| !fetches || draft.pod(*index).paused.is_none())
+        .filter(|index| !fetches || draft.seat(*index).wish.paused.is_none())
         .filter(|index| {
-            draft.pod(*index).placement.is_some()
+            draft.seat(*index).placement.is_some()
                 || !draft.record.overrides.is_forced(PlanName::Deploy, *index)
         })
         .take(at_most)
@@ -127,9 +127,9 @@ fn founders(draft: &Draft<'_>) -> Vec<PodIndex> {
 fn restoring_founders(draft: &Draft<'_>) -> Vec<PodIndex> {
     let target = &draft.model.target;
     let can_begin = |index: &PodIndex| {
-        let pod = draft.pod(*index);
-        pod.placement.is_some()
-            && pod.paused.is_none()
+        let seat = draft.seat(*index);
+        seat.placement.is_some()
+            && seat.wish.paused.is_none()
             && plan_order::obstacle(&draft.record, target, *index).is_none()
     };
     draft.wanted_pods().filter(can_begin).collect()
@@ -171,7 +171,7 @@ pub(crate) fn look_for_quorum(draft: &mut Draft<'_>) {
     };
     let proves_quorum = |index: &PodIndex| {
         let answer = quorum::fresh_answer(draft.model, *index);
-        let task = draft.model.observed.tasks.get(index);
+        let task = draft.model.seen(*index).task.as_ref();
         let report = task.and_then(|seen| seen.report.as_ref());
         let reported = report.and_then(|report| match report.phase {
             Phase::Answering { cluster_id, .. } => Some(cluster_id),
@@ -183,7 +183,7 @@ pub(crate) fn look_for_quorum(draft: &mut Draft<'_>) {
             .or(reported)
             == Some(incarnation.cluster_id)
     };
-    if draft.recorded_pods().iter().any(proves_quorum) {
+    if draft.seat_names().iter().any(proves_quorum) {
         note_formed(draft, incarnation);
     }
 }
@@ -191,8 +191,8 @@ pub(crate) fn look_for_quorum(draft: &mut Draft<'_>) {
 /// From now on a lost founder is a lost member: it is removed, and another one joins.
 fn note_formed(draft: &mut Draft<'_>, incarnation: Incarnation) {
     draft.record.cluster = Cluster::Formed(incarnation);
-    for index in draft.recorded_pods() {
-        if is_lost_founder(draft.pod(index)) {
+    for index in draft.seat_names() {
+        if is_lost_founder(draft.seat(index)) {
             let why = why_lost(draft, index);
             giving_up::lose_member(draft, index, &why);
         }
@@ -209,18 +209,18 @@ pub(crate) fn settle_lost_founders(draft: &mut Draft<'_>) {
     let Cluster::Forming(incarnation) = draft.record.cluster.clone() else {
         return;
     };
-    let pods = draft.recorded_pods().into_iter();
+    let pods = draft.seat_names().into_iter();
     let founders: Vec<PodIndex> = pods
-        .filter(|index| draft.pod(*index).membership.enrolled().is_some())
+        .filter(|index| draft.seat(*index).membership.enrolled().is_some())
         .collect();
     let (lost, left): (Vec<PodIndex>, Vec<PodIndex>) = founders
         .iter()
-        .partition(|index| is_lost_founder(draft.pod(**index)));
+        .partition(|index| is_lost_founder(draft.seat(**index)));
     if lost.is_empty() {
         return;
     }
     let majority = quorum::majority(founders.len());
-    let started = |index: &&PodIndex| may_have_started(draft.pod(**index));
+    let started = |index: &&PodIndex| may_have_started(draft.seat(**index));
     let may_form = founders.iter().filter(started).count() >= majority;
     if !may_form || left.len() < majority {
         let why = format!("{}: {}", lost[0], why_lost(draft, lost[0]));
@@ -233,8 +233,8 @@ pub(crate) fn settle_lost_founders(draft: &mut Draft<'_>) {
     }
 }
 
-fn is_lost_founder(pod: &Pod) -> bool {
-    matches!(pod.membership, Membership::Founder(_)) && pod.placement.is_none()
+fn is_lost_founder(seat: &Seat) -> bool {
+    matches!(seat.membership, Membership::Founder(_)) && seat.placement.is_none()
 }
 
 fn why_lost(draft: &Draft<'_>, founder: PodIndex) -> String {
@@ -244,8 +244,8 @@ fn why_lost(draft: &Draft<'_>, founder: PodIndex) -> String {
 }
 
 /// Whether a founder's etcd has ever run, as far as we know.
-fn may_have_started(pod: &Pod) -> bool {
-    pod.runs() || pod.membership.enrolled().is_some_and(|it| it.started)
+fn may_have_started(seat: &Seat) -> bool {
+    seat.runs() || seat.membership.enrolled().is_some_and(|it| it.started)
 }
 
 /// Stops the founders of a failed birth; when none can be running any more,
@@ -256,10 +256,10 @@ pub(crate) fn clear_failed_birth(draft: &mut Draft<'_>) {
         return;
     };
     let mut running = false;
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         draft.wait(index, WaitingReason::AbandoningBirth { why: why.clone() });
         let Some(launch) = draft
-            .pod_mut(index)
+            .seat_mut(index)
             .launch
             .as_mut()
             .filter(|launch| launch.end.is_none())
@@ -278,19 +278,19 @@ pub(crate) fn clear_failed_birth(draft: &mut Draft<'_>) {
     if running {
         return;
     }
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         let cluster_id = incarnation.cluster_id;
-        let pod = draft.pod_mut(index);
-        if let Some(member_id) = pod.membership.member_id() {
-            pod.superseded.insert(SupersededIdentity {
+        let seat = draft.seat_mut(index);
+        if let Some(member_id) = seat.membership.member_id() {
+            seat.superseded.insert(SupersededIdentity {
                 cluster_id,
                 member_id,
             });
         }
-        pod.membership = Membership::Absent;
-        pod.launch = None;
-        pod.restart_asked = false;
-        pod.generation = pod.generation.next();
+        seat.membership = Membership::Absent;
+        seat.launch = None;
+        seat.wish.restart_asked = false;
+        seat.generation = seat.generation.next();
     }
     draft.record.cluster = Cluster::Unborn;
     // Restored data has its own idea of whether etcd's users are on.

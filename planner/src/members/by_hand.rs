@@ -9,7 +9,7 @@ use etcd_launch::PodIndex;
 use crate::floor::stopping;
 use crate::members::joining;
 use crate::model::observed::MemberSeen;
-use crate::model::record::{Enrolled, Failures, Membership, Pod, StopCause};
+use crate::model::record::{Enrolled, Failures, Membership, Seat, StopCause};
 use crate::turn::draft::Draft;
 
 /// Updates a pod's record from a member list that is newer than the scheduler's last
@@ -19,19 +19,22 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
     let successor = peer_url
         .as_ref()
         .and_then(|url| joining::new_member_at(draft, index, members, url));
-    let pod = draft.pod(index);
-    match pod.membership.enrolled().map(|enrolled| enrolled.member_id) {
+    let seat = draft.seat(index);
+    match seat
+        .membership
+        .enrolled()
+        .map(|enrolled| enrolled.member_id)
+    {
         Some(old) if members.iter().any(|member| member.member_id == old) => return,
-        None if pod.membership != Membership::Absent || successor.is_none() => return,
+        None if seat.membership != Membership::Absent || successor.is_none() => return,
         _ => {}
     }
     let superseded = draft.record.superseded_identity_of(index);
-    let pod = draft.pod_mut(index);
-    pod.superseded.extend(superseded);
-    pod.exchange_asked = None;
-    pod.replace = None;
-    pod.failures = Failures::default();
-    pod.membership = match (successor, peer_url) {
+    let seat = draft.seat_mut(index);
+    seat.superseded.extend(superseded);
+    seat.duty.serve();
+    seat.failures = Failures::default();
+    seat.membership = match (successor, peer_url) {
         (Some(member), Some(peer_url)) => membership_of(member, peer_url),
         _ => Membership::Absent,
     };
@@ -39,18 +42,18 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
 
 /// Stops tasks whose member is no longer in the cluster. No quorum can need them.
 pub(crate) fn stop_former_members(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        if runs_as_former_member(draft.pod(index)) {
+    for index in draft.seat_names() {
+        if runs_as_former_member(draft.seat(index)) {
             stopping::stop_now(draft, index, StopCause::Replace);
         }
     }
 }
 
 /// Whether the running task was launched for another member than the pod has now.
-pub(crate) fn runs_as_former_member(pod: &Pod) -> bool {
-    let running = pod.running().filter(|launch| !launch.paused);
+pub(crate) fn runs_as_former_member(seat: &Seat) -> bool {
+    let running = seat.running().filter(|launch| !launch.paused);
     let launched_as = running.and_then(|launch| launch.member_id);
-    launched_as.is_some() && launched_as != pod.membership.member_id()
+    launched_as.is_some() && launched_as != seat.membership.member_id()
 }
 
 /// The membership of a pod whose member was added by hand.

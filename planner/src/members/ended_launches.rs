@@ -16,36 +16,36 @@ pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
 
 /// Decides what to do about launches that have ended and places that are gone.
 pub(crate) fn settle(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let pod = draft.pod_mut(index);
-        if pod
+    for index in draft.seat_names() {
+        let seat = draft.seat_mut(index);
+        if seat
             .placement
             .as_ref()
             .is_some_and(|placement| placement.stage == PlacementStage::GivenUp)
         {
-            pod.launch = None;
+            seat.launch = None;
             let why = &Cause::AgentGone.to_string();
             abandon_placement(draft, index, why);
             lose_member(draft, index, why);
             continue;
         }
-        let Some(end) = pod.last_end().cloned() else {
+        let Some(end) = seat.last_end().cloned() else {
             continue;
         };
         match end.kind {
-            EndKind::Asked => pod.restart_asked = false,
+            EndKind::Asked => seat.wish.restart_asked = false,
             EndKind::Failed
             | EndKind::Gone
             | EndKind::TooLittleMemory { .. }
             | EndKind::DataBehind
             | EndKind::DataDamaged => {}
             EndKind::DataMissing => {
-                pod.launch = None;
+                seat.launch = None;
                 lose_member(draft, index, &end.why);
             }
             EndKind::PlaceUnusable => leave_unusable_place(draft, index, &end.why),
             EndKind::AgentGivenUp => {
-                pod.launch = None;
+                seat.launch = None;
                 let why = Cause::AgentGoneBecause(end.why.clone()).to_string();
                 abandon_placement(draft, index, &why);
                 lose_member(draft, index, &why);
@@ -56,9 +56,9 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
 
 /// Leaves a place where nothing was started. The pod tries other agents first.
 fn leave_unusable_place(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
-    let pod = draft.pod_mut(index);
-    pod.launch = None;
-    if let Some(placement) = &pod.placement {
+    let seat = draft.seat_mut(index);
+    seat.launch = None;
+    if let Some(placement) = &seat.placement {
         let agent_id = placement.agent_id.clone();
         avoid(draft, agent_id, why);
     }
@@ -69,16 +69,16 @@ fn leave_unusable_place(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
 /// Notes healthy pods. The first time completes their deployment. After some time their
 /// failures are forgotten.
 pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         if !quorum::is_healthy_voter_seen(draft.model, index) {
             continue;
         }
         let steady = quorum::has_answered_for(draft, index, STEADY_AFTER);
-        let pod = draft.pod_mut(index);
+        let seat = draft.seat_mut(index);
         // The deployment is not complete while a restart is requested.
-        pod.deployed |= !pod.restart_asked;
+        seat.deployed |= !seat.wish.restart_asked;
         if steady {
-            pod.failures = Failures::default();
+            seat.failures = Failures::default();
         }
     }
 }

@@ -4,8 +4,8 @@ use etcd_launch::PodIndex;
 
 use crate::model::offer::AgentId;
 use crate::model::record::{
-    AbandonedPlacement, AvoidedAgent, Cluster, Membership, PlacementStage, ReplaceCause,
-    back_off,
+    AbandonedPlacement, AvoidedAgent, Cluster, Fate, Membership, PlacementStage,
+    ReplaceCause, back_off,
 };
 use crate::places::placing::AVOIDED_IS_FORGOTTEN_AFTER;
 use crate::turn::draft::Draft;
@@ -16,7 +16,7 @@ const AVOID_FROM_STEP: u32 = 4;
 
 /// Gives up a place that the pod never got, or has lost.
 pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
-    let Some(placement) = draft.pod(index).placement.clone() else {
+    let Some(placement) = draft.seat(index).placement.clone() else {
         return;
     };
     let was_confirmed = placement.stage == PlacementStage::Confirmed;
@@ -53,23 +53,25 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
 pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     let now = draft.now();
     let present = draft.record.superseded_identity_of(index);
-    let pod = draft.pod_mut(index);
-    let superseded = pod.superseded.iter().copied().chain(present).collect();
-    let has_voted = match &pod.membership {
+    let seat = draft.seat_mut(index);
+    let superseded = seat.superseded.iter().copied().chain(present).collect();
+    let has_voted = match &seat.membership {
         Membership::Founder(enrolled) => enrolled.started,
         Membership::Voter(_) | Membership::Lost { .. } => true,
         // A member without a vote has confirmed no writes.
         Membership::Learner(_) | Membership::Adding { .. } | Membership::Absent => false,
     };
     // A founder from an earlier attempt to form the cluster may have started there.
-    let has_voted = std::mem::take(&mut pod.place_was_used) || has_voted;
-    pod.host_gone = false;
-    pod.may_return = None;
-    let is_drained = pod
-        .replace
+    let fate = match has_voted || seat.notes().was_used {
+        true => Fate::Keep,
+        false => Fate::GiveBack,
+    };
+    let is_drained = seat
+        .duty
+        .request()
         .is_some_and(|it| it.cause == ReplaceCause::Drain);
-    if let Some(placement) = pod.placement.take() {
-        pod.generation = pod.generation.next();
+    if let Some(placement) = seat.placement.take() {
+        seat.generation = seat.generation.next();
         if is_drained {
             // Its host may be deleted at any moment, so others are preferred.
             let drained = AvoidedAgent {
@@ -81,18 +83,10 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
             draft.record.avoided.insert(agent_id, drained);
         }
         draft.record.abandoned.push(AbandonedPlacement {
-            pod: index.successor(),
-            placement,
-            since: now,
-            why: why.to_owned(),
-            awaits_approval: false,
-            can_be_missed: !has_voted,
             superseded,
-            partial_since: None,
-            absent_since: None,
+            ..AbandonedPlacement::new(index, placement, now, why, fate)
         });
     }
-    draft.volumes_seen.remove(&index);
 }
 
 /// Records that a pod's member is lost for good. What follows depends on whether the
@@ -104,18 +98,17 @@ pub(crate) fn lose_member(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
         // The pod stays a founder without a place. `birth::settle_lost_founders` decides
         // what follows.
         Cluster::Forming(_) => {
-            draft.pod_mut(index).launch = None;
+            draft.seat_mut(index).launch = None;
             abandon_placement(draft, index, why);
         }
         Cluster::Formed(_) => {
-            let pod = draft.pod_mut(index);
-            if let Some(member_id) =
-                pod.membership.enrolled().map(|enrolled| enrolled.member_id)
+            let seat = draft.seat_mut(index);
+            if let Some(member_id) = seat
+                .membership
+                .enrolled()
+                .map(|enrolled| enrolled.member_id)
             {
-                pod.membership = Membership::Lost {
-                    member_id,
-                    why: why.to_owned(),
-                };
+                seat.membership = Membership::lost(member_id, why);
             }
         }
     }

@@ -27,7 +27,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         return;
     };
     let members = list.members;
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         take_note_of_member_list(draft, index, members);
         if list.shows_last_change {
             by_hand::take_note(draft, index, members);
@@ -58,8 +58,8 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         }
     }
     let is_to_leave = removal::is_due(draft, index);
-    match draft.pod(index).membership.clone() {
-        Membership::Lost { member_id, why } => {
+    match draft.seat(index).membership.clone() {
+        Membership::Lost { member_id, why, .. } => {
             remove(draft, index, member_id, &why, members);
         }
         Membership::Founder(enrolled)
@@ -83,10 +83,10 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
 }
 
 fn wait_for_member_list(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         if !is_held(draft, index)
             && !matches!(
-                draft.pod(index).membership,
+                draft.seat(index).membership,
                 Membership::Founder(_) | Membership::Voter(_)
             )
         {
@@ -110,32 +110,32 @@ fn pods_to_change(draft: &Draft<'_>) -> Vec<PodIndex> {
     };
     let mut pods: Vec<(u8, PodIndex)> = draft
         .record
-        .pods
+        .seats
         .iter()
-        .filter_map(|(index, pod)| {
-            let placed = pod
+        .filter_map(|(index, seat)| {
+            let placed = seat
                 .placement
                 .as_ref()
                 .is_some_and(|placement| placement.stage == PlacementStage::Confirmed);
-            let surplus = !draft.model.target.wants(*index);
-            let is_enrolled = pod.membership.enrolled().is_some();
-            let votes = !pod.membership.is_learner();
-            let leaves = removal::is_due(draft, *index) && is_enrolled;
+            let surplus = !draft.model.target.wants(index);
+            let is_enrolled = seat.membership.enrolled().is_some();
+            let votes = !seat.membership.is_learner();
+            let leaves = removal::is_due(draft, index) && is_enrolled;
             let urgency = if leaves && votes {
                 4
-            } else if peer_url::is_due(draft, *index) {
+            } else if peer_url::is_due(draft, index) {
                 1
             } else {
-                urgency(&pod.membership, placed)?
+                urgency(&seat.membership, placed)?
             };
             // A member that has left does not join again.
             let has_left =
-                (index.is_leaving() || surplus) && pod.membership == Membership::Absent;
+                (index.is_leaving() || surplus) && seat.membership == Membership::Absent;
             // The task of a former member has to end first.
-            let still_runs = pod.running().is_some_and(|launch| !launch.paused);
+            let still_runs = seat.running().is_some_and(|launch| !launch.paused);
             let is_free = !matches!(urgency, 2 | 3) || !still_runs;
-            let changes = !has_left && is_free && !is_held(draft, *index);
-            changes.then_some((urgency, *index))
+            let changes = !has_left && is_free && !is_held(draft, index);
+            changes.then_some((urgency, index))
         })
         .collect();
     pods.sort_unstable_by_key(|(urgency, index)| match urgency {
@@ -153,15 +153,15 @@ fn pods_to_change(draft: &Draft<'_>) -> Vec<PodIndex> {
 /// from joining.
 fn is_held(draft: &Draft<'_>, index: PodIndex) -> bool {
     let (record, target) = (&draft.record, &draft.model.target);
-    match draft.pod(index).membership {
+    match draft.seat(index).membership {
         // The operator who has paused the pod may be about to add it by hand.
-        Membership::Absent if draft.pod(index).paused.is_some() => true,
+        Membership::Absent if draft.seat(index).wish.paused.is_some() => true,
         // The old member stays, so the pod needs no new one.
         Membership::Absent
             if record
-                .pods
-                .get(&index.leaving())
-                .is_some_and(|old| old.stays) =>
+                .seats
+                .get(index.leaving())
+                .is_some_and(|old| old.duty.stays()) =>
         {
             true
         }
@@ -183,10 +183,10 @@ fn take_note_of_member_list(
     index: PodIndex,
     members: &[MemberSeen],
 ) {
-    match draft.pod(index).membership.clone() {
+    match draft.seat(index).membership.clone() {
         Membership::Adding { peer_url } => {
             if let Some(membership) = after_adding(draft, index, members, peer_url) {
-                draft.pod_mut(index).membership = membership;
+                draft.seat_mut(index).membership = membership;
             }
         }
         Membership::Learner(enrolled) => {
@@ -194,12 +194,12 @@ fn take_note_of_member_list(
                 member.member_id == enrolled.member_id && !member.is_learner
             });
             if promoted {
-                let pod = draft.pod_mut(index);
-                pod.membership = Membership::Voter(enrolled);
-                pod.place_was_used = true;
+                let seat = draft.seat_mut(index);
+                seat.membership = Membership::Voter(enrolled);
+                seat.note(|place| place.was_used = true);
                 // It was to leave because it did not vote.
-                if pod.replace.is_none() && !pod.is_told_to_stop() {
-                    pod.exchange_asked = None;
+                if seat.duty.request().is_none() && !seat.is_told_to_stop() {
+                    seat.duty.serve();
                 }
             }
         }
@@ -211,22 +211,21 @@ fn take_note_of_member_list(
                 // Offers of its agent were declined while the member was being removed,
                 // so they are requested again.
                 draft.wants_declined_offers = true;
-                let pod = draft.pod_mut(index);
-                pod.superseded.insert(identity);
+                let seat = draft.seat_mut(index);
+                seat.superseded.insert(identity);
                 // Nobody knows who else was on the volume before the record was lost.
-                pod.superseded
+                seat.superseded
                     .extend(is_adopted.then_some(SupersededIdentity::ANY));
-                pod.membership = Membership::Absent;
-                pod.may_return = None;
-                pod.launch = None;
-                pod.generation = pod.generation.next();
+                seat.membership = Membership::Absent;
+                seat.launch = None;
+                seat.generation = seat.generation.next();
             }
         }
         Membership::Founder(_) | Membership::Voter(_) | Membership::Absent => {}
     }
     // The URL of a member changes with TLS, and with the address of its host.
     let own = draft.peer_url(index);
-    if let Some(enrolled) = draft.pod_mut(index).membership.enrolled_mut()
+    if let Some(enrolled) = draft.seat_mut(index).membership.enrolled_mut()
         && let Some(seen) = members
             .iter()
             .find(|seen| seen.member_id == enrolled.member_id)
@@ -261,10 +260,10 @@ fn after_adding(
         }
         // The place was lost while the member was added, so the member can never start
         // there.
-        Some(seen) => Some(Membership::Lost {
-            member_id: seen.member_id,
-            why: Cause::PlaceLostWhileAdding.into(),
-        }),
+        Some(seen) => Some(Membership::lost(
+            seen.member_id,
+            Cause::PlaceLostWhileAdding,
+        )),
         None => {
             let has_answer = !member_list::is_changing(draft.model);
             (has_answer && !is_needed).then_some(Membership::Absent)
@@ -280,7 +279,7 @@ pub(crate) fn new_member_at<'m>(
     members: &'m [MemberSeen],
     peer_url: &String,
 ) -> Option<&'m MemberSeen> {
-    let superseded = &draft.pod(index).superseded;
+    let superseded = &draft.seat(index).superseded;
     let is_old = |id: MemberId| superseded.iter().any(|old| old.member_id == id);
     members
         .iter()
@@ -330,7 +329,7 @@ fn begin_adding(draft: &mut Draft<'_>, index: PodIndex) {
     let Some(peer_url) = draft.peer_url(index) else {
         return;
     };
-    draft.pod_mut(index).membership = Membership::Adding {
+    draft.seat_mut(index).membership = Membership::Adding {
         peer_url: peer_url.clone(),
     };
     add(draft, index, peer_url);
@@ -354,8 +353,8 @@ fn add(draft: &mut Draft<'_>, index: PodIndex, peer_url: String) {
 /// the learner has nearly everything, and the new voter counts as down until it has the
 /// rest.
 fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
-    let pod = draft.pod(index);
-    if pod.exchange_asked.is_some() && pod.is_told_to_stop() {
+    let seat = draft.seat(index);
+    if seat.duty.way().is_some() && seat.is_told_to_stop() {
         // The others would need the vote of a member that leaves.
         return;
     }
@@ -380,9 +379,9 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
     let leader_index = draft
         .model
         .record
-        .pods
-        .keys()
-        .filter_map(|index| quorum::fresh_answer(draft.model, *index))
+        .seats
+        .names()
+        .filter_map(|index| quorum::fresh_answer(draft.model, index))
         .filter(|answer| !answer.is_learner)
         .map(|answer| answer.raft_index)
         .max()

@@ -15,15 +15,14 @@ use crate::model::record::{
 };
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
-use crate::places::amounts;
-use crate::places::lent_memory;
+use crate::places::{amounts, lent_memory};
 use crate::turn::draft::{Draft, DraftAccept};
 use crate::words::{Cause, WaitingReason};
 
 /// Launches every pod that has a member id, an offer of its reserved resources, and no
 /// running task.
 pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         if !is_to_be_launched(draft, index) {
             continue;
         }
@@ -34,7 +33,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
         if peer_url::delays_launch(draft, index) {
             continue;
         }
-        let resizes = draft.pod(index).placement.as_ref();
+        let resizes = draft.seat(index).placement.as_ref();
         let resizes = resizes.is_some_and(Placement::next_launch_resizes);
         match own_resources(draft, index, Placement::needs_of_next_launch) {
             Some((offer_id, _)) => {
@@ -52,7 +51,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                 }
                 if let Some(reason) = data_at_fault(draft, index) {
                     draft.wait(index, reason);
-                } else if let Some(placement) = &draft.pod(index).placement {
+                } else if let Some(placement) = &draft.seat(index).placement {
                     let hostname = placement.hostname.clone();
                     let agents = draft.model.observed.agents.as_ref();
                     let agent = agents.and_then(|it| it.get(&placement.agent_id));
@@ -75,7 +74,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
 
 /// Whether the pod can be launched, apart from its resources and a back-off.
 pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let pod = draft.pod(index);
+    let seat = draft.seat(index);
     let born = matches!(
         draft.record.cluster,
         Cluster::Forming(_) | Cluster::Formed(_)
@@ -83,16 +82,16 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: PodIndex) -> bool {
     let is_undecided = matches!(draft.record.cluster, Cluster::Forming(_))
         && draft.record.awaits_source();
     born && !is_undecided
-        && pod.placement.is_some()
-        && pod.membership.enrolled().is_some()
-        && !pod.runs()
+        && seat.placement.is_some()
+        && seat.membership.enrolled().is_some()
+        && !seat.runs()
         && !draft.accept_in_flight(index)
-        && !amounts::is_asked(pod)
+        && !amounts::is_asked(seat)
         && plan_order::obstacle_to_launch(&draft.record, index).is_none()
 }
 
 fn back_off(draft: &mut Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let failures = &draft.pod(index).failures;
+    let failures = &draft.seat(index).failures;
     let until = failures
         .retry_at
         .filter(|retry_at| *retry_at > draft.now())?;
@@ -109,13 +108,13 @@ fn back_off(draft: &mut Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
 /// because of its data. The pod is still launched again, with growing delays, since
 /// somebody may have brought back the right volume.
 pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let pod = draft.pod(index);
-    let end = pod.last_end()?;
-    let (why, failures) = (end.why.clone(), pod.failures.in_a_row);
+    let seat = draft.seat(index);
+    let end = seat.last_end()?;
+    let (why, failures) = (end.why.clone(), seat.failures.in_a_row);
     match end.kind {
         EndKind::DataBehind => Some(WaitingReason::DataBehind { why, failures }),
         EndKind::DataDamaged => Some(WaitingReason::DataDamaged { why, failures }),
-        EndKind::TooLittleMemory { .. } => lent_memory::reason(pod),
+        EndKind::TooLittleMemory { .. } => lent_memory::reason(seat),
         EndKind::Asked
         | EndKind::Failed
         | EndKind::Gone
@@ -135,7 +134,7 @@ fn own_resources(
     if let Some(accept) = draft.accepts.get(&index) {
         return Some((accept.offer_id.clone(), draft.now()));
     }
-    let placement = draft.pod(index).placement.as_ref()?;
+    let placement = draft.seat(index).placement.as_ref()?;
     let amounts = needs(placement).beside_volume(placement.takes_ports());
     draft
         .untaken_offers()
@@ -158,7 +157,7 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         return;
     };
     recipe::choose_recipe(draft, index);
-    let recipe = draft.pod(index).recipe.as_ref();
+    let recipe = draft.seat(index).wish.recipe.as_ref();
     let Some(programs) = recipe.map(|it| it.program.clone()) else {
         return;
     };
@@ -171,11 +170,11 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         return;
     };
     amounts::take_up(draft, index);
-    let last = draft.pod(index).launch.as_ref();
+    let last = draft.seat(index).launch.as_ref();
     if last.is_some_and(|last| last.lent_mem > lent_mem) {
         amounts::set_over(draft, index, Some(draft.now()));
     }
-    let Some(mut placement) = draft.pod(index).placement.clone() else {
+    let Some(mut placement) = draft.seat(index).placement.clone() else {
         return;
     };
     placement.needs.mem.0 += lent_mem.0;
@@ -185,38 +184,40 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
     let task_id = TaskId(format!("{service}__{task}__{name}"));
     let executor_id = ExecutorId(format!("{service}__etcd__{}", draft.names.next()));
     let (now, target) = (draft.now(), draft.model.target_id.clone());
-    let pod = draft.pod_mut(index);
-    pod.generation = pod.generation.next();
+    let seat = draft.seat_mut(index);
+    seat.generation = seat.generation.next();
     let Some(spec) = launch_spec(draft, index, &placement, peers) else {
         return;
     };
-    let pod = draft.pod_mut(index);
-    let follows_stop = pod.last_end().is_some_and(|end| end.kind == EndKind::Asked)
-        || pod.launch.as_ref().is_some_and(|last| last.follows_stop);
+    let seat = draft.seat_mut(index);
+    let follows_stop = seat
+        .last_end()
+        .is_some_and(|end| end.kind == EndKind::Asked)
+        || seat.launch.as_ref().is_some_and(|last| last.follows_stop);
     let member_id = spec.identity.member_id;
     debug_assert!(
-        !pod.superseded.iter().any(|it| it.member_id == member_id),
+        !seat.superseded.iter().any(|it| it.member_id == member_id),
         "{index} starts as a member that was removed"
     );
-    if let Some(enrolled) = pod.membership.enrolled_mut() {
+    if let Some(enrolled) = seat.membership.enrolled_mut() {
         enrolled.launched = true;
     }
-    pod.launch = Some(Launch {
+    seat.launch = Some(Launch {
         task_id: task_id.clone(),
         executor_id: executor_id.clone(),
         agent_id: placement.agent_id.clone(),
-        generation: pod.generation,
+        generation: seat.generation,
         issued: now,
         target,
         member_id: Some(member_id),
-        paused: pod.paused.is_some(),
+        paused: seat.wish.paused.is_some(),
         follows_stop,
         seen: false,
         lent_mem,
         stop_asked: None,
         end: None,
     });
-    draft.volumes_seen.remove(&index);
+    draft.see_volume(index, None);
     let agent_id = placement.agent_id.clone();
     let order = LaunchOrder {
         task_id,
@@ -239,14 +240,14 @@ fn launch_spec(
     placement: &Placement,
     peers: Vec<Founder>,
 ) -> Option<LaunchSpec> {
-    let pod = draft.pod(index);
-    let recipe = pod.recipe.clone()?;
+    let seat = draft.seat(index);
+    let recipe = seat.wish.recipe.clone()?;
     let start = match draft.record.cluster {
         Cluster::Forming(_) => ClusterStart::New,
         // Once the cluster has formed, `new` would start another cluster.
         _ => ClusterStart::Existing,
     };
-    let was_started = pod.membership.enrolled()?.started;
+    let was_started = seat.membership.enrolled()?.started;
     // A founder may have been called started when it had only begun to restore. It restores nothing
     // if it has a log.
     let is_new = start == ClusterStart::New;
@@ -275,7 +276,7 @@ fn launch_spec(
     Some(LaunchSpec {
         format: FORMAT,
         pod: index,
-        generation: pod.generation,
+        generation: seat.generation,
         etcd: recipe.program.etcd(),
         identity: draft.record.identity_of(index)?,
         start,
@@ -287,10 +288,10 @@ fn launch_spec(
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.
             was_started: was_started && reseed_from.is_none(),
-            superseded: pod.superseded.iter().copied().collect(),
+            superseded: seat.superseded.iter().copied().collect(),
             superseded_can_go: others_have_all(draft, index) || deletes_old,
             volume_bytes: placement.volume_size().0 << 20,
-            reached: pod.reached(),
+            reached: seat.reached(),
         },
         peers,
         tls: recipe.tls,
@@ -304,7 +305,7 @@ fn launch_spec(
         peer_port: placement.needs.peer_port,
         tuning: recipe.tuning,
         stop_grace_ms: recipe.stop_grace_ms,
-        paused: pod.paused.is_some(),
+        paused: seat.wish.paused.is_some(),
     })
 }
 
@@ -318,18 +319,18 @@ fn launch_spec(
 fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<Founder>> {
     // A voter that was added by hand needs the exact list, too.
     let is_new = matches!(
-        &draft.pod(index).membership,
+        &draft.seat(index).membership,
         Membership::Learner(enrolled) | Membership::Voter(enrolled) if !enrolled.started
     );
     if !is_new {
         return Some(
             draft
                 .record
-                .pods
+                .seats
                 .iter()
-                .filter_map(|(other, pod)| {
-                    let peer_url = pod.membership.enrolled()?.peer_url.clone();
-                    let name = name_among_peers(*other, index);
+                .filter_map(|(other, seat)| {
+                    let peer_url = seat.membership.enrolled()?.peer_url.clone();
+                    let name = name_among_peers(other, index);
                     Some(Founder { name, peer_url })
                 })
                 .collect(),
@@ -340,10 +341,10 @@ fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<Founder>> {
     for member in member_list::members_now(draft.model)? {
         let recorded = draft
             .record
-            .pods
+            .seats
             .iter()
-            .find(|(_, pod)| pod.membership.member_id() == Some(member.member_id))
-            .map(|(other, _)| name_among_peers(*other, index));
+            .find(|(_, seat)| seat.membership.member_id() == Some(member.member_id))
+            .map(|(other, _)| name_among_peers(other, index));
         // etcd's list has no name for a member that has not started. The record has one.
         let name = recorded.unwrap_or_else(|| member.name.clone());
         for peer_url in &member.peer_urls {
@@ -360,7 +361,7 @@ fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<Founder>> {
 /// Whether a member that does not vote yet may delete the data of a former member on its
 /// volume. All voters must be healthy, and at least two.
 fn others_have_all(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let is_learner = draft.pod(index).membership.is_learner();
+    let is_learner = draft.seat(index).membership.is_learner();
     let voters = quorum::voters(&draft.record);
     let is_healthy =
         |voter: &PodIndex| quorum::is_healthy_voter_seen(draft.model, *voter);

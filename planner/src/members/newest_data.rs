@@ -12,7 +12,7 @@ use etcd_launch::{ClusterId, Phase, PodIndex};
 use crate::floor::stopping;
 use crate::health::quorum;
 use crate::model::observed::TaskState;
-use crate::model::record::{Cluster, Paused, Pod, Record, StopCause};
+use crate::model::record::{Cluster, Paused, Record, Seat, StopCause};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -30,16 +30,17 @@ pub(crate) fn pause(since: Timestamp) -> Option<Paused> {
 }
 
 /// Whether only the search itself can end the pause.
-pub(crate) fn is_compared(pod: &Pod) -> bool {
-    pod.paused
+pub(crate) fn is_compared(seat: &Seat) -> bool {
+    seat.wish
+        .paused
         .as_ref()
         .is_some_and(|paused| paused.by == SEARCH)
 }
 
 /// Why a pod is paused, if it is.
-pub(crate) fn why_paused(pod: &Pod) -> Option<WaitingReason> {
-    let by = pod.paused.as_ref()?.by.clone();
-    Some(match is_compared(pod) {
+pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
+    let by = seat.wish.paused.as_ref()?.by.clone();
+    Some(match is_compared(seat) {
         true => WaitingReason::ComparingVolumes,
         false => WaitingReason::Paused { by },
     })
@@ -55,17 +56,17 @@ struct Found {
 
 /// Lets the members of the newest cluster start.
 pub(crate) fn choose(draft: &mut Draft<'_>) {
-    let pods = draft.recorded_pods().into_iter();
-    let pods = pods.filter(|index| is_compared(draft.pod(*index)));
+    let pods = draft.seat_names().into_iter();
+    let pods = pods.filter(|index| is_compared(draft.seat(*index)));
     // Volumes without data are not waited for, and neither are hosts that are gone for good.
     let (compared, empty): (Vec<PodIndex>, Vec<PodIndex>) = pods.partition(|index| {
-        let pod = draft.pod(*index);
-        pod.membership.enrolled().is_some() && !pod.host_gone
+        let seat = draft.seat(*index);
+        seat.membership.enrolled().is_some() && !seat.notes().host_gone
     });
     let unknown = draft.record.is_cluster_unknown();
     let Some(since) = draft.record.adopted.filter(|_| unknown) else {
         for index in compared.into_iter().chain(empty) {
-            draft.pod_mut(index).paused = None;
+            draft.seat_mut(index).wish.paused = None;
         }
         return;
     };
@@ -93,7 +94,7 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
         }
     };
     for (index, _) in told.iter().filter(|(_, it)| it.cluster_id == chosen) {
-        draft.pod_mut(*index).paused = None;
+        draft.seat_mut(*index).wish.paused = None;
         stopping::stop_now(draft, *index, StopCause::Pause);
     }
     if let Cluster::Formed(incarnation) = &mut draft.record.cluster {
@@ -148,7 +149,7 @@ fn found(draft: &Draft<'_>, index: PodIndex) -> Option<Found> {
 fn ask_again(draft: &mut Draft<'_>, compared: &[PodIndex]) {
     let executor = &draft.model.target.program.executor;
     for index in compared {
-        let recipe = draft.pod_mut(*index).recipe.as_mut();
+        let recipe = draft.seat_mut(*index).wish.recipe.as_mut();
         let used = recipe.map(|recipe| &mut recipe.program.executor);
         let has_other = used.is_some_and(|used| {
             let differs = used != executor;
@@ -158,7 +159,7 @@ fn ask_again(draft: &mut Draft<'_>, compared: &[PodIndex]) {
         let task = draft.model.task(*index);
         let is_silent =
             task.is_some_and(|it| it.state == TaskState::Running && it.report.is_none());
-        let running = draft.pod(*index).running();
+        let running = draft.seat(*index).running();
         if running.is_some_and(|launch| is_silent || has_other || !launch.paused) {
             stopping::stop_now(draft, *index, StopCause::Pause);
         }

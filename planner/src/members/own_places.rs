@@ -8,7 +8,7 @@ use etcd_launch::PodIndex;
 use crate::members::giving_up;
 use crate::model::observed::{OfferStream, VolumeSeen};
 use crate::model::offer::{AgentId, Offer};
-use crate::model::record::{Membership, PlacementStage, Pod, Record, RestoreSource};
+use crate::model::record::{Membership, PlacementStage, Record, RestoreSource, Seat};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -33,22 +33,22 @@ const SILENT_AGENT_IS_LEFT_AFTER: Duration = Duration::from_secs(60);
 /// up what they never show.
 pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
     let mut pods_by_agent: BTreeMap<AgentId, Vec<PodIndex>> = BTreeMap::new();
-    for (index, pod) in &draft.record.pods {
-        if let Some(placement) = &pod.placement {
+    for (index, seat) in draft.record.seats.iter() {
+        if let Some(placement) = &seat.placement {
             let pods = pods_by_agent.entry(placement.agent_id.clone()).or_default();
-            pods.push(*index);
+            pods.push(index);
         }
     }
     for offer in draft.untaken_offers() {
         note_unknown_reservations(draft, offer);
         for index in pods_by_agent.get(&offer.agent_id).into_iter().flatten() {
-            let placement = draft.pod(*index).placement.as_ref();
+            let placement = draft.seat(*index).placement.as_ref();
             if placement.is_some_and(|placement| placement.would_be_in(offer)) {
                 look_for_volume(draft, offer, *index);
             }
         }
     }
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         if let Some(why) = why_place_is_gone(draft, index) {
             giving_up::placement_vanished(draft, index, &why);
         }
@@ -57,15 +57,13 @@ pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
 
 /// Why the pod has lost its place, if it has.
 fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
-    let pod = draft.pod(index);
-    let placement = pod.placement.as_ref()?;
+    let seat = draft.seat(index);
+    let placement = seat.placement.as_ref()?;
     let now = draft.now();
-    let idle = !draft.accept_in_flight(index) && !pod.runs();
+    let idle = !draft.accept_in_flight(index) && !seat.runs();
     let (patience, why) = match placement.stage {
         PlacementStage::Requested(_) => {
-            let failed = draft.model.observed.failed_operations.get(&index);
-            if let Some((reservation, why)) = failed
-                && *reservation == placement.reservation_id
+            if let Some(why) = &draft.model.seen(index).failed_operation
                 && idle
             {
                 return Some(why.clone());
@@ -75,7 +73,7 @@ fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
         PlacementStage::Confirmed => (VOLUME_IS_GONE_AFTER, Cause::VolumeGone),
         PlacementStage::GivenUp => return None,
     };
-    let seen = draft.volumes_seen.get(&index);
+    let seen = draft.volume_seen(index);
     let gone = seen.is_some_and(|seen| {
         !seen.present
             && seen.offers >= OFFERS_THAT_PROVE
@@ -84,9 +82,9 @@ fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
     if gone {
         return Some(why.into());
     }
-    let never_used = pod.launch.is_none()
-        && (pod.membership == Membership::Absent && may_be_left(&draft.record)
-            || restores_backup(&draft.record, pod));
+    let never_used = seat.launch.is_none()
+        && (seat.membership == Membership::Absent && may_be_left(&draft.record)
+            || restores_backup(&draft.record, seat));
     let OfferStream::Flowing { begun, .. } = draft.model.session()?.offers else {
         return None;
     };
@@ -107,17 +105,17 @@ fn may_be_left(record: &Record) -> bool {
 }
 
 /// Whether the pod is to begin with a backup, which it can do on any agent.
-fn restores_backup(record: &Record, pod: &Pod) -> bool {
+fn restores_backup(record: &Record, seat: &Seat) -> bool {
     let source = record.restore_source();
-    let is_new = matches!(&pod.membership, Membership::Founder(it) if !it.launched);
+    let is_new = matches!(&seat.membership, Membership::Founder(it) if !it.launched);
     is_new && matches!(source, Some(RestoreSource::Backup { .. }))
 }
 
 fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: PodIndex) {
     // A running task uses the volume, so offers say nothing about it.
-    let in_use = draft.accept_in_flight(index) || draft.pod(index).runs();
+    let in_use = draft.accept_in_flight(index) || draft.seat(index).runs();
     let now = draft.now();
-    let Some(placement) = draft.pod_mut(index).placement.as_mut() else {
+    let Some(placement) = draft.seat_mut(index).placement.as_mut() else {
         return;
     };
     let present = placement.is_in(offer);
@@ -128,7 +126,7 @@ fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: PodIndex) {
     } else if in_use {
         return;
     }
-    let seen = draft.volumes_seen.get(&index).copied();
+    let seen = draft.volume_seen(index);
     let seen = match seen.filter(|seen| seen.present == present) {
         // An offer that was counted before proves nothing new.
         Some(seen) if seen.newest >= offer.received => seen,
@@ -144,7 +142,7 @@ fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: PodIndex) {
             newest: offer.received,
         },
     };
-    draft.volumes_seen.insert(index, seen);
+    draft.see_volume(index, Some(seen));
 }
 
 /// Reports reservations that have the service's labels and are missing in the record.

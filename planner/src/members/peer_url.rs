@@ -20,9 +20,9 @@ use crate::words::{Cause, WaitingReason};
 impl Draft<'_> {
     /// The peer URL of a pod at its present place.
     pub(crate) fn peer_url(&self, index: PodIndex) -> Option<String> {
-        let pod = self.pod(index);
-        let placement = pod.placement.as_ref()?;
-        let own = pod.recipe.as_ref().filter(|_| pod.votes());
+        let seat = self.seat(index);
+        let placement = seat.placement.as_ref()?;
+        let own = seat.wish.recipe.as_ref().filter(|_| seat.votes());
         let tls = own.map_or_else(
             || recipe::tls_of_new_members(self.model, &self.record),
             |own| own.tls,
@@ -42,10 +42,10 @@ pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
 
 /// The new peer URL of a member, if etcd's member list must be changed for it.
 fn outdated<'d>(draft: &'d Draft<'_>, index: PodIndex) -> Option<(&'d Enrolled, String)> {
-    let pod = draft.pod(index);
-    let enrolled = pod.membership.enrolled()?;
+    let seat = draft.seat(index);
+    let enrolled = seat.membership.enrolled()?;
     let wanted = draft.peer_url(index)?;
-    let differs = wanted != enrolled.peer_url && (pod.votes() || pod.has_moved());
+    let differs = wanted != enrolled.peer_url && (seat.votes() || seat.has_moved());
     let is_formed = draft.record.cluster.is_formed();
     (is_formed && differs).then_some((enrolled, wanted))
 }
@@ -55,7 +55,7 @@ fn outdated<'d>(draft: &'d Draft<'_>, index: PodIndex) -> Option<(&'d Enrolled, 
 /// member that has moved, whether it runs or not.
 pub(crate) fn is_due(draft: &Draft<'_>, index: PodIndex) -> bool {
     let is_alone = quorum::voters(&draft.record).len() == 1;
-    let has_moved = draft.pod(index).has_moved();
+    let has_moved = draft.seat(index).has_moved();
     outdated(draft, index).is_some() && (has_moved || draft.model.runs(index) == is_alone)
 }
 
@@ -81,7 +81,7 @@ fn changing(peer_url: &str) -> WaitingReason {
 
 /// The peer URL of a pod's member, as the others have it.
 fn known_to_others(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
-    let member_id = draft.pod(index).membership.member_id()?;
+    let member_id = draft.seat(index).membership.member_id()?;
     let mut members = member_list::unconfirmed(draft)?.iter();
     let member = members.find(|it| it.member_id == member_id)?;
     member.peer_urls.first().cloned()
@@ -94,13 +94,13 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     let goal = draft.model.target.tls;
     let is_switching = recipe::with_recipes(&draft.record).any(|(_, it)| it.tls != goal);
     let (healthy, voters) = quorum::health_without(draft.model, &draft.record, index);
-    let changes = is_switching || draft.pod(index).has_moved();
-    if !changes || voters == 1 || !draft.pod(index).votes() {
+    let changes = is_switching || draft.seat(index).has_moved();
+    if !changes || voters == 1 || !draft.seat(index).votes() {
         return false;
     }
     let was_asked = |voter: &PodIndex| {
         let runs = *voter != index && draft.model.runs(*voter);
-        !runs || draft.model.observed.probes.contains_key(voter)
+        !runs || draft.model.seen(*voter).probe.is_some()
     };
     let is_known = quorum::voters(&draft.record).iter().all(was_asked);
     let has_quorum = healthy >= quorum::majority(voters);
@@ -120,7 +120,7 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         }
         Some((old_url, _)) => {
             let url = known_to_others(draft, index).unwrap_or(old_url);
-            if let Some(recipe) = &mut draft.pod_mut(index).recipe {
+            if let Some(recipe) = &mut draft.seat_mut(index).wish.recipe {
                 recipe.tls = recipe.tls.at_peer_url(&url);
             }
             false

@@ -16,7 +16,7 @@ use etcd_launch::{LogPosition, PodIndex};
 
 use crate::model::Model;
 use crate::model::observed::MemberAnswer;
-use crate::model::record::{Pod, Reached};
+use crate::model::record::{Reached, Seat};
 use crate::model::time::Timestamp;
 
 /// How old the recorded position may become while members write. If the scheduler
@@ -46,13 +46,15 @@ pub(crate) fn note_answer(
         position,
         at: now,
     };
-    let newest = model.observed.reached.entry(index).or_insert(reached);
-    if newest.member_id != answer.member_id {
-        *newest = reached;
-    }
+    let known = model
+        .seen(index)
+        .reached
+        .filter(|it| it.member_id == answer.member_id);
+    let mut newest = known.unwrap_or(reached);
     newest.position = newest.position.or_later(position);
-    let (newest, recorded) = (*newest, model.record.pods.get(&index));
-    let due = match recorded.and_then(|pod| Some((pod.reached()?, pod.reached?.at))) {
+    model.see(index, |seen| seen.reached = Some(newest));
+    let recorded = model.record.seats.get(index);
+    let due = match recorded.and_then(|seat| Some((seat.reached()?, seat.reached?.at))) {
         None => true,
         Some((recorded, at)) => {
             let later = recorded.or_later(newest.position);
@@ -67,24 +69,24 @@ pub(crate) fn note_answer(
 
 /// Records the newest positions of all members, in one change of the record.
 pub(crate) fn write_down(model: &mut Model, now: Timestamp) {
-    for (index, reached) in &model.observed.reached {
-        if let Some(pod) = model.record.pods.get_mut(index)
-            && pod.membership.member_id() == Some(reached.member_id)
+    for (index, reached) in model.seen_of_all(|seen| seen.reached) {
+        if let Some(seat) = model.record.seats.get_mut(index)
+            && seat.membership.member_id() == Some(reached.member_id)
         {
-            raise(pod, reached.position, now);
+            raise(seat, reached.position, now);
         }
     }
 }
 
 /// Records that a pod's member has come at least this far.
-pub(crate) fn raise(pod: &mut Pod, position: LogPosition, now: Timestamp) {
-    let Some(member_id) = pod.membership.member_id() else {
+pub(crate) fn raise(seat: &mut Seat, position: LogPosition, now: Timestamp) {
+    let Some(member_id) = seat.membership.member_id() else {
         return;
     };
-    let before = pod.reached();
+    let before = seat.reached();
     let later = before.unwrap_or_default().or_later(position);
     if before != Some(later) {
-        pod.reached = Some(Reached {
+        seat.reached = Some(Reached {
             member_id,
             position: later,
             at: now,

@@ -5,7 +5,7 @@ use etcd_launch::{Phase, PodIndex, TlsStage};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::programs::Programs;
-use crate::model::record::{EndKind, KeptBack, Pod, Record};
+use crate::model::record::{EndKind, KeptBack, Record, Seat};
 use crate::model::target::Recipe;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -14,20 +14,20 @@ use crate::words::Cause;
 const FAILED_STARTS: u32 = 3;
 
 /// Why a pod does not get the present target, because an update to it has failed there.
-pub(crate) fn kept_back<'r>(model: &Model, pod: &'r Pod) -> Option<&'r KeptBack> {
-    let kept = pod.kept_back.as_ref()?;
+pub(crate) fn kept_back<'r>(model: &Model, seat: &'r Seat) -> Option<&'r KeptBack> {
+    let kept = seat.wish.kept_back.as_ref()?;
     (kept.target == model.target_id).then_some(kept)
 }
 
 /// Why a member cannot run with its recipe, if that shows before the time limit.
 pub(crate) fn failing(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
-    let pod = draft.pod(index);
+    let seat = draft.seat(index);
     let report = draft
         .model
         .task(index)
         .and_then(|seen| seen.report.as_ref());
     // A task that Mesos lost does not speak against the recipe. The time limit still holds.
-    let has_failed = pod.last_end().is_some_and(|end| end.kind != EndKind::Gone);
+    let has_failed = seat.last_end().is_some_and(|end| end.kind != EndKind::Gone);
     match report.map(|report| &report.phase) {
         Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= FAILED_STARTS => {
             Some(Cause::Crashes {
@@ -35,18 +35,20 @@ pub(crate) fn failing(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
                 exit: exit.clone(),
             })
         }
-        _ if pod.failures.in_a_row >= FAILED_STARTS && has_failed => Some(Cause::Fails {
-            failures: pod.failures.in_a_row,
-            last: pod.failures.last.clone().unwrap_or_default(),
-        }),
+        _ if seat.failures.in_a_row >= FAILED_STARTS && has_failed => {
+            Some(Cause::Fails {
+                failures: seat.failures.in_a_row,
+                last: seat.failures.last.clone().unwrap_or_default(),
+            })
+        }
         _ => None,
     }
 }
 
 /// Whether a pod is being restarted to switch TLS, and not for other options.
-pub(crate) fn is_switching_tls(pod: &Pod) -> bool {
-    let from = pod.updating.as_ref().and_then(|it| it.from.as_ref());
-    let stages = from.zip(pod.recipe.as_ref());
+pub(crate) fn is_switching_tls(seat: &Seat) -> bool {
+    let from = seat.wish.updating.as_ref().and_then(|it| it.from.as_ref());
+    let stages = from.zip(seat.wish.recipe.as_ref());
     stages.is_some_and(|(from, own)| from.tls != own.tls)
 }
 
@@ -56,25 +58,29 @@ pub(crate) fn is_switching_tls(pod: &Pod) -> bool {
 pub(crate) fn choose_recipe(draft: &mut Draft<'_>, index: PodIndex) {
     let wanted = recipe_of_new_members(draft.model, &draft.record);
     let target_fails = failed(draft.model, &draft.record).is_some();
-    let pod = draft.pod(index);
-    let has_run = pod.membership.enrolled().is_some_and(|it| it.started);
+    let seat = draft.seat(index);
+    let has_run = seat.membership.enrolled().is_some_and(|it| it.started);
     // Members that restore the same backup must not differ.
     let restores = !has_run && draft.record.restore_source().is_some();
     let first = draft
         .record
-        .pods
+        .seats
         .values()
-        .find_map(|pod| pod.recipe.clone());
-    let own = if restores { first } else { pod.recipe.clone() };
+        .find_map(|seat| seat.wish.recipe.clone());
+    let own = if restores {
+        first
+    } else {
+        seat.wish.recipe.clone()
+    };
     let recipe = match own {
         Some(own) if has_run => own,
         Some(own) if target_fails => not_older_than_others(draft, index, own),
         _ => not_older_than_others(draft, index, wanted),
     };
-    let url = pod.membership.enrolled().map(|it| it.peer_url.as_str());
+    let url = seat.membership.enrolled().map(|it| it.peer_url.as_str());
     let url = url.filter(|_| !has_run);
     let tls = url.map_or(recipe.tls, |url| recipe.tls.at_peer_url(url));
-    draft.pod_mut(index).recipe = Some(Recipe { tls, ..recipe });
+    draft.seat_mut(index).wish.recipe = Some(Recipe { tls, ..recipe });
 }
 
 /// Records of older releases have no recipes. A member that was launched from the present
@@ -82,11 +88,14 @@ pub(crate) fn choose_recipe(draft: &mut Draft<'_>, index: PodIndex) {
 pub(crate) fn adopt_recipes(draft: &mut Draft<'_>) {
     let recipe = draft.model.target.recipe(draft.model.target.tls);
     let target_id = draft.model.target_id.clone();
-    for index in draft.recorded_pods() {
-        let pod = draft.pod(index);
-        let same = pod.launch.as_ref().is_some_and(|of| of.target == target_id);
-        if pod.recipe.is_none() && same {
-            draft.pod_mut(index).recipe = Some(recipe.clone());
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let same = seat
+            .launch
+            .as_ref()
+            .is_some_and(|of| of.target == target_id);
+        if seat.wish.recipe.is_none() && same {
+            draft.seat_mut(index).wish.recipe = Some(recipe.clone());
         }
     }
 }
@@ -94,13 +103,13 @@ pub(crate) fn adopt_recipes(draft: &mut Draft<'_>) {
 /// A failed target is forgotten once the member runs with another one. So an operator who
 /// mends something and wants the same target again gets another try.
 pub(crate) fn forget_failures(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let (model, pod) = (draft.model, draft.pod(index));
-        let kept = pod.kept_back.as_ref();
+    for index in draft.seat_names() {
+        let (model, seat) = (draft.model, draft.seat(index));
+        let kept = seat.wish.kept_back.as_ref();
         if kept.is_some_and(|kept| kept.target != model.target_id)
-            && pod.recipe.as_ref() == Some(&model.target.recipe_for(pod))
+            && seat.wish.recipe.as_ref() == Some(&model.target.recipe_for(seat))
         {
-            draft.pod_mut(index).kept_back = None;
+            draft.seat_mut(index).wish.kept_back = None;
         }
     }
 }
@@ -110,10 +119,11 @@ pub(crate) fn failed<'r>(
     model: &Model,
     record: &'r Record,
 ) -> Option<(PodIndex, &'r str)> {
-    let pods = record.pods.iter();
+    let seats = record.seats.iter();
     let is_forced = |index| record.overrides.is_forced(PlanName::Update, index);
-    pods.filter(|(index, _)| !is_forced(**index))
-        .find_map(|(index, pod)| Some((*index, kept_back(model, pod)?.why.as_str())))
+    seats
+        .filter(|(index, _)| !is_forced(*index))
+        .find_map(|(index, pod)| Some((index, kept_back(model, pod)?.why.as_str())))
 }
 
 /// Whether a voter has this etcd already.
@@ -123,8 +133,8 @@ pub(crate) fn has_begun(record: &Record, etcd: &Programs) -> bool {
 
 /// The voters with known recipes.
 pub(crate) fn with_recipes(record: &Record) -> impl Iterator<Item = (PodIndex, &Recipe)> {
-    let voters = record.pods.iter().filter(|(_, pod)| pod.votes());
-    voters.filter_map(|(index, pod)| Some((*index, pod.recipe.as_ref()?)))
+    let voters = record.seats.iter().filter(|(_, seat)| seat.votes());
+    voters.filter_map(|(index, seat)| Some((index, seat.wish.recipe.as_ref()?)))
 }
 
 /// The recipe for a member that has never run. Its etcd's minor version must not be older

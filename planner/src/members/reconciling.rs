@@ -47,19 +47,19 @@ pub(crate) fn ask_about_tasks(draft: &mut Draft<'_>) {
 /// Whether Mesos no longer knows how the pod's task is. Its agent may return with another
 /// id, which only offers show.
 pub(crate) fn is_out_of_sight(draft: &Draft<'_>, index: PodIndex) -> bool {
-    draft.pod(index).runs() && !draft.is_reachable(index)
+    draft.seat(index).runs() && !draft.is_reachable(index)
 }
 
 fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {
     draft
         .record
-        .pods
+        .seats
         .iter()
-        .filter(|(index, _)| !draft.accept_in_flight(**index))
-        .filter_map(|(index, pod)| match pod.running() {
+        .filter(|(index, _)| !draft.accept_in_flight(*index))
+        .filter_map(|(index, seat)| match seat.running() {
             Some(launch) => {
                 let doubted = &draft.model.observed.doubted_tasks;
-                let in_doubt = draft.model.task(*index).is_none_or(|seen| {
+                let in_doubt = draft.model.task(index).is_none_or(|seen| {
                     seen.state.is_out_of_reach() || doubted.contains(&launch.task_id)
                 });
                 in_doubt.then(|| (launch.task_id.clone(), launch.agent_id.clone()))
@@ -67,7 +67,7 @@ fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {
             // No task runs there, so only this inquiry shows whether the agent is gone
             // for good.
             None => {
-                let placement = pod.placement.as_ref()?;
+                let placement = seat.placement.as_ref()?;
                 Some((placement.inquiry(), placement.agent_id.clone()))
             }
         })

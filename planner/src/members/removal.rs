@@ -22,9 +22,9 @@ pub(crate) fn is_due(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// Whether a healthy voter is not needed, because an operator keeps the member that it was to
 /// replace.
 pub(crate) fn is_not_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let old = draft.record.pods.get(&index.leaving());
+    let old = draft.record.seats.get(index.leaving());
     !index.is_leaving()
-        && old.is_some_and(|old| old.stays)
+        && old.is_some_and(|old| old.duty.stays())
         && quorum::is_healthy_voter_seen(draft.model, index)
 }
 
@@ -70,10 +70,10 @@ pub(crate) const DECOMMISSIONED: &str = "the service is to have fewer members";
 /// itself. An operator may want to keep it all the same.
 pub(crate) fn has_been_succeeded(draft: &Draft<'_>, index: PodIndex) -> bool {
     let successor = index.successor();
-    let pod = draft.record.pods.get(&successor);
+    let seat = draft.record.seats.get(successor);
     index.is_leaving()
-        && !draft.pod(index).stays
+        && !draft.seat(index).duty.stays()
         && giving_back::has_proved_itself(draft, successor)
         && member_list::lagging(draft.model).is_none()
-        && pod.is_some_and(|pod| pod.membership.has_vote())
+        && seat.is_some_and(|seat| seat.membership.has_vote())
 }

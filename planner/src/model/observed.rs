@@ -15,8 +15,9 @@ use crate::model::offer::{
     ReservedBundle, TaskId,
 };
 use crate::model::programs::{EtcdVersion, Programs};
-use crate::model::record::{Placement, Reached};
+use crate::model::record::Placement;
 use crate::model::refusal::OfferRefusal;
+use crate::model::seen::Seen;
 use crate::model::time::Timestamp;
 
 /// What was last seen.
@@ -40,26 +41,12 @@ pub struct Observed {
     /// All agents that the master has, by id, as it last told; none if it was
     /// not asked yet or does not tell.
     pub agents: Option<BTreeMap<AgentId, AgentFacts>>,
-    /// The newest status of each recorded launch.
-    pub tasks: BTreeMap<PodIndex, TaskSeen>,
+    /// What was seen of each seat. [`Model::seen`](super::Model::seen) finds it by name.
+    pub seats: BTreeMap<ReservationId, Seen>,
     /// Tasks whose agent or executor is no more, and which have not been heard of since.
     pub doubted_tasks: BTreeSet<TaskId>,
     /// Tasks of ours that no record knows.
     pub stray_tasks: BTreeMap<TaskId, AgentId>,
-    /// The newest answer (or silence) of each member's etcd.
-    pub probes: BTreeMap<PodIndex, Probe>,
-    /// Since when each member's etcd has answered without a break.
-    pub answering_since: BTreeMap<PodIndex, Timestamp>,
-    /// Since when each member has been a healthy voter. On a busy machine some answers come too
-    /// late, which is no break.
-    pub healthy_since: BTreeMap<PodIndex, Timestamp>,
-    /// How far members are known to have come: newer than the record, which is
-    /// not written anew for every entry.
-    pub reached: BTreeMap<PodIndex, Reached>,
-    /// How much of each database file is in use, bytes, and since when it is that.
-    pub in_use: BTreeMap<PodIndex, (u64, Timestamp)>,
-    /// Since when each member's etcd has not answered when asked.
-    pub silent_since: BTreeMap<PodIndex, Timestamp>,
     /// Since when no member has answered a read that needs a quorum.
     pub without_quorum_since: Option<Timestamp>,
     /// Why agents were refused for a pod when they last made an offer.
@@ -73,18 +60,13 @@ pub struct Observed {
     /// Reservations with our labels that no record knows: shown, not touched.
     pub unknown_reservations: BTreeSet<String>,
     /// Whether offers show the pods' volumes.
-    pub volumes_seen: BTreeMap<PodIndex, VolumeSeen>,
+    pub volumes_seen: BTreeMap<ReservationId, VolumeSeen>,
     /// What the newest offers of the agents of places had, by reservation.
     pub room: BTreeMap<ReservationId, RoomSeen>,
     /// When another target was last given.
     pub target_since: Timestamp,
     /// The newest comparison of what members have.
     pub hashes: Option<HashRound>,
-    /// How far learners have come, and since when no further.
-    pub learners: BTreeMap<PodIndex, LearnerProgress>,
-    /// The newest operation of each pod's placement that Mesos said has failed:
-    /// of which reservation, and why.
-    pub failed_operations: BTreeMap<PodIndex, (ReservationId, String)>,
     /// When a snapshot could last not be taken, and why not.
     pub snapshot_failed: Option<(Timestamp, String)>,
     /// When etcd last refused to go back by a minor version, or to leave that, and why.
@@ -95,22 +77,10 @@ pub struct Observed {
     pub not_at_hand: Vec<(Programs, String)>,
     /// When each task was last told to stop.
     pub kills: BTreeMap<TaskId, Timestamp>,
-    /// What is known of trials of the target's recipe.
-    pub trials: BTreeMap<PodIndex, Trial>,
-    /// How much room the disks under members have, as their executors last told.
-    pub disk_room: BTreeMap<PodIndex, DiskRoom>,
-    /// The certificates that members were last seen to use.
-    pub certificates: BTreeMap<PodIndex, CertificatesSeen>,
-    /// When executors were last told to get new certificates.
-    pub renewals_asked: BTreeMap<PodIndex, Timestamp>,
     /// Why members that start would get no certificates.
     pub cannot_sign: Option<String>,
     /// Whether etcd's user `root` may have another password than the target names.
     pub root_password_is_new: bool,
-    /// Why the scheduler gives a pod no certificates.
-    pub certificates_refused: BTreeMap<PodIndex, String>,
-    /// When a pod was last told to hand over leadership.
-    pub leader_moves: BTreeMap<PodIndex, Timestamp>,
     /// A backup that is to be verified. Not recorded: a new scheduler begins again.
     pub verification: Option<Verification>,
 }
@@ -147,33 +117,11 @@ impl Observed {
         }
     }
 
-    /// What was seen of a pod is from now on what was seen of another one.
-    pub(crate) fn rename(&mut self, from: PodIndex, to: PodIndex) {
-        fn rename<Seen>(
-            seen: &mut BTreeMap<PodIndex, Seen>,
-            from: PodIndex,
-            to: PodIndex,
-        ) {
-            if let Some(of_pod) = seen.remove(&from) {
-                seen.insert(to, of_pod);
-            }
-        }
-        rename(&mut self.tasks, from, to);
-        rename(&mut self.probes, from, to);
-        rename(&mut self.answering_since, from, to);
-        rename(&mut self.healthy_since, from, to);
-        rename(&mut self.silent_since, from, to);
-        rename(&mut self.in_use, from, to);
-        rename(&mut self.reached, from, to);
-        rename(&mut self.refusals, from, to);
-        rename(&mut self.volumes_seen, from, to);
-        rename(&mut self.failed_operations, from, to);
-        rename(&mut self.trials, from, to);
-        rename(&mut self.disk_room, from, to);
-        rename(&mut self.certificates, from, to);
-        rename(&mut self.renewals_asked, from, to);
-        rename(&mut self.certificates_refused, from, to);
-        rename(&mut self.leader_moves, from, to);
+    /// The newest probes of all members.
+    pub fn probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
+        self.seats
+            .values_mut()
+            .filter_map(|seen| seen.probe.as_mut())
     }
 }
 

@@ -107,22 +107,27 @@ impl Programs {
 impl Record {
     /// The recipes of all members.
     pub fn recipes_in_use(&self) -> impl Iterator<Item = &Recipe> {
-        self.pods.values().filter_map(|pod| pod.recipe.as_ref())
+        self.seats
+            .values()
+            .filter_map(|seat| seat.wish.recipe.as_ref())
     }
 
     /// The recipes of all members, and those that a failed update would return to.
     pub fn recipes(&self) -> impl Iterator<Item = &Recipe> {
-        let updating = self.pods.values().filter_map(|pod| pod.updating.as_ref());
+        let updating = self
+            .seats
+            .values()
+            .filter_map(|seat| seat.wish.updating.as_ref());
         let before = updating.filter_map(|updating| updating.from.as_ref());
         self.recipes_in_use().chain(before)
     }
 
     /// The same, mutable.
     pub fn recipes_mut(&mut self) -> impl Iterator<Item = &mut Recipe> {
-        self.pods.values_mut().flat_map(|pod| {
-            let updating = pod.updating.as_mut();
+        self.seats.values_mut().flat_map(|seat| {
+            let updating = seat.wish.updating.as_mut();
             let before = updating.and_then(|updating| updating.from.as_mut());
-            pod.recipe.as_mut().into_iter().chain(before)
+            seat.wish.recipe.as_mut().into_iter().chain(before)
         })
     }
 }

@@ -21,28 +21,36 @@ use crate::model::offer::{AgentId, FrameworkId, Hostname, ReservationId};
 use crate::model::overrides::Overrides;
 use crate::model::time::Timestamp;
 mod authority;
+mod duty;
+mod formats;
+mod launch;
 mod maintenance;
+mod membership;
 mod placement;
-mod pod;
 mod restore;
+mod seat;
+mod seats;
+mod wish;
 
 pub use authority::{Authority, Rotation, RotationStage};
+pub use duty::{Duty, Exchange, HowToReplace, NewPlace, Replace, ReplaceCause};
+pub(crate) use launch::back_off;
+pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
+pub use membership::{Enrolled, Membership};
 pub use placement::{
-    AbandonedPlacement, AvoidedAgent, Placement, PlacementStage, Resize, ResizeStage,
-};
-pub(crate) use pod::back_off;
-pub use pod::{
-    EndKind, Enrolled, Exchange, Failures, HowToReplace, KeptBack, Launch, LaunchEnd,
-    Membership, NewPlace, Paused, Pod, Reached, Replace, ReplaceCause, StopCause,
-    Updating,
+    AbandonedPlacement, AvoidedAgent, Fate, PlaceNotes, Placement, PlacementStage,
+    Resize, ResizeStage,
 };
 pub use restore::{Restore, RestoreSource, RestoreStage};
+pub use seat::{Reached, Seat};
+pub use seats::Seats;
+pub use wish::{KeptBack, Paused, Updating, Wish};
 
 /// The newest format of the record that this release writes.
-pub const RECORD_FORMAT: u32 = 1;
+pub const RECORD_FORMAT: u32 = 2;
 
 /// ZooKeeper, where the record can be stored, refuses values of 1 MB. A quarter of that
 /// leaves time to react when the record grows.
@@ -63,8 +71,9 @@ pub struct Record {
     pub target: TargetId,
     /// Whether the cluster has formed.
     pub cluster: Cluster,
-    /// The pods, by number.
-    pub pods: BTreeMap<PodIndex, Pod>,
+    /// The seats of all pods.
+    #[serde(rename = "pods")]
+    pub seats: Seats,
     /// Old places that no pod uses any more. They are listed here so that they differ
     /// from unknown reservations. Their volumes are destroyed only by the rules of
     /// `places/giving_back`.
@@ -126,7 +135,7 @@ impl Record {
             framework_user: None,
             target,
             cluster: Cluster::Unborn,
-            pods: BTreeMap::new(),
+            seats: Seats::default(),
             abandoned: Vec::new(),
             avoided: BTreeMap::new(),
             overrides: Overrides::default(),
@@ -146,9 +155,27 @@ impl Record {
         }
     }
 
+    /// The reservation of a seat.
+    pub fn reservation_of(&self, name: PodIndex) -> Option<&ReservationId> {
+        Some(&self.seats.get(name)?.placement.as_ref()?.reservation_id)
+    }
+
+    /// The seat of an executor. That knows only the name which the seat had at the launch.
+    pub fn seat_of_executor(
+        &self,
+        name: PodIndex,
+        generation: PodGeneration,
+    ) -> Option<PodIndex> {
+        let mut names = [name, name.successor(), name.leaving()].into_iter();
+        names.find(|name| self.is_present(*name, generation))
+    }
+
     /// Whether a pod uses the reservation, or has left it and it is listed for that.
     pub fn has_reservation(&self, id: &ReservationId) -> bool {
-        let of_pods = self.pods.values().filter_map(|pod| pod.placement.as_ref());
+        let of_pods = self
+            .seats
+            .values()
+            .filter_map(|seat| seat.placement.as_ref());
         let old = self.abandoned.iter().map(|old| &old.placement);
         let mut places = of_pods.chain(old);
         places.any(|place| place.reservation_id == *id)
@@ -158,7 +185,7 @@ impl Record {
     pub fn has_begun(&self) -> bool {
         self.cluster != Cluster::Unborn
             || self.uninstall.is_some()
-            || self.pods.values().any(|pod| pod.generation.0 > 0)
+            || self.seats.values().any(|seat| seat.generation.0 > 0)
     }
 
     /// Whether the service was taken over, and no member has told yet to which cluster the volumes
@@ -169,16 +196,16 @@ impl Record {
     }
 
     /// Whether the pod runs as it was found, and its options are not known.
-    pub fn runs_as_found(&self, pod: &Pod) -> bool {
-        let launch = pod.running();
+    pub fn runs_as_found(&self, seat: &Seat) -> bool {
+        let launch = seat.running();
         launch.is_some_and(|launch| self.adopted.is_some_and(|at| launch.issued <= at))
     }
 
     /// Whether an executor with this generation runs the pod now. That of an executor that was
     /// found is not known.
     pub fn is_present(&self, index: PodIndex, generation: PodGeneration) -> bool {
-        let pod = self.pods.get(&index);
-        pod.is_some_and(|pod| pod.generation == generation || self.runs_as_found(pod))
+        let seat = self.seats.get(index);
+        seat.is_some_and(|seat| seat.generation == generation || self.runs_as_found(seat))
     }
 
     /// Whether no cluster may be born now, because an operator has to say what it begins with.
@@ -195,9 +222,9 @@ impl Record {
     /// the target than the previous one.
     pub fn rename_target(&mut self, to: &TargetId) {
         let from = std::mem::replace(&mut self.target, to.clone());
-        let kept_back = self.pods.values_mut();
+        let kept_back = self.seats.values_mut();
         let kept_back =
-            kept_back.filter_map(|pod| Some(&mut pod.kept_back.as_mut()?.target));
+            kept_back.filter_map(|seat| Some(&mut seat.wish.kept_back.as_mut()?.target));
         let snapshot = self.snapshot.as_mut().map(|taken| &mut taken.target);
         let overrides = &mut self.overrides;
         let approved = overrides.update_approved.as_mut();
@@ -224,7 +251,7 @@ impl Record {
     /// The ids of a pod's present member. `None` before it has some.
     pub fn identity_of(&self, pod: PodIndex) -> Option<Identity> {
         let birth = self.cluster.incarnation()?;
-        let member = self.pods.get(&pod)?.membership.member_id()?;
+        let member = self.seats.get(pod)?.membership.member_id()?;
         Some(Identity {
             token: birth.token.clone(),
             cluster_id: birth.cluster_id,

@@ -12,7 +12,7 @@ use crate::model::offer::{
     Bundle, DiskKind, DiskSource, Megabytes, MilliCpus, PortRange,
 };
 use crate::model::programs::Programs;
-use crate::model::record::Pod;
+use crate::model::record::Seat;
 
 /// The wanted state of the service. A stored target never changes. The record refers to
 /// it by id.
@@ -151,8 +151,8 @@ impl Target {
     }
 
     /// The recipe for a pod. TLS stays as it is: `changes/switch_tls.rs` switches it in stages.
-    pub fn recipe_for(&self, pod: &Pod) -> Recipe {
-        self.recipe(pod.recipe.as_ref().map_or(self.tls, |own| own.tls))
+    pub fn recipe_for(&self, seat: &Seat) -> Recipe {
+        self.recipe(seat.wish.recipe.as_ref().map_or(self.tls, |own| own.tls))
     }
 
     /// Whether the target has this pod. For a leaving member, its successor's pod counts.

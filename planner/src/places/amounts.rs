@@ -8,7 +8,7 @@ use crate::model::Model;
 use crate::model::effect::Operation;
 use crate::model::observed::{RoomSeen, TaskState};
 use crate::model::offer::{Bundle, Megabytes, Offer, OfferId};
-use crate::model::record::{Placement, Pod, Resize, ResizeStage};
+use crate::model::record::{Placement, Resize, ResizeStage, Seat};
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 use crate::turn::draft::{Draft, DraftAccept};
@@ -28,13 +28,13 @@ const LOOK_FOR_SURPLUS: Duration = Duration::from_secs(300);
 
 /// The amounts that a member should have in its place, if they differ from what it has or
 /// gets at its next launch. The volume's kind of disk and the peer port stay as they are.
-pub(crate) fn wanted(model: &Model, pod: &Pod) -> Option<Needs> {
-    let is_leaving = pod.leaving_since.is_some();
+pub(crate) fn wanted(model: &Model, seat: &Seat) -> Option<Needs> {
+    let is_leaving = seat.duty.has_successor();
     let is_formed = model.record.cluster.is_formed();
-    if !is_formed || is_leaving || !pod.votes() {
+    if !is_formed || is_leaving || !seat.votes() {
         return None;
     }
-    let placement = pod.placement.as_ref()?;
+    let placement = seat.placement.as_ref()?;
     let wants = model.target.needs.volume;
     let volume = match model.resizes_volume(placement) {
         true => wants,
@@ -64,7 +64,7 @@ pub(crate) fn resize_volume(
     offer_id: &OfferId,
 ) -> bool {
     let offer = draft.model.observed.offers.get(offer_id);
-    let placement = draft.pod(index).placement.clone();
+    let placement = draft.seat(index).placement.clone();
     let (Some(offer), Some(placement)) = (offer, placement) else {
         return false;
     };
@@ -86,7 +86,7 @@ pub(crate) fn resize_volume(
     let was_tried = placement.resize.as_ref().and_then(|it| it.missing_since);
     if !placement.next_launch_resizes() {
         // An earlier attempt was given up, but succeeded later.
-        if let Some(placement) = &mut draft.pod_mut(index).placement {
+        if let Some(placement) = &mut draft.seat_mut(index).placement {
             placement.needs.volume = size;
         }
         return false;
@@ -104,11 +104,11 @@ pub(crate) fn resize_volume(
         if is_late {
             // Another attempt would also stop the member without success.
             let (target, why) = (&draft.model.target_id, Cause::NotResized(to.volume));
-            draft.pod_mut(index).keep_back(target, why.into(), true);
+            draft.seat_mut(index).keep_back(target, why.into(), true);
         }
         return true;
     }
-    let place = draft.pod_mut(index).placement.as_mut();
+    let place = draft.seat_mut(index).placement.as_mut();
     if let Some(resize) = place.and_then(|place| place.resize.as_mut()) {
         resize.missing_since.get_or_insert(offer.received);
     }
@@ -135,10 +135,10 @@ pub(crate) fn resize_volume(
 /// What an offer shows of a place beyond the resources for its next launch. While the
 /// task runs, that is everything in the offer. After the task has ended, it is unknown
 /// until the executor has released the volume.
-pub(crate) fn extra(pod: &Pod, reserved: &Bundle, has_volume: bool) -> Bundle {
-    match &pod.placement {
+pub(crate) fn extra(seat: &Seat, reserved: &Bundle, has_volume: bool) -> Bundle {
+    match &seat.placement {
         Some(placement) if has_volume => reserved.without(&placement.amounts()),
-        Some(placement) if pod.runs() && !has_ended(placement, reserved) => {
+        Some(placement) if seat.runs() && !has_ended(placement, reserved) => {
             reserved.clone()
         }
         _ => Bundle::default(),
@@ -179,10 +179,10 @@ pub(crate) fn reserve_more(
 /// unreserved it. An executor that ends gives back its part later, so this must have lasted.
 pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: PodIndex) {
     let now = draft.now();
-    let lasts = draft.volumes_seen.get(&index).is_some_and(|seen| {
+    let lasts = draft.volume_seen(index).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
     });
-    let Some(placement) = draft.pod(index).placement.clone().filter(|_| lasts) else {
+    let Some(placement) = draft.seat(index).placement.clone().filter(|_| lasts) else {
         return;
     };
     let offers = draft.untaken_offers();
@@ -196,12 +196,12 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: PodIndex) {
     };
     reserve_more(draft, index, offer, placement, amount);
     // If it is refused, there is another attempt after the same time.
-    draft.volumes_seen.remove(&index);
+    draft.see_volume(index, None);
 }
 
 pub(crate) fn set_resize(draft: &mut Draft<'_>, index: PodIndex, resize: Option<Resize>) {
     let now = draft.now();
-    let Some(placement) = &mut draft.pod_mut(index).placement else {
+    let Some(placement) = &mut draft.seat_mut(index).placement else {
         return;
     };
     let to = |resize: &Option<Resize>| resize.as_ref().map(|resize| resize.to);
@@ -215,9 +215,9 @@ pub(crate) fn set_resize(draft: &mut Draft<'_>, index: PodIndex, resize: Option<
 /// Lets the next launch use the new amounts, if they are reserved. Returns the amounts
 /// before, for a rollback.
 pub(crate) fn begin(draft: &mut Draft<'_>, index: PodIndex) -> Option<Needs> {
-    let pod = draft.pod(index);
-    let to = wanted(draft.model, pod)?;
-    let placement = pod.placement.as_ref()?;
+    let seat = draft.seat(index);
+    let to = wanted(draft.model, seat)?;
+    let placement = seat.placement.as_ref()?;
     let is_reserved = placement
         .resize
         .as_ref()
@@ -238,8 +238,8 @@ pub(crate) fn begin(draft: &mut Draft<'_>, index: PodIndex) -> Option<Needs> {
 
 /// The member did not become healthy, so its next launch has the old amounts. The surplus
 /// is given back only once the member is healthy.
-pub(crate) fn go_back(pod: &mut Pod, needs: Option<Needs>) {
-    if let (Some(to), Some(placement)) = (needs, &mut pod.placement)
+pub(crate) fn go_back(seat: &mut Seat, needs: Option<Needs>) {
+    if let (Some(to), Some(placement)) = (needs, &mut seat.placement)
         && to != placement.needs
     {
         placement.resize = Some(Resize {
@@ -251,15 +251,15 @@ pub(crate) fn go_back(pod: &mut Pod, needs: Option<Needs>) {
 }
 
 /// Whether a launch has to wait for the result of a reservation.
-pub(crate) fn is_asked(pod: &Pod) -> bool {
-    let resize = pod.placement.as_ref().and_then(|at| at.resize.as_ref());
+pub(crate) fn is_asked(seat: &Seat) -> bool {
+    let resize = seat.placement.as_ref().and_then(|at| at.resize.as_ref());
     resize.is_some_and(|resize| matches!(resize.stage, ResizeStage::Asked(_)))
 }
 
 /// Records that the member is launched with its new amounts.
 pub(crate) fn take_up(draft: &mut Draft<'_>, index: PodIndex) {
     let now = draft.now();
-    let Some(placement) = &mut draft.pod_mut(index).placement else {
+    let Some(placement) = &mut draft.seat_mut(index).placement else {
         return;
     };
     let (before, volume) = (placement.amounts(), placement.needs.volume);
@@ -276,13 +276,13 @@ pub(crate) fn take_up(draft: &mut Draft<'_>, index: PodIndex) {
 /// An offer has the pod's other resources but lacks the additional ones. After some time
 /// the member is launched with its old amounts.
 pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Timestamp) {
-    let pod = draft.pod_mut(index);
-    let Some(resize) = pod.placement.as_mut().and_then(|at| at.resize.as_mut()) else {
+    let seat = draft.seat_mut(index);
+    let Some(resize) = seat.placement.as_mut().and_then(|at| at.resize.as_mut()) else {
         return;
     };
     let since = *resize.missing_since.get_or_insert(offered);
     if offered.since(since) >= NOT_RESERVED_AFTER {
-        if let Some(updating) = &mut pod.updating {
+        if let Some(updating) = &mut seat.wish.updating {
             updating.needs = None;
         }
         refuse(draft, index, Cause::ReservedGone);
@@ -292,7 +292,7 @@ pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Time
 /// Records a failed change of amounts, which is tried again later.
 fn refuse(draft: &mut Draft<'_>, index: PodIndex, why: Cause) {
     let now = draft.now();
-    if let Some(placement) = &mut draft.pod_mut(index).placement {
+    if let Some(placement) = &mut draft.seat_mut(index).placement {
         note_refused(placement, why.into(), now);
     }
 }
@@ -310,10 +310,11 @@ pub(crate) fn note_refused(placement: &mut Placement, why: String, now: Timestam
 /// Notes in offers whether requested amounts were reserved. Drops requests that are no
 /// longer wanted.
 pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
-        let pod = draft.pod(index);
-        let wanted = wanted(draft.model, pod);
-        let Some(resize) = pod.placement.as_ref().and_then(|at| at.resize.clone()) else {
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let wanted = wanted(draft.model, seat);
+        let Some(resize) = seat.placement.as_ref().and_then(|at| at.resize.clone())
+        else {
             continue;
         };
         if resize.stage == ResizeStage::AtNextLaunch {
@@ -339,8 +340,8 @@ fn look_for_one(
     resize: &Resize,
     asked: Timestamp,
 ) {
-    let pod = draft.pod(index);
-    let Some(placement) = &pod.placement else {
+    let seat = draft.seat(index);
+    let Some(placement) = &seat.placement else {
         return;
     };
     let lacking = lacking(placement, &resize.to);
@@ -349,7 +350,7 @@ fn look_for_one(
         let Some(seen) = RoomSeen::of(offer, placement) else {
             continue;
         };
-        if extra(pod, &seen.reserved, seen.has_volume).covers(&lacking) {
+        if extra(seat, &seen.reserved, seen.has_volume).covers(&lacking) {
             let resize = Resize {
                 stage: ResizeStage::Reserved,
                 missing_since: None,
@@ -359,7 +360,7 @@ fn look_for_one(
             return;
         }
         // While a task is ending, offers show only a part of its place.
-        let says_all = pod.runs() || seen.has_volume;
+        let says_all = seat.runs() || seen.has_volume;
         if says_all && offer.received > asked {
             newest = newest.max(Some(offer.received));
         }
@@ -393,11 +394,11 @@ fn look_for_one(
 /// Gives back resources that are reserved for members but not used. While a task runs,
 /// offers show exactly those.
 pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         let Some(since) = runs_as_recorded_since(draft, index) else {
             continue;
         };
-        let Some(placement) = draft.pod(index).placement.clone() else {
+        let Some(placement) = draft.seat(index).placement.clone() else {
             continue;
         };
         let offers = draft.untaken_offers();
@@ -443,7 +444,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
 }
 
 pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Timestamp>) {
-    if let Some(placement) = &mut draft.pod_mut(index).placement {
+    if let Some(placement) = &mut draft.seat_mut(index).placement {
         placement.over_since = since;
     }
 }
@@ -451,15 +452,15 @@ pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Tim
 /// Since when a member's task is known to run with the recorded amounts, while nothing
 /// else changes its place.
 fn runs_as_recorded_since(draft: &Draft<'_>, index: PodIndex) -> Option<Timestamp> {
-    let pod = draft.pod(index);
-    let launch = pod.running()?;
+    let seat = draft.seat(index);
+    let launch = seat.running()?;
     let seen = draft.model.task(index)?;
     let at_work = draft.accept_in_flight(index)
         || draft.accepts.contains_key(&index)
-        || pod.updating.is_some()
+        || seat.wish.updating.is_some()
         || launch.stop_asked.is_some();
     let is_up = matches!(seen.state, TaskState::Starting | TaskState::Running);
-    let resize = pod.placement.as_ref()?.resize.as_ref();
+    let resize = seat.placement.as_ref()?.resize.as_ref();
     let is_resized =
         resize.is_some_and(|resize| !matches!(resize.stage, ResizeStage::Refused { .. }));
     (is_up && !at_work && !is_resized).then(|| seen.at.max(launch.issued))
@@ -478,12 +479,12 @@ pub(crate) fn looks_for_room(draft: &Draft<'_>, index: PodIndex) -> bool {
                 | WaitingReason::Growing { .. }
         )
     );
-    says_so || is_asked(draft.pod(index))
+    says_so || is_asked(draft.seat(index))
 }
 
 /// Whether offers are needed to give back a surplus.
 pub(crate) fn looks_for_surplus(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let placement = draft.pod(index).placement.as_ref();
+    let placement = draft.seat(index).placement.as_ref();
     placement.is_some_and(|placement| placement.over_since.is_some())
         && runs_as_recorded_since(draft, index).is_some()
 }

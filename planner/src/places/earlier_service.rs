@@ -10,12 +10,12 @@ use crate::words::WaitingReason;
 /// Which agents have reservations of this service that its record does not know, if
 /// nothing was ever begun under this record.
 pub(crate) fn found(draft: &Draft<'_>) -> Option<WaitingReason> {
-    let pods = draft.record.pods.values();
+    let seats = draft.record.seats.values();
     if draft.record.has_begun() || draft.model.target.new_cluster {
         return None;
     }
-    let known: BTreeSet<&ReservationId> = pods
-        .filter_map(|pod| Some(&pod.placement.as_ref()?.reservation_id))
+    let known: BTreeSet<&ReservationId> = seats
+        .filter_map(|seat| Some(&seat.placement.as_ref()?.reservation_id))
         .collect();
     let agents = draft.model.observed.agents.iter().flatten();
     let strange = agents.filter(|(_, agent)| {

@@ -15,7 +15,7 @@ use crate::health::{member_list, quorum};
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{OfferId, OperationId, ReservationId};
-use crate::model::record::{AbandonedPlacement, Cluster, Membership, Pod, Record};
+use crate::model::record::{AbandonedPlacement, Cluster, Fate, Membership, Record, Seat};
 use crate::turn::draft::Draft;
 use crate::words::Cause;
 
@@ -45,7 +45,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
         let reservation_id = &place.placement.reservation_id;
-        if !place.can_be_missed
+        if place.fate != Fate::GiveBack
             || has_not_left(draft, &place)
             || is_being_given_back(draft, reservation_id)
         {
@@ -104,8 +104,8 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
 fn has_not_left(draft: &Draft<'_>, place: &AbandonedPlacement) -> bool {
     let pods = [place.pod, place.pod.leaving()];
     let is_lost = |index: &PodIndex| {
-        let pod = draft.record.pods.get(index);
-        pod.is_some_and(|pod| pod.membership.is_lost())
+        let seat = draft.record.seats.get(*index);
+        seat.is_some_and(|seat| seat.membership.is_lost())
     };
     pods.iter().any(is_lost)
 }
@@ -119,7 +119,7 @@ pub(crate) fn forget_what_was_given_back(record: &mut Record, done: &OperationId
         let is_done = place.placement.unreserve_operation() == *done;
         // If the place was being resized, a part of it may have been in another offer.
         let is_all = !has_provider && place.placement.is_as_recorded();
-        !(place.can_be_missed && is_done && is_all)
+        !(place.fate == Fate::GiveBack && is_done && is_all)
     });
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn are_looked_for(draft: &Draft<'_>) -> bool {
         .record
         .abandoned
         .iter()
-        .any(|place| place.can_be_missed)
+        .any(|place| place.fate == Fate::GiveBack)
 }
 
 /// How long declined resources are refused while offers are needed only to give back old
@@ -155,9 +155,9 @@ pub(crate) fn unproved(draft: &Draft<'_>) -> Option<Cause> {
 
 /// Whether a member has been a healthy voter for some time without a break.
 pub(crate) fn has_proved_itself(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let since = draft.model.observed.healthy_since.get(&index);
+    let since = draft.model.seen(index).healthy_since;
     quorum::is_healthy_voter_seen(draft.model, index)
-        && since.is_some_and(|since| draft.now().since(*since) >= PROVED_AFTER)
+        && since.is_some_and(|since| draft.now().since(since) >= PROVED_AFTER)
 }
 
 /// Decides which old places are no longer needed. Every voter must have all confirmed
@@ -169,7 +169,7 @@ fn note_what_can_be_missed(draft: &mut Draft<'_>) {
         .record
         .abandoned
         .iter()
-        .all(|place| place.can_be_missed)
+        .all(|place| place.fate == Fate::GiveBack)
     {
         return;
     }
@@ -180,28 +180,28 @@ fn note_what_can_be_missed(draft: &mut Draft<'_>) {
     // another pod.
     let nobody_is_joining = draft
         .record
-        .pods
+        .seats
         .values()
-        .all(|pod| pod.votes() || pod.membership == Membership::Absent);
+        .all(|seat| seat.votes() || seat.membership == Membership::Absent);
     let is_formed = draft.record.cluster.is_formed();
     let is_settled = is_formed && nobody_is_joining && unproved(draft).is_none();
     if !is_unborn && !is_settled {
         return;
     }
-    let (abandoned, pods) = (&mut draft.record.abandoned, &draft.record.pods);
+    let (abandoned, pods) = (&mut draft.record.abandoned, &draft.record.seats);
     let mut kept_for = BTreeSet::new();
     // The newest place of a pod is last.
-    let undecided =
-        |place: &&mut AbandonedPlacement| !place.can_be_missed && !place.awaits_approval;
+    let undecided = |place: &&mut AbandonedPlacement| place.fate == Fate::Keep;
     for place in abandoned.iter_mut().rev().filter(undecided) {
-        let has_successor = pods.get(&place.pod).is_some_and(Pod::votes);
+        let has_successor = pods.get(place.pod).is_some_and(Seat::votes);
         // Until a pod votes again, its newest old place is kept for it.
         let is_wanted = draft.model.target.wants(place.pod);
-        place.can_be_missed =
-            is_unborn || has_successor || !is_wanted || !kept_for.insert(place.pod);
-        // While the place was kept, its offers were declined, so they are requested
-        // again.
-        draft.wants_declined_offers |= place.can_be_missed;
+        if is_unborn || has_successor || !is_wanted || !kept_for.insert(place.pod) {
+            place.fate = Fate::GiveBack;
+            // While the place was kept, its offers were declined, so they are requested
+            // again.
+            draft.wants_declined_offers = true;
+        }
     }
 }
 
@@ -226,7 +226,7 @@ mod tests {
 
     fn place(
         reservation: &str,
-        can_be_missed: bool,
+        fate: Fate,
         provider: Option<&str>,
     ) -> AbandonedPlacement {
         let disk = provider.map(|provider| Disk {
@@ -269,11 +269,11 @@ mod tests {
                 stage: PlacementStage::Confirmed,
                 resize: None,
                 over_since: None,
+                notes: Default::default(),
             },
             since: Timestamp(1),
             why: String::new(),
-            awaits_approval: false,
-            can_be_missed,
+            fate,
             superseded: Default::default(),
             partial_since: None,
             absent_since: None,
@@ -285,9 +285,9 @@ mod tests {
         let check = |done: &str, expected: &[&str]| {
             let mut record = Record::new(TargetId("t".into()));
             record.abandoned = vec![
-                place("given-back", true, None),
-                place("kept", false, None),
-                place("in-part", true, Some("provider")),
+                place("given-back", Fate::GiveBack, None),
+                place("kept", Fate::Keep, None),
+                place("in-part", Fate::GiveBack, Some("provider")),
             ];
             forget_what_was_given_back(&mut record, &OperationId(done.into()));
             let left: Vec<&str> = record

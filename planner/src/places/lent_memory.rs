@@ -10,7 +10,7 @@ use etcd_launch::PodIndex;
 
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{Bundle, Megabytes, OfferId};
-use crate::model::record::{EndKind, Pod};
+use crate::model::record::{EndKind, Seat};
 use crate::places::amounts;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -25,12 +25,12 @@ pub(crate) fn lend(
     index: PodIndex,
     offer_id: &OfferId,
 ) -> Option<Megabytes> {
-    let pod = draft.pod(index);
-    let end = pod.last_end().map(|end| end.kind);
+    let seat = draft.seat(index);
+    let end = seat.last_end().map(|end| end.kind);
     let Some(EndKind::TooLittleMemory { needed }) = end else {
         return Some(Megabytes(0));
     };
-    let placement = pod.placement.clone()?;
+    let placement = seat.placement.clone()?;
     let usual = placement.needs_of_next_launch();
     // A larger node.mem counts at once. An update goes on only beside healthy members.
     let wanted = needed.unwrap_or_default().max(draft.model.target.needs.mem);
@@ -54,16 +54,16 @@ pub(crate) fn lend(
     let now = draft.now();
     amounts::set_over(draft, index, Some(now));
     // Mesos may drop the reservation, and offer the same again at once.
-    draft.pod_mut(index).failures.retry_at = Some(now.plus(ASK_AGAIN_AFTER));
+    draft.seat_mut(index).failures.retry_at = Some(now.plus(ASK_AGAIN_AFTER));
     None
 }
 
 /// Why a pod does not run, if its last launch had too little memory.
-pub(crate) fn reason(pod: &Pod) -> Option<WaitingReason> {
-    let EndKind::TooLittleMemory { needed } = pod.last_end()?.kind else {
+pub(crate) fn reason(seat: &Seat) -> Option<WaitingReason> {
+    let EndKind::TooLittleMemory { needed } = seat.last_end()?.kind else {
         return None;
     };
-    let (placement, lent) = (pod.placement.as_ref()?, pod.launch.as_ref()?.lent_mem.0);
+    let (placement, lent) = (seat.placement.as_ref()?, seat.launch.as_ref()?.lent_mem.0);
     let limit = Megabytes(placement.needs.total_mem().0 + lent);
     let why = match needed {
         Some(needed) => {

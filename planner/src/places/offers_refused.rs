@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId, PortRange, ReservationId, ReservedFor};
-use crate::model::record::{Cluster, Record};
+use crate::model::record::{Cluster, Fate, Record};
 use crate::model::refusal::{self, OfferRefusal};
 use crate::turn::draft::Draft;
 use crate::words::{OffersRefused, PortCause};
@@ -85,19 +85,19 @@ fn port_cause(record: &Record, agent: &AgentFacts, port: u16) -> Option<PortCaus
 }
 
 fn own_place(record: &Record, id: &ReservationId) -> Option<PortCause> {
-    let mut pods = record.pods.iter();
-    let member = pods.find(|(_, pod)| {
-        let placement = pod.placement.as_ref();
+    let mut seats = record.seats.iter();
+    let member = seats.find(|(_, seat)| {
+        let placement = seat.placement.as_ref();
         placement.is_some_and(|placement| placement.reservation_id == *id)
     });
-    if let Some((pod, _)) = member {
-        return Some(PortCause::OfPod(*pod));
+    if let Some((seat, _)) = member {
+        return Some(PortCause::OfPod(seat));
     }
     let mut abandoned = record.abandoned.iter();
     let old = abandoned.find(|old| old.placement.reservation_id == *id)?;
     Some(PortCause::Kept {
         pod: old.pod,
-        awaits_approval: old.awaits_approval,
+        awaits_approval: old.fate == Fate::KeepForOperator,
     })
 }
 

@@ -16,17 +16,14 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::floor::plan_order;
-use crate::model::Model;
 use crate::model::effect::Operation;
 use crate::model::offer::{Disk, Offer, ReservationId, VolumeId};
 use crate::model::record::{Cluster, Membership, Placement, PlacementStage};
-use crate::model::refusal;
 use crate::model::refusal::OfferRefusal;
 use crate::model::time::Timestamp;
-use crate::places::constraints;
+use crate::model::{Model, refusal};
 use crate::places::constraints::Spot;
-use crate::places::earlier_service;
-use crate::places::offers_refused;
+use crate::places::{constraints, earlier_service, offers_refused};
 use crate::turn::decision::OfferOutcome;
 use crate::turn::draft::{Draft, DraftAccept};
 use crate::words::WaitingReason;
@@ -91,14 +88,14 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
 /// Whether the pod needs a place now. While the cluster is forming or starts over, places
 /// are fixed.
 pub(crate) fn wants_place(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let pod = draft.pod(index);
+    let seat = draft.seat(index);
     let stage_allows = match draft.record.cluster {
         Cluster::Unborn => true,
         Cluster::Forming(_) | Cluster::Abandoning { .. } => false,
-        Cluster::Formed(_) => pod.membership == Membership::Absent,
+        Cluster::Formed(_) => seat.membership == Membership::Absent,
     };
     stage_allows
-        && pod.placement.is_none()
+        && seat.placement.is_none()
         && !draft.accept_in_flight(index)
         && plan_order::obstacle(&draft.record, &draft.model.target, index).is_none()
 }
@@ -186,10 +183,10 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
 fn places_of_others(draft: &Draft<'_>, index: PodIndex) -> BTreeMap<PodIndex, Placement> {
     draft
         .record
-        .pods
+        .seats
         .iter()
-        .filter(|(other, _)| **other != index)
-        .filter_map(|(other, pod)| Some((*other, pod.placement.clone()?)))
+        .filter(|(other, _)| *other != index)
+        .filter_map(|(other, seat)| Some((other, seat.placement.clone()?)))
         .collect()
 }
 
@@ -312,12 +309,12 @@ fn take(draft: &mut Draft<'_>, offer: &Offer, disk: Option<Disk>, index: PodInde
         stage: PlacementStage::Requested(draft.now()),
         resize: None,
         over_since: None,
+        notes: Default::default(),
     };
     draft.refusals.remove(&index);
-    draft.volumes_seen.remove(&index);
-    let pod = draft.pod_mut(index);
-    pod.generation = pod.generation.next();
-    pod.placement = Some(placement.clone());
+    let seat = draft.seat_mut(index);
+    seat.generation = seat.generation.next();
+    seat.placement = Some(placement.clone());
     draft.accepts.insert(
         index,
         DraftAccept {

@@ -16,7 +16,7 @@ use crate::members::newest_data;
 use crate::model::Model;
 use crate::model::observed::TaskState;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Failures, Pod, Record, StopCause, Updating};
+use crate::model::record::{Failures, Record, Seat, StopCause, Updating};
 use crate::model::target::Recipe;
 use crate::places::amounts;
 use crate::turn::draft::Draft;
@@ -31,8 +31,8 @@ pub(crate) struct Due {
 
 /// Does the next step of the restarts that are due.
 pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
-    let mut pods = draft.recorded_pods().into_iter();
-    if let Some(begun) = pods.find(|index| is_stopping(draft.pod(*index))) {
+    let mut pods = draft.seat_names().into_iter();
+    if let Some(begun) = pods.find(|index| is_stopping(draft.seat(*index))) {
         wait_for(draft, &due, begun);
         stopping::stop(draft, begun, StopCause::Roll);
         return;
@@ -52,7 +52,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     };
     let (index, plan, procedure) = (next.pod, next.plan, next.procedure);
     wait_for(draft, &due, index);
-    let recipe = procedure.recipe(draft.model, &draft.record, draft.pod(index));
+    let recipe = procedure.recipe(draft.model, &draft.record, draft.seat(index));
     // Begins the check early, since it takes some seconds in which the other members
     // settle.
     let tried = trial::try_recipe(draft, index, plan, recipe.as_ref());
@@ -60,7 +60,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         match plan {
             PlanName::Update => {
                 let (target, why) = (&draft.model.target_id, Cause::TrialRefused(why));
-                draft.pod_mut(index).keep_back(target, why.into(), true);
+                draft.seat_mut(index).keep_back(target, why.into(), true);
             }
             // Only an operator's certificate was tried, which can be corrected.
             _ => draft.wait(index, WaitingReason::NoCertificates { why }),
@@ -77,44 +77,44 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
 
 /// From now on the pod is launched with this recipe, if there is one.
 fn restart(draft: &mut Draft<'_>, index: PodIndex, recipe: Option<Box<Recipe>>) {
-    if draft.pod(index).runs() {
+    if draft.seat(index).runs() {
         stopping::stop(draft, index, StopCause::Roll);
     }
-    let pod = draft.pod(index);
-    let Some(recipe) = recipe.filter(|_| !pod.runs() || is_stopping(pod)) else {
+    let seat = draft.seat(index);
+    let Some(recipe) = recipe.filter(|_| !seat.runs() || is_stopping(seat)) else {
         return;
     };
     let now = draft.now();
     let needs = amounts::begin(draft, index);
-    let pod = draft.pod_mut(index);
-    pod.failures = Failures::default();
-    let from = pod.recipe.replace(*recipe);
+    let seat = draft.seat_mut(index);
+    seat.failures = Failures::default();
+    let from = seat.wish.recipe.replace(*recipe);
     // If the last update of this member did not become healthy, a rollback goes to the
     // recipe before that update.
-    let (from, needs) = match pod.updating.take() {
+    let (from, needs) = match seat.wish.updating.take() {
         Some(last) => (last.from, last.needs.or(needs)),
         None => (from, needs),
     };
-    pod.updating = Some(Updating {
+    seat.wish.updating = Some(Updating {
         since: now,
-        generation: pod.generation,
+        generation: seat.generation,
         from,
         needs,
     });
 }
 
 /// Whether the pod's task is being stopped for one of these restarts.
-pub(crate) fn is_stopping(pod: &Pod) -> bool {
-    let running = pod.running();
+pub(crate) fn is_stopping(seat: &Seat) -> bool {
+    let running = seat.running();
     running.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll))
 }
 
 /// The pod that is being restarted, or is restarted next. Paused pods and failed updates do
 /// not count.
 pub(crate) fn at_work(draft: &Draft<'_>, due: &[Due]) -> Option<PodIndex> {
-    let begun = draft.recorded_pods().into_iter().find(|index| {
-        let pod = draft.pod(*index);
-        pod.updating.is_some() || is_stopping(pod)
+    let begun = draft.seat_names().into_iter().find(|index| {
+        let seat = draft.seat(*index);
+        seat.wish.updating.is_some() || is_stopping(seat)
     });
     begun.or_else(|| {
         let next = due.iter().find(|due| held_back(draft, due).is_none());
@@ -136,7 +136,7 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
         return Some(found.into());
     }
     // An operator works in the pod's container.
-    if let Some(paused) = newest_data::why_paused(draft.pod(due.pod)) {
+    if let Some(paused) = newest_data::why_paused(draft.seat(due.pod)) {
         return Some(paused);
     }
     due.procedure.held_back(draft, due.pod)
@@ -158,7 +158,7 @@ fn order(
 
 /// All pods, in the order in which a restart would go through them at this moment.
 pub fn restart_order(model: &Model) -> Vec<PodIndex> {
-    let mut pods: Vec<PodIndex> = model.record.pods.keys().copied().collect();
+    let mut pods: Vec<PodIndex> = model.record.seats.names().collect();
     pods.sort_by_cached_key(|pod| order(model, &model.record, *pod));
     pods
 }
@@ -169,15 +169,16 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     if !draft.record.cluster.is_formed() {
         return None;
     }
-    let mut pods = draft.record.pods.iter();
-    let updating = pods
-        .find(|(index, pod)| **index != next && pod.votes() && pod.updating.is_some());
+    let mut seats = draft.record.seats.iter();
+    let updating = seats.find(|(index, seat)| {
+        *index != next && seat.votes() && seat.wish.updating.is_some()
+    });
     if let Some((busy, _)) = updating {
-        return Some(Cause::UpdateNotHealthy(*busy));
+        return Some(Cause::UpdateNotHealthy(busy));
     }
     // A member that was not asked since the scheduler started is most likely healthy, and
     // may be the leader.
-    let was_asked = draft.model.observed.probes.contains_key(&next);
+    let was_asked = draft.model.seen(next).probe.is_some();
     let task = draft.model.task(next);
     let is_up = task.is_some_and(|seen| seen.state == TaskState::Running);
     if is_up && !was_asked && !stopping::runs_no_etcd(draft.model, &draft.record, next) {
@@ -191,12 +192,12 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     if !quorum::is_healthy_voter_seen(draft.model, next) {
         return None;
     }
-    for index in draft.wanted_pods().chain(draft.recorded_pods()) {
-        let pod = draft.record.pods.get(&index);
-        let Some(pod) = pod.filter(|pod| pod.votes()) else {
+    for index in draft.wanted_pods().chain(draft.seat_names()) {
+        let seat = draft.record.seats.get(index);
+        let Some(seat) = seat.filter(|seat| seat.votes()) else {
             return Some(Cause::NotVoter(index));
         };
-        if pod.restart_asked || pod.is_to_be_replaced() {
+        if seat.wish.restart_asked || seat.is_to_be_replaced() {
             return Some(Cause::Restarting(index));
         }
     }
@@ -207,7 +208,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
 /// would take no writes. All members have about the same, so the others tell of one that is silent.
 fn outgrown_quota(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let target = draft.model.target.tuning.quota_backend_bytes;
-    let present = alarms::quota(draft.pod(next))?;
+    let present = alarms::quota(draft.seat(next))?;
     let size = |pod| Some(quorum::fresh_answer(draft.model, pod)?.db_size_bytes);
     let others = || quorum::voters(&draft.record).into_iter().filter_map(size);
     let size = size(next).or_else(|| others().max())?;

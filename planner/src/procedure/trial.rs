@@ -48,7 +48,7 @@ pub(crate) fn try_recipe(
     plan: PlanName,
     recipe: Option<&Recipe>,
 ) -> Tried {
-    let Some(recipe) = recipe.or(draft.pod(index).recipe.as_ref()).cloned() else {
+    let Some(recipe) = recipe.or(draft.seat(index).wish.recipe.as_ref()).cloned() else {
         return Tried::GoOn;
     };
     let cannot_sign = draft.model.observed.cannot_sign.as_ref();
@@ -62,7 +62,7 @@ pub(crate) fn try_recipe(
         return Tried::GoOn;
     };
     let now = draft.now();
-    let known = draft.model.observed.trials.get(&index);
+    let known = draft.model.seen(index).trial.as_ref();
     let known = known.filter(|known| known.id == request.id).cloned();
     let ask_again_at = match &known {
         None => now,
@@ -110,14 +110,14 @@ fn request(
     plan: PlanName,
     mut recipe: Recipe,
 ) -> Option<Request> {
-    let pod = draft.pod(index);
+    let seat = draft.seat(index);
     if !recipe.tls.has_certificates() {
         recipe.tuning.certificate = None;
     }
-    let running = pod.running();
+    let running = seat.running();
     let launch = running.filter(|it| it.stop_asked.is_none() && !it.paused)?;
     let seen = draft.model.task(index)?;
-    let present = pod.recipe.as_ref();
+    let present = seat.wish.recipe.as_ref();
     let is_same_etcd =
         present.is_some_and(|it| it.program.has_same_etcd(&recipe.program));
     let is_same_tuning = present.is_some_and(|it| it.tuning == recipe.tuning);
@@ -125,7 +125,7 @@ fn request(
     let has_files = recipe.tuning.certificate.is_some();
     // A member with another user is a new one, and the old one may have to leave first.
     let wanted = &draft.model.target.user;
-    let placement = pod.placement.as_ref();
+    let placement = seat.placement.as_ref();
     let owner = placement.and_then(|placement| placement.user.as_ref());
     let is_other = owner.is_some_and(|owner| owner != wanted) && !wanted.is_empty();
     let user = (plan == PlanName::Update && is_other).then(|| wanted.clone());
@@ -138,7 +138,7 @@ fn request(
     {
         return None;
     }
-    let mut id = format!("{}/{}", draft.model.target_id.0, pod.generation.0);
+    let mut id = format!("{}/{}", draft.model.target_id.0, seat.generation.0);
     if plan != PlanName::Update {
         id += "/certificate";
     }
@@ -156,7 +156,7 @@ fn request(
 
 /// Records that a check is being requested.
 pub(crate) fn note_asked(model: &mut Model, index: PodIndex, id: &str, now: Timestamp) {
-    let known = model.observed.trials.remove(&index);
+    let known = model.seen(index).trial.clone();
     let trial = match known.filter(|trial| trial.id == id) {
         Some(trial) => Trial {
             last_asked: now,
@@ -172,16 +172,16 @@ pub(crate) fn note_asked(model: &mut Model, index: PodIndex, id: &str, now: Time
             verdict: None,
         },
     };
-    model.observed.trials.insert(index, trial);
+    model.see(index, |it| it.trial = Some(trial));
 }
 
 /// Records the result of a check. Ignores results of an earlier request.
 pub(crate) fn note_answer(model: &mut Model, answer: TrialAnswer) {
-    let is_present = model.record.is_present(answer.pod, answer.generation);
-    if let Some(trial) = model.observed.trials.get_mut(&answer.pod)
-        && trial.id == answer.id
-        && is_present
-    {
-        trial.verdict = Some(answer.verdict);
+    if let Some(index) = model.record.seat_of_executor(answer.pod, answer.generation) {
+        model.see(index, |seen| {
+            if let Some(trial) = seen.trial.as_mut().filter(|it| it.id == answer.id) {
+                trial.verdict = Some(answer.verdict);
+            }
+        });
     }
 }

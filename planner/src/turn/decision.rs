@@ -7,7 +7,7 @@ use etcd_launch::PodIndex;
 
 use crate::model::effect::Effect;
 use crate::model::observed::VolumeSeen;
-use crate::model::offer::{AgentId, Hostname};
+use crate::model::offer::{AgentId, Hostname, ReservationId};
 use crate::model::record::Record;
 use crate::model::refusal::OfferRefusal;
 use crate::model::time::Timestamp;
@@ -28,7 +28,7 @@ pub struct Decision {
     /// New refusals of offers. They are kept until the agent offers again.
     pub refusals: BTreeMap<PodIndex, BTreeMap<AgentId, OfferRefusal>>,
     /// What this turn's offers show of the pods' volumes.
-    pub volumes_seen: BTreeMap<PodIndex, VolumeSeen>,
+    pub volumes_seen: BTreeMap<ReservationId, VolumeSeen>,
     /// Reservations with the service's labels that the record does not know.
     pub unknown_reservations: BTreeSet<String>,
     /// The results for offers that were considered for a place.

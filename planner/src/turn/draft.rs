@@ -8,8 +8,8 @@ use etcd_launch::{PodGeneration, PodIndex};
 use crate::model::Model;
 use crate::model::effect::{Effect, Operation};
 use crate::model::observed::VolumeSeen;
-use crate::model::offer::{AgentId, Offer, OfferId};
-use crate::model::record::{Placement, Pod, Record};
+use crate::model::offer::{AgentId, Offer, OfferId, ReservationId};
+use crate::model::record::{Placement, Record, Seat};
 use crate::model::refusal::OfferRefusal;
 use crate::model::time::{FreshNames, Timestamp, Turn};
 use crate::turn::decision::{Decision, Judged};
@@ -27,7 +27,7 @@ pub(crate) struct Draft<'m> {
     pub(crate) waiting: BTreeMap<PodIndex, WaitingReason>,
     pub(crate) service_waiting: Option<WaitingReason>,
     pub(crate) refusals: BTreeMap<PodIndex, BTreeMap<AgentId, OfferRefusal>>,
-    pub(crate) volumes_seen: BTreeMap<PodIndex, VolumeSeen>,
+    volumes_seen: BTreeMap<ReservationId, VolumeSeen>,
     pub(crate) unknown_reservations: BTreeSet<String>,
     pub(crate) judged: Judged,
     /// Whether unused offers are kept, because places are not chosen yet.
@@ -74,18 +74,37 @@ impl<'m> Draft<'m> {
         (0..self.model.target.members).map(PodIndex)
     }
 
-    /// All pods in the record, in order.
-    pub(crate) fn recorded_pods(&self) -> Vec<PodIndex> {
-        self.record.pods.keys().copied().collect()
+    /// The names of all seats, in order.
+    pub(crate) fn seat_names(&self) -> Vec<PodIndex> {
+        self.record.seats.names().collect()
     }
 
-    pub(crate) fn pod(&self, index: PodIndex) -> &Pod {
-        &self.record.pods[&index]
+    pub(crate) fn seat(&self, index: PodIndex) -> &Seat {
+        &self.record.seats[index]
     }
 
-    /// The pod, mutable. If the record lacks it, it is added.
-    pub(crate) fn pod_mut(&mut self, index: PodIndex) -> &mut Pod {
-        self.record.pods.entry(index).or_default()
+    /// The seat, mutable. A pod without one gets one.
+    pub(crate) fn seat_mut(&mut self, index: PodIndex) -> &mut Seat {
+        if !self.record.seats.has(index) && !index.is_leaving() {
+            self.record.seats.insert(index, Seat::default());
+        }
+        let seat = self.record.seats.get_mut(index);
+        seat.unwrap_or_else(|| panic!("no seat is called {index}"))
+    }
+
+    /// What offers show of a seat's volume.
+    pub(crate) fn volume_seen(&self, index: PodIndex) -> Option<VolumeSeen> {
+        self.volumes_seen
+            .get(self.record.reservation_of(index)?)
+            .copied()
+    }
+
+    pub(crate) fn see_volume(&mut self, index: PodIndex, seen: Option<VolumeSeen>) {
+        match (self.record.reservation_of(index), seen) {
+            (Some(id), Some(seen)) => self.volumes_seen.insert(id.clone(), seen),
+            (Some(id), None) => self.volumes_seen.remove(id),
+            (None, _) => None,
+        };
     }
 
     /// Whether Mesos reaches the agent of a pod's task.
@@ -97,7 +116,7 @@ impl<'m> Draft<'m> {
     /// Whether a pod's task runs where it can be stopped. A lost agent may never return. If
     /// it does, its tasks are killed.
     pub(crate) fn has_task_to_stop(&self, index: PodIndex) -> bool {
-        self.pod(index).runs() && self.is_reachable(index)
+        self.seat(index).runs() && self.is_reachable(index)
     }
 
     /// Sets the reason why a pod waits. The first reason in a turn stays, since it must
@@ -164,9 +183,16 @@ impl<'m> Draft<'m> {
                 || self.record.restore.is_some(),
             "a formed cluster is given up only for other data"
         );
+        debug_assert!(
+            self.record
+                .seats
+                .names()
+                .is_sorted_by(|one, next| one < next),
+            "a pod has one seat, and at most one more that hands over"
+        );
         let is_in_use = |placement: &Placement| {
-            let pods = self.record.pods.values();
-            let mut places = pods.filter_map(|pod| pod.placement.as_ref());
+            let seats = self.record.seats.values();
+            let mut places = seats.filter_map(|seat| seat.placement.as_ref());
             places.any(|place| place.volume_id == placement.volume_id)
         };
         debug_assert!(
@@ -186,9 +212,9 @@ impl<'m> Draft<'m> {
                 pod,
                 generation: self
                     .record
-                    .pods
-                    .get(&pod)
-                    .map_or(PodGeneration::default(), |pod| pod.generation),
+                    .seats
+                    .get(pod)
+                    .map_or(PodGeneration::default(), |seat| seat.generation),
                 offer_id: accept.offer_id,
                 agent_id: accept.agent_id,
                 operations: accept.operations,

@@ -32,7 +32,7 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
             ". If the service never had data, `uninstall` it and start it again",
         );
     }
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         if draft.waiting.contains_key(&index)
             || quorum::is_healthy_voter_seen(draft.model, index)
         {
@@ -45,16 +45,16 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
 }
 
 fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let pod = draft.pod(index);
-    let hostname = pod.hostname();
+    let seat = draft.seat(index);
+    let hostname = seat.hostname();
     if let Some(reason) = held_back(draft, index) {
         return Some(reason);
     }
     if let Some(paused) = pause::reason(draft, index) {
         return Some(paused);
     }
-    if !pod.runs() {
-        let stage = pod.placement.as_ref()?.stage;
+    if !seat.runs() {
+        let stage = seat.placement.as_ref()?.stage;
         return hostname.map(|hostname| match stage {
             PlacementStage::Requested(_) => {
                 WaitingReason::PlacementUnconfirmed { hostname }
@@ -64,7 +64,7 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
             }
         });
     }
-    if let Some(why) = draft.model.observed.certificates_refused.get(&index) {
+    if let Some(why) = draft.model.seen(index).certificates_refused.as_ref() {
         let why = why.clone();
         return Some(WaitingReason::NoCertificates { why });
     }
@@ -82,7 +82,7 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
 /// Why the pod's next step may not begin.
 fn held_back(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
     let (record, target) = (&draft.record, &draft.model.target);
-    match &draft.pod(index).membership {
+    match &draft.seat(index).membership {
         Membership::Absent => {
             let reason = plan_order::obstacle(record, target, index)?;
             Some(or_cannot_be_placed(draft, index, reason))
@@ -103,7 +103,7 @@ fn or_cannot_be_placed(
     reason: WaitingReason,
 ) -> WaitingReason {
     let comes_later = matches!(reason, WaitingReason::EarlierStep { .. });
-    if !comes_later || draft.pod(index).placement.is_some() {
+    if !comes_later || draft.seat(index).placement.is_some() {
         return reason;
     }
     match placing::impossible(draft.model) {
@@ -148,14 +148,14 @@ fn reason_of_task(
 
 /// Why a member is not healthy although its etcd has answered before.
 fn not_healthy(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
-    let told = draft.model.observed.disk_room.get(&index);
+    let told = draft.model.seen(index).disk_room;
     let files = told.and_then(|told| told.etcd?.open_files);
     let is_full = |files: &OpenFiles| files.used + FILES_IN_RESERVE >= files.limit;
     if let Some(files) = files.filter(is_full) {
         let why = Cause::FilesUsedUp(files.limit).into();
         return WaitingReason::NotHealthy { why };
     }
-    let probe = draft.model.observed.probes.get(&index);
+    let probe = draft.model.seen(index).probe.as_ref();
     let cause = match probe.map(|probe| &probe.answer) {
         None => Cause::NotAsked(index),
         Some(Err(silent)) if silent.wants_user => Cause::WantsUser,

@@ -248,8 +248,9 @@ fn recovering(
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PhaseView> {
     // A leaving member belongs to the step of its successor.
-    let pods = model.record.pods.keys().copied();
-    pods.filter(|index| !index.is_leaving() && needs_recovery(model, *index))
+    let seats = model.record.seats.names();
+    seats
+        .filter(|index| !index.is_leaving() && needs_recovery(model, *index))
         .map(|index| {
             let mut step = step(model, waiting, PlanName::Recovery, index);
             if model.record.overrides.is_forced(PlanName::Recovery, index) {
@@ -336,20 +337,20 @@ fn step(
 
 /// How close a pod is to a healthy voter.
 fn step_status(model: &Model, index: PodIndex) -> Status {
-    let Some(pod) = model.record.pods.get(&index) else {
+    let Some(seat) = model.record.seats.get(index) else {
         return Status::Pending;
     };
-    if pod.is_to_be_replaced() || pod.restart_asked || !pod.runs() {
+    if seat.is_to_be_replaced() || seat.wish.restart_asked || !seat.runs() {
         return Status::Pending;
     }
     if quorum::is_healthy_voter_seen(model, index) {
         // A replacement is complete once the old member has left.
-        return match model.record.pods.contains_key(&index.leaving()) {
+        return match model.record.seats.has(index.leaving()) {
             true => Status::Started,
             false => Status::Complete,
         };
     }
-    let answers = model.observed.answering_since.contains_key(&index);
+    let answers = model.seen(index).answering_since.is_some();
     if answers {
         Status::Started
     } else {

@@ -198,10 +198,10 @@ pub(crate) fn decide(model: &Model, now: Timestamp) -> Decision {
 /// Where pods are placed, and why others are not: `0@a 1@b 2: no offer ...`.
 pub(crate) fn places(decision: &Decision) -> String {
     let mut words = Vec::new();
-    for (index, pod) in &decision.record.pods {
+    for (index, pod) in decision.record.seats.iter() {
         match &pod.placement {
             Some(placement) => words.push(format!("{}@{}", index.0, placement.agent_id)),
-            None => words.push(format!("{}: {}", index.0, decision.waiting[index])),
+            None => words.push(format!("{}: {}", index.0, decision.waiting[&index])),
         }
     }
     words.join(" ")

@@ -167,7 +167,7 @@ fn check_disks(wish: DiskWish, agents: &[&str], expected: &str) {
         T0,
     );
     let decision = decide(&model, T0);
-    let pod = &decision.record.pods[&PodIndex(0)];
+    let pod = &decision.record.seats[PodIndex(0)];
     let text = match &pod.placement {
         Some(placement) => match &placement.disk {
             Some(disk) => format!(
@@ -372,7 +372,7 @@ fn decide_on_offers_again(model: &mut Model, at: Timestamp) -> Decision {
 #[test]
 fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
     let mut model = placed_on_a(2);
-    let placement = model.record.pods[&PodIndex(0)].placement.clone().unwrap();
+    let placement = model.record.seats[PodIndex(0)].placement.clone().unwrap();
     model.apply(
         Event::OperationStatus(OperationStatus {
             id: placement.create_operation(),
@@ -414,7 +414,7 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
 #[track_caller]
 fn check_refused(refusal: Refusal, etcd_was_started: bool, expected: &str) {
     let mut model = placed_on_a(1);
-    let launch = model.record.pods[&PodIndex(0)].launch.clone().unwrap();
+    let launch = model.record.seats[PodIndex(0)].launch.clone().unwrap();
     let status = |verdict, phase| {
         Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),

@@ -181,7 +181,7 @@ proptest! {
         }
         let placed: Vec<&Placement> = decision
             .record
-            .pods
+            .seats
             .values()
             .filter_map(|pod| pod.placement.as_ref())
             .collect();
@@ -194,8 +194,8 @@ proptest! {
                 }
             }
         }
-        for (index, pod) in &decision.record.pods {
-            let explained = pod.placement.is_some() || decision.waiting.contains_key(index);
+        for (index, pod) in decision.record.seats.iter() {
+            let explained = pod.placement.is_some() || decision.waiting.contains_key(&index);
             prop_assert!(explained, "{index} waits in silence");
         }
     }

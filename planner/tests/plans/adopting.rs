@@ -29,7 +29,7 @@ fn found() -> Found {
         answers: Vec::new(),
     };
     (0..3).for_each(|index| add_place(&mut found, index, index, true));
-    let answers = model.observed.probes.values();
+    let answers = model.seen_of_all(|it| it.probe.clone()).into_values();
     found.answers = answers.map(|probe| probe.answer.clone().unwrap()).collect();
     found
 }
@@ -89,7 +89,7 @@ fn check(change: impl FnOnce(&mut Found), expected: &str) {
 
 fn in_words(record: &Record) -> String {
     let mut text = String::new();
-    for (index, pod) in &record.pods {
+    for (index, pod) in record.seats.iter() {
         let what = match &pod.membership {
             Membership::Voter(_) => "voter",
             Membership::Learner(_) => "learner",
@@ -220,12 +220,12 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
 #[test]
 fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let mut model = model_that_compares();
-    let two = model.record.pods.get_mut(&PodIndex(2)).unwrap();
+    let two = model.record.seats.get_mut(PodIndex(2)).unwrap();
     two.launch.as_mut().unwrap().paused = true;
     let kill = "kill etcd-2";
     let decision = plan(&model, &turn_at(NOW));
     assert!(!decision.to_string().contains(kill), "{decision}");
-    let own = model.record.pods[&PodIndex(2)].recipe.clone().unwrap();
+    let own = model.record.seats[PodIndex(2)].wish.recipe.clone().unwrap();
     let mut target = Box::new(model.target.clone());
     target.tuning.heartbeat_interval_ms += 1;
     let uri = Some("http://10.0.0.9/etcd-executor".to_owned());
@@ -235,7 +235,11 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     model.apply(Event::TargetChanged { id, target }, NOW);
     let decision = plan(&model, &turn_at(NOW));
     assert!(decision.to_string().contains(kill), "{decision}");
-    let recipe = decision.record.pods[&PodIndex(2)].recipe.as_ref().unwrap();
+    let recipe = decision.record.seats[PodIndex(2)]
+        .wish
+        .recipe
+        .as_ref()
+        .unwrap();
     assert_eq!(recipe.program.executor, model.target.program.executor);
     assert_eq!(
         recipe.tuning, own.tuning,
@@ -311,12 +315,15 @@ fn what_is_not_taken_over() {
 #[test]
 fn a_service_that_was_taken_over_goes_on() {
     let mut model = service(Parallel, 3);
-    let before = model.record.pods.clone();
+    let mut before = model.record.seats.clone();
+    before
+        .values_mut()
+        .for_each(|seat| seat.note(|it| it.was_used = true));
     model.record = Record::new(TargetId("t".into()));
     let record = adopted(&found(), &model.target).unwrap();
     model.apply(Event::Adopted(Box::new(record)), NOW);
-    for (index, pod) in &before {
-        let now = &model.record.pods[index];
+    for (index, pod) in before.iter() {
+        let now = &model.record.seats[index];
         assert_eq!(now.placement, pod.placement);
         assert_eq!(now.membership, pod.membership);
     }
@@ -337,14 +344,18 @@ fn a_service_that_was_taken_over_goes_on() {
 #[test]
 fn members_start_again_on_their_volumes() {
     let mut model = service(Parallel, 3);
-    let before = model.record.pods.clone();
+    let mut before = model.record.seats.clone();
+    before
+        .values_mut()
+        .for_each(|seat| seat.note(|it| it.was_used = true));
     let mut found = found();
     found.tasks.clear();
     found.reserved_as = Some(FrameworkId("old".into()));
     let answer = found.answers.remove(0);
     found.answers.clear();
     model.record = adopted(&found, &model.target).unwrap();
-    for (index, pod) in &mut model.record.pods {
+    for pod in model.record.seats.values_mut() {
+        let index = pod.name();
         assert_eq!(pod.membership.member_id().unwrap().0, 0);
         pod.launch.clone_from(&before[index].launch);
     }
@@ -354,8 +365,8 @@ fn members_start_again_on_their_volumes() {
     };
     let pod = PodIndex(0);
     model.apply(Event::Probed { pod, probe }, NOW);
-    for (index, pod) in &before {
-        let now = &model.record.pods[index];
+    for (index, pod) in before.iter() {
+        let now = &model.record.seats[index];
         assert_eq!(now.membership, pod.membership);
         assert_eq!(now.placement, pod.placement);
         let launch = now.launch.as_ref().unwrap();
@@ -371,11 +382,11 @@ fn members_start_again_on_their_volumes() {
 /// Mesos tells nothing of the volume as long as it does not reach the agent.
 fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     let place = |model: &mut Model| {
-        let pod = model.record.pods.get_mut(&PodIndex(2)).unwrap();
+        let pod = model.record.seats.get_mut(PodIndex(2)).unwrap();
         pod.placement.clone().unwrap()
     };
     let known = place(&mut model);
-    let pod = model.record.pods.get_mut(&PodIndex(2)).unwrap();
+    let pod = model.record.seats.get_mut(PodIndex(2)).unwrap();
     pod.placement.as_mut().unwrap().volume_id.0.clear();
     let shown = ReservedBundle {
         pod: Some(PodIndex(2)),

@@ -23,8 +23,8 @@ fn etcd(version: &str) -> Programs {
 fn wanting(version: &str, running: [&str; 3]) -> Model {
     let mut model = service(Parallel, 3);
     for (index, version) in (0..).map(PodIndex).zip(running) {
-        let pod = model.record.pods.get_mut(&index).unwrap();
-        pod.recipe.as_mut().unwrap().program = etcd(version);
+        let pod = model.record.seats.get_mut(index).unwrap();
+        pod.wish.recipe.as_mut().unwrap().program = etcd(version);
         says(&mut model, index, |answer| answer.version = version.into());
     }
     let mut target = Box::new(model.target.clone());
@@ -39,7 +39,10 @@ fn wanting(version: &str, running: [&str; 3]) -> Model {
 const OLD: [&str; 3] = ["3.4.23"; 3];
 
 fn says(model: &mut Model, index: PodIndex, change: impl FnOnce(&mut MemberAnswer)) {
-    let probe = model.observed.probes.get_mut(&index).unwrap();
+    let probe = model
+        .seen_mut(index)
+        .and_then(|it| it.probe.as_mut())
+        .unwrap();
     change(probe.answer.as_mut().unwrap());
 }
 
@@ -220,14 +223,18 @@ fn members_that_end_again_and_again_get_a_patch() {
     fn check(wanted: &str, down: &[u16], expected: &str) {
         let mut model = wanting(wanted, ["3.5.35"; 3]);
         for index in down.iter().copied().map(PodIndex) {
-            model.observed.probes.remove(&index);
+            model.see(index, |it| it.probe = None);
             let crashed = Phase::Crashed {
                 exit: "exit status 2".into(),
                 last_log_lines: Vec::new(),
                 crashes: 3,
                 restart_in_ms: 2_000,
             };
-            model.observed.tasks.get_mut(&index).unwrap().report = Some(Report {
+            model
+                .seen_mut(index)
+                .and_then(|it| it.task.as_mut())
+                .unwrap()
+                .report = Some(Report {
                 format: FORMAT,
                 pod: index,
                 generation: PodGeneration::default(),
@@ -259,7 +266,7 @@ fn a_member_that_is_not_well_is_not_kept_from_the_rest() {
     model.target.tuning.heartbeat_interval_ms = 150;
     let turn = turn_at(NOW);
     let record = plan(&model, &turn).record;
-    let recipe = record.pods[&PodIndex(2)].recipe.clone().unwrap();
+    let recipe = record.seats[PodIndex(2)].wish.recipe.clone().unwrap();
     assert_eq!(recipe.tuning, model.target.tuning);
     assert_eq!(recipe.program, etcd("3.4.23"));
 }
@@ -275,12 +282,12 @@ fn going_back_takes_a_program() {
             model.observed.not_at_hand.push((etcd("3.4.23"), why));
         }
         let recipe = Some(model.target.recipe(model.target.tls));
-        let pod = model.record.pods.get_mut(&PodIndex(1)).unwrap();
-        let from = std::mem::replace(&mut pod.recipe, recipe);
+        let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+        let from = std::mem::replace(&mut pod.wish.recipe, recipe);
         pod.generation = pod.generation.next();
         pod.launch.as_mut().unwrap().generation = pod.generation;
         pod.failures.in_a_row = 3;
-        pod.updating = Some(etcd_planner::record::Updating {
+        pod.wish.updating = Some(etcd_planner::record::Updating {
             since: Timestamp(1),
             generation: etcd_launch::PodGeneration::default(),
             from,
@@ -289,9 +296,9 @@ fn going_back_takes_a_program() {
         let turn = turn_at(NOW);
         says(&mut model, PodIndex(1), |answer| answer.leader = None);
         let record = plan(&model, &turn).record;
-        let pod = &record.pods[&PodIndex(1)];
-        let version = pod.recipe.as_ref().unwrap().program.version.unwrap();
-        let went_back = pod.kept_back.as_ref().unwrap().went_back;
+        let pod = &record.seats[PodIndex(1)];
+        let version = pod.wish.recipe.as_ref().unwrap().program.version.unwrap();
+        let went_back = pod.wish.kept_back.as_ref().unwrap().went_back;
         (version.to_string(), went_back)
     };
     assert_eq!(failed(true, "3.4.23"), ("3.4.23".into(), true));

@@ -14,14 +14,14 @@ pub(super) fn changed(model: Model, update_strategy: DeployStrategy) -> Model {
 
 /// What is wanted was tried beside every member, whose etcds would take it.
 pub(super) fn taken_by_all(model: &mut Model) {
-    for index in model.record.pods.keys() {
+    for index in model.record.seats.clone().names() {
         let trial = Trial {
             id: "t2/0".into(),
             first_asked: NOW,
             last_asked: NOW,
             verdict: Some(TrialVerdict::Taken),
         };
-        model.observed.trials.insert(*index, trial);
+        model.see(index, |it| it.trial = Some(trial));
     }
 }
 
@@ -39,10 +39,10 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
 /// All have answered for a minute.
 pub(super) fn settle(model: &mut Model) {
     let since = Timestamp(NOW.0 - 60_000);
-    for index in model.record.pods.keys() {
-        model.observed.answering_since.insert(*index, since);
-        model.observed.healthy_since.insert(*index, since);
-        let pod = &model.record.pods[index];
+    for index in model.record.seats.clone().names() {
+        model.see(index, |it| it.answering_since = Some(since));
+        model.see(index, |it| it.healthy_since = Some(since));
+        let pod = &model.record.seats[index];
         let launch = pod.launch.as_ref().unwrap();
         let seen = TaskSeen {
             task_id: launch.task_id.clone(),
@@ -52,7 +52,7 @@ pub(super) fn settle(model: &mut Model) {
             words: "TASK_RUNNING".into(),
             report: None,
         };
-        model.observed.tasks.insert(*index, seen);
+        model.see(index, |it| it.task = Some(seen));
     }
 }
 
@@ -99,9 +99,13 @@ fn an_update_goes_through_followers_first() {
 #[test]
 fn an_update_names_an_agent_that_cannot_be_reached() {
     let mut model = changed(service(Parallel, 3), Serial);
-    model.observed.probes.remove(&PodIndex(1));
-    model.observed.answering_since.remove(&PodIndex(1));
-    model.observed.tasks.get_mut(&PodIndex(1)).unwrap().state = TaskState::Unreachable;
+    model.see(PodIndex(1), |it| it.probe = None);
+    model.see(PodIndex(1), |it| it.answering_since = None);
+    model
+        .seen_mut(PodIndex(1))
+        .and_then(|it| it.task.as_mut())
+        .unwrap()
+        .state = TaskState::Unreachable;
     check(
         model,
         "forceComplete update agents etcd-0",
@@ -147,7 +151,7 @@ fn a_change_supersedes_the_last_one() {
 #[test]
 fn an_update_waits_for_whoever_is_not_well() {
     let mut model = changed(service(Parallel, 3), Serial);
-    model.observed.answering_since.insert(PodIndex(2), NOW);
+    model.see(PodIndex(2), |it| it.answering_since = Some(NOW));
     check(
         model,
         "forceComplete update agents etcd-0",
@@ -166,7 +170,7 @@ fn the_canary_of_an_update() {
     let after_the_first = || {
         let mut model = changed(service(Parallel, 3), SerialCanary);
         let recipe = Some(model.target.recipe(model.target.tls));
-        model.record.pods.get_mut(&PodIndex(1)).unwrap().recipe = recipe;
+        model.record.seats.get_mut(PodIndex(1)).unwrap().wish.recipe = recipe;
         model
     };
     check(
@@ -196,7 +200,13 @@ fn an_update_that_fails() {
     let failed = |went_back: bool| {
         let mut model = changed(service(Parallel, 3), Serial);
         let target = model.target_id.clone();
-        model.record.pods.get_mut(&PodIndex(1)).unwrap().kept_back = Some(KeptBack {
+        model
+            .record
+            .seats
+            .get_mut(PodIndex(1))
+            .unwrap()
+            .wish
+            .kept_back = Some(KeptBack {
             target,
             why: "it was not well within 600 s".into(),
             went_back,

@@ -8,7 +8,7 @@ use super::*;
 fn with(errors: &str, hashes: &[(u16, u32)]) -> Model {
     let mut model = service(Parallel, 3);
     changes::settle(&mut model);
-    for probe in model.observed.probes.values_mut() {
+    for probe in model.observed.probes_mut() {
         let answer = probe.answer.as_mut().unwrap();
         answer.errors = errors.lines().map(str::to_owned).collect();
     }
@@ -97,7 +97,7 @@ fn alarms_of_former_members_are_taken_back() {
     let said = "service: the database is full, and etcd refuses writes: etcd-1 uses 2048 MB of 2048 MB (0 MB live). Run `defragment --free-space`, which deletes old revisions. If all data is live, delete keys first, or raise etcd.quota";
     let alarm = "memberID:2 alarm:NOSPACE ";
     let mut full = with(alarm, &ALL_EQUAL);
-    for probe in full.observed.probes.values_mut() {
+    for probe in full.observed.probes_mut() {
         probe.answer.as_mut().unwrap().db_size_bytes = 2 << 30;
     }
     check(&full, said);

@@ -4,7 +4,7 @@
 use etcd_launch::SupersededIdentity;
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::observed::TaskEnd;
-use etcd_planner::record::{Cluster, PlacementStage, StopCause};
+use etcd_planner::record::{Cluster, Duty, PlacementStage, StopCause};
 
 use super::changes::settle;
 use super::*;
@@ -38,7 +38,11 @@ fn a_voter_that_has_been_silent_for_ten_seconds_does_not_count() {
         let mut model = healthy();
         model.apply(Event::RestartAsked { pod: ONE }, NOW);
         let at = Timestamp(NOW.0 - age_ms);
-        model.observed.probes.get_mut(&PodIndex(2)).unwrap().at = at;
+        model
+            .seen_mut(PodIndex(2))
+            .and_then(|it| it.probe.as_mut())
+            .unwrap()
+            .at = at;
         let stops = effects(&mut model, NOW).contains(&"kill etcd-1".to_owned());
         assert_eq!(stops, expected, "{age_ms} ms");
     };
@@ -51,7 +55,7 @@ fn a_cluster_with_a_quorum_is_not_given_up_for_a_lost_founder() {
     let mut model = healthy();
     let born = model.record.cluster.incarnation().unwrap().clone();
     model.record.cluster = Cluster::Forming(born.clone());
-    let lost = model.record.pods.get_mut(&ONE).unwrap();
+    let lost = model.record.seats.get_mut(ONE).unwrap();
     lost.placement.as_mut().unwrap().stage = PlacementStage::GivenUp;
     effects(&mut model, NOW);
     assert_eq!(model.record.cluster, Cluster::Formed(born));
@@ -62,20 +66,20 @@ fn a_learner_votes_once_it_is_in_sync() {
     let check = |members: u16, behind: u64, stops: bool, expected: bool| {
         let mut model = service(Parallel, members);
         settle(&mut model);
-        let first = model.record.pods.get_mut(&PodIndex(0)).unwrap();
+        let first = model.record.seats.get_mut(PodIndex(0)).unwrap();
         let launch = first.launch.as_mut().unwrap();
         launch.stop_asked = stops.then_some(StopCause::Pause);
-        let pod = model.record.pods.get_mut(&ONE).unwrap();
+        let pod = model.record.seats.get_mut(ONE).unwrap();
         let Membership::Voter(enrolled) = pod.membership.clone() else {
             unreachable!()
         };
         pod.membership = Membership::Learner(enrolled);
-        for (index, probe) in &mut model.observed.probes {
+        for (index, probe) in (0..).map(PodIndex).zip(model.observed.probes_mut()) {
             let answer = probe.answer.as_mut().unwrap();
             answer.raft_index = 20_000;
             answer.members[1].is_learner = true;
-            answer.is_learner = *index == ONE;
-            let behind = if *index == ONE { behind } else { 0 };
+            answer.is_learner = index == ONE;
+            let behind = if index == ONE { behind } else { 0 };
             answer.raft_applied_index = 20_000 - behind;
         }
         let promote = format!("promote etcd-1 ({})", member_id(1));
@@ -95,15 +99,14 @@ fn a_learner_votes_once_it_is_in_sync() {
 #[test]
 fn the_old_of_two_members_with_one_name_is_removed() {
     let mut model = healthy();
-    let old = model.record.pods[&ONE].clone();
-    model.record.pods.insert(ONE.leaving(), old);
+    model.record.seats.get_mut(ONE).unwrap().duty = Duty::handing_over(NOW);
     let mut new = pod(3);
     new.superseded = [SupersededIdentity {
         cluster_id: ClusterId(1),
         member_id: member_id(9),
     }]
     .into();
-    model.record.pods.insert(ONE, new);
+    model.record.seats.insert(ONE, new);
     let mut members: Vec<MemberSeen> = (0..4).map(member_seen).collect();
     members[3].name = members[1].name.clone();
     for index in [0, 2, 3] {
@@ -113,7 +116,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
         };
         let at = if index == 3 { ONE } else { PodIndex(index) };
         let answer = Ok(answer);
-        model.observed.probes.insert(at, Probe { at: NOW, answer });
+        model.see(at, |it| it.probe = Some(Probe { at: NOW, answer }));
     }
     let of_old = Ok(MemberAnswer {
         members,
@@ -123,7 +126,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
         at: NOW,
         answer: of_old,
     };
-    model.observed.probes.insert(ONE.leaving(), probe);
+    model.see(ONE.leaving(), |it| it.probe = Some(probe));
     settle(&mut model);
     let removed = effects(&mut model, NOW);
     let expected = format!("remove etcd-1-leaving ({})", member_id(1));
@@ -134,10 +137,10 @@ fn the_old_of_two_members_with_one_name_is_removed() {
 fn failures_are_forgotten_after_a_minute_of_health() {
     let check = |healthy_for_s: u64, expected: u32| {
         let mut model = healthy();
-        let pod = model.record.pods.get_mut(&ONE).unwrap();
+        let pod = model.record.seats.get_mut(ONE).unwrap();
         pod.failures.in_a_row = 3;
         let since = Timestamp(NOW.0 - healthy_for_s * 1_000);
-        model.observed.answering_since.insert(ONE, since);
+        model.see(ONE, |it| it.answering_since = Some(since));
         effects(&mut model, NOW);
         let status = TaskStatus {
             task_id: TaskId("task-1".into()),
@@ -147,7 +150,7 @@ fn failures_are_forgotten_after_a_minute_of_health() {
             report: None,
         };
         model.apply(Event::TaskStatus(status), NOW);
-        let failures = model.record.pods[&ONE].failures.in_a_row;
+        let failures = model.record.seats[ONE].failures.in_a_row;
         assert_eq!(failures, expected, "{healthy_for_s} s");
     };
     check(59, 4);

@@ -7,7 +7,7 @@ use etcd_planner::changes::agents::{
 use etcd_planner::changes::replace;
 use etcd_planner::offer::{AgentFacts, Bundle};
 use etcd_planner::record::{
-    AbandonedPlacement, AvoidedAgent, Exchange, HowToReplace, NewPlace,
+    AbandonedPlacement, AvoidedAgent, Duty, Exchange, Fate, HowToReplace, NewPlace,
 };
 use etcd_planner::words::Cause;
 
@@ -93,8 +93,7 @@ fn old_place(agent: u16, pod: PodIndex) -> AbandonedPlacement {
         placement: super::pod(agent).placement.unwrap(),
         since: NOW,
         why: String::new(),
-        awaits_approval: false,
-        can_be_missed: false,
+        fate: Fate::Keep,
         superseded: Default::default(),
         partial_since: None,
         absent_since: None,
@@ -132,20 +131,24 @@ fn whether_a_host_may_be_deleted() {
         why: why(),
     };
     let stays = |run: &mut Run| {
-        run.model.record.pods.get_mut(&ZERO).unwrap().not_replaced = Some(why());
+        run.model.record.seats.get_mut(ZERO).unwrap().duty = Duty::ServeOn(why());
     };
     check(0, stays, Err(not_moved));
 
     // Its member has left.
-    let keep = |awaits_approval| {
+    let keep = |fate| {
         move |run: &mut Run| {
             let mut old = old_place(4, ONE);
-            old.awaits_approval = awaits_approval;
+            old.fate = fate;
             run.model.record.abandoned.push(old);
         }
     };
-    check(4, keep(false), Err(HostNeeded::HasOldVolume(ONE)));
-    check(4, keep(true), Err(HostNeeded::HasKeptVolume(ONE)));
+    check(4, keep(Fate::Keep), Err(HostNeeded::HasOldVolume(ONE)));
+    check(
+        4,
+        keep(Fate::KeepForOperator),
+        Err(HostNeeded::HasKeptVolume(ONE)),
+    );
 }
 
 /// Neither a record that was lost once nor a master that has just begun proves anything.
@@ -175,12 +178,12 @@ fn silence_does_not_prove_that_a_host_is_empty() {
     check(disconnect, HostNeeded::NothingReported);
 
     // The host is empty, and the others may not do without the next one.
-    let silence = |run: &mut Run| drop(run.model.observed.probes.remove(&TWO));
+    let silence = |run: &mut Run| run.model.see(TWO, |it| it.probe = None);
     let why = Cause::NotHealthy(TWO);
     check(silence, HostNeeded::OthersNotHealthy(why));
     let young = |run: &mut Run| {
         let since = Timestamp(run.now.0 - 9_000);
-        run.model.observed.healthy_since.insert(TWO, since);
+        run.model.see(TWO, |it| it.healthy_since = Some(since));
     };
     let why = Cause::Unproved(TWO);
     check(young, HostNeeded::OthersNotHealthy(why));
@@ -190,15 +193,19 @@ fn silence_does_not_prove_that_a_host_is_empty() {
 fn with_new_voter() -> Run {
     let mut run = on_six_agents();
     let model = &mut run.model;
-    let mut old = model.record.pods.remove(&TWO).unwrap();
-    old.leaving_since = Some(NOW);
-    model.record.pods.insert(TWO.leaving(), old);
-    model.record.pods.insert(TWO, pod(3));
+    let mut old = model.record.seats.remove(TWO).unwrap();
+    old.duty = Duty::handing_over(NOW);
+    model.record.seats.insert(TWO, old);
+    model.record.seats.insert(TWO, pod(3));
     settle(model);
     for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
         answers(&mut run, pod, member, true);
     }
-    run.model.observed.healthy_since.clear();
+    run.model
+        .observed
+        .seats
+        .values_mut()
+        .for_each(|it| it.healthy_since = None);
     run
 }
 
@@ -285,10 +292,10 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
         let mut run = on_six_agents();
         run.model.record.abandoned.push(old_place(3, TWO));
         let since = Timestamp(run.now.0 - healthy_for_ms);
-        run.model.observed.healthy_since.insert(TWO, since);
+        run.model.see(TWO, |it| it.healthy_since = Some(since));
         take_turn(&mut run);
         let old = &run.model.record.abandoned[0];
-        assert_eq!(old.can_be_missed, expected, "{healthy_for_ms} ms");
+        assert_eq!(old.fate == Fate::GiveBack, expected, "{healthy_for_ms} ms");
     }
 }
 
@@ -297,8 +304,8 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
 fn another_agent_is_preferred_to_one_that_was_drained() {
     let mut run = on_six_agents();
     drain(&mut run, 0);
-    let pod = run.model.record.pods.get_mut(&ZERO).unwrap();
-    pod.exchange_asked = Some(Exchange::LeaveFirst);
+    let pod = run.model.record.seats.get_mut(ZERO).unwrap();
+    pod.duty.choose(Exchange::LeaveFirst);
     fail(&mut run.model, 0);
     take_turn(&mut run);
     let agent = AgentId("agent-0".into());
@@ -330,7 +337,7 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
         };
         run.model.apply(Event::Offers(vec![offer]), run.now);
         let decision = plan(&run.model, &turn_at(run.now));
-        decision.record.pods[&ONE].exchange_asked.is_some()
+        decision.record.seats[ONE].duty.way().is_some()
     };
     assert!(is_taken_after(1, &[]));
     assert!(!is_taken_after(1, &[3]));

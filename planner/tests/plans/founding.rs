@@ -17,12 +17,12 @@ fn only_one_member_restores_a_snapshot_from_a_url() {
         model.record.restore = restore;
         model.target.restore_from = restore_from.map(str::to_owned);
         for index in 0..3 {
-            let pod = Pod {
+            let pod = Seat {
                 membership: Membership::Absent,
                 launch: None,
                 ..pod(index)
             };
-            model.record.pods.insert(PodIndex(index), pod);
+            model.record.seats.insert(PodIndex(index), pod);
         }
         let turn = Turn {
             now: NOW,
@@ -32,8 +32,9 @@ fn only_one_member_restores_a_snapshot_from_a_url() {
                 Ok((ClusterId(1), ids.collect()))
             },
         };
-        let pods = plan(&model, &turn).record.pods.into_values();
-        pods.filter(|pod| matches!(pod.membership, Membership::Founder(_)))
+        let pods = plan(&model, &turn).record.seats;
+        pods.values()
+            .filter(|pod| matches!(pod.membership, Membership::Founder(_)))
             .count()
     };
     assert_eq!(founders(None, None), 3);
@@ -52,15 +53,25 @@ fn founders_begin_with_the_same_data() {
         record.restore = restore;
         let incarnation = record.cluster.incarnation().unwrap().clone();
         record.cluster = Cluster::Forming(incarnation);
-        record.pods.retain(|index, _| index.0 < founders);
-        for pod in record.pods.values_mut() {
+        for index in founders..9 {
+            record.seats.remove(PodIndex(index));
+        }
+        for pod in record.seats.values_mut() {
             let mut enrolled = pod.membership.enrolled().unwrap().clone();
             (enrolled.launched, enrolled.started) = (false, false);
             pod.membership = Membership::Founder(enrolled);
             pod.launch = None;
         }
-        run.model.observed.probes.clear();
-        run.model.observed.tasks.clear();
+        run.model
+            .observed
+            .seats
+            .values_mut()
+            .for_each(|it| it.probe = None);
+        run.model
+            .observed
+            .seats
+            .values_mut()
+            .for_each(|it| it.task = None);
         for index in 0..founders {
             run.offers(index, Bundle::default(), whole(&needs()), true);
         }

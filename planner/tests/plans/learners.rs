@@ -26,24 +26,28 @@ fn received(run: &mut Run, bytes: u64) {
 #[test]
 fn only_a_learner_that_receives_nothing_is_replaced() {
     let mut run = Run::new(|_| {});
-    let pod = run.model.record.pods.get_mut(&TWO).unwrap();
+    let pod = run.model.record.seats.get_mut(TWO).unwrap();
     let Membership::Voter(enrolled) = pod.membership.clone() else {
         unreachable!()
     };
     pod.membership = Membership::Learner(enrolled);
-    let answers = run.model.observed.probes.values_mut();
+    let answers = run.model.observed.probes_mut();
     for answer in answers.filter_map(|probe| probe.answer.as_mut().ok()) {
         answer.members[2].is_learner = true;
         answer.is_learner = answer.member_id == member_id(2);
     }
     let silent = Err("it receives the database".into());
-    run.model.observed.probes.get_mut(&TWO).unwrap().answer = silent;
+    run.model
+        .seen_mut(TWO)
+        .and_then(|it| it.probe.as_mut())
+        .unwrap()
+        .answer = silent;
     let mut is_replaced = |bytes| {
         run.wait(100);
         received(&mut run, bytes);
         run.model.apply(Event::Tick, run.now);
         take_turn(&mut run);
-        run.model.record.pods[&TWO].exchange_asked.is_some()
+        run.model.record.seats[TWO].duty.way().is_some()
     };
     for gigabytes in 1..=8 {
         assert!(!is_replaced(gigabytes << 30), "{gigabytes} GB have arrived");

@@ -98,6 +98,6 @@ fn the_command_helps_all_killed_members_at_once() {
     run.wait(2);
     run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
     let record = plan(&run.model, &turn_at(run.now)).record;
-    let launch = record.pods[&PodIndex(1)].running().unwrap();
+    let launch = record.seats[PodIndex(1)].running().unwrap();
     assert_eq!(launch.lent_mem, Megabytes(512));
 }

@@ -9,41 +9,22 @@ use etcd_planner::offer::{
     ReservedPorts,
 };
 use etcd_planner::overrides::ForcedStep;
-use etcd_planner::record::{
-    AbandonedPlacement, HowToReplace, NewPlace, Replace, ReplaceCause,
-};
+use etcd_planner::record::{AbandonedPlacement, Duty, Fate, HowToReplace, NewPlace};
 
 use super::resizing::{Run, whole};
 use super::*;
 
 const TWO: PodIndex = PodIndex(2);
 
-/// Lets a second pod record stand beside etcd-2, as in a replacement that joins first. The
-/// old member keeps all that was seen of it.
-fn with_successor(run: &mut Run, new: Pod) {
-    let model = &mut run.model;
-    let old = model.record.pods.insert(TWO, new).unwrap();
-    let old = Pod {
-        leaving_since: Some(Timestamp(1)),
-        replace: Some(Replace {
-            since: Timestamp(1),
-            how: HowToReplace::default(),
-            cause: ReplaceCause::Operator,
-        }),
-        ..old
-    };
-    model.record.pods.insert(TWO.leaving(), old);
-    let observed = &mut model.observed;
-    let probe = observed.probes.remove(&TWO).unwrap();
-    observed.probes.insert(TWO.leaving(), probe);
-    let since = observed.answering_since.remove(&TWO).unwrap();
-    observed.answering_since.insert(TWO.leaving(), since);
-    let task = observed.tasks.remove(&TWO).unwrap();
-    observed.tasks.insert(TWO.leaving(), task);
+/// Gives etcd-2 a second seat, as in a replacement that joins first.
+fn with_successor(run: &mut Run, new: Seat) {
+    let seats = &mut run.model.record.seats;
+    seats.get_mut(TWO).unwrap().duty = Duty::handing_over(Timestamp(1));
+    seats.insert(TWO, new);
 }
 
 fn lose_agent_of(run: &mut Run, pod: PodIndex) {
-    let launch = run.model.record.pods[&pod].launch.as_ref().unwrap();
+    let launch = run.model.record.seats[pod].launch.as_ref().unwrap();
     let seen = TaskSeen {
         task_id: launch.task_id.clone(),
         epoch: 1,
@@ -52,7 +33,7 @@ fn lose_agent_of(run: &mut Run, pod: PodIndex) {
         words: "TASK_UNREACHABLE".into(),
         report: None,
     };
-    run.model.observed.tasks.insert(pod, seen);
+    run.model.see(pod, |it| it.task = Some(seen));
 }
 
 /// An agent with nothing free.
@@ -134,7 +115,7 @@ fn an_agent_returns_with_another_id() {
         if was_told {
             lose_agent_of(&mut run, TWO);
         }
-        let before = run.model.record.pods[&TWO].clone();
+        let before = run.model.record.seats[TWO].clone();
         let agent_id = AgentId("another".into());
         let offer = Offer {
             agent_id: agent_id.clone(),
@@ -142,7 +123,7 @@ fn an_agent_returns_with_another_id() {
         };
         run.model.apply(Event::Offers(vec![offer]), run.now);
         take_turn(&mut run);
-        let pod = &run.model.record.pods[&TWO];
+        let pod = &run.model.record.seats[TWO];
         assert_eq!(pod.membership, before.membership);
         let launch = pod.launch.as_ref().unwrap();
         assert_eq!((&launch.agent_id, &launch.end), (&agent_id, &None));
@@ -155,16 +136,16 @@ fn an_agent_returns_with_another_id() {
 #[test]
 fn the_agent_of_the_old_member_is_lost_in_the_end() {
     let mut run = Run::new(|_| {});
-    let new = run.model.record.pods[&TWO].clone();
+    let new = run.model.record.seats[TWO].clone();
     with_successor(&mut run, new);
-    let old = run.model.record.pods.get_mut(&TWO.leaving()).unwrap();
+    let old = run.model.record.seats.get_mut(TWO.leaving()).unwrap();
     old.membership = Membership::Absent;
     old.placement = pod(3).placement;
     take_turn(&mut run);
-    assert!(run.model.record.pods.contains_key(&TWO.leaving()));
+    assert!(run.model.record.seats.has(TWO.leaving()));
     lose_agent_of(&mut run, TWO.leaving());
     take_turn(&mut run);
-    assert!(!run.model.record.pods.contains_key(&TWO.leaving()));
+    assert!(!run.model.record.seats.has(TWO.leaving()));
     // Its volume is known, and is given back if the agent returns.
     assert_eq!(run.model.record.abandoned.len(), 1);
     assert!(replace::judge(&run.model, TWO, HowToReplace::default()).is_ok());
@@ -182,7 +163,7 @@ fn the_agent_of_the_new_member_is_lost_before_it_votes() {
         started: false,
     });
     with_successor(&mut run, new);
-    for probe in run.model.observed.probes.values_mut() {
+    for probe in run.model.observed.probes_mut() {
         let learner = MemberSeen {
             is_learner: true,
             ..member_seen(3)
@@ -193,15 +174,15 @@ fn the_agent_of_the_new_member_is_lost_before_it_votes() {
     run.model.apply(Event::Tick, run.now);
     run.wait(59);
     take_turn(&mut run);
-    assert!(run.model.record.pods[&TWO].placement.is_some());
+    assert!(run.model.record.seats[TWO].placement.is_some());
     run.wait(1);
     take_turn(&mut run);
-    let pods = &run.model.record.pods;
-    assert!(matches!(pods[&TWO].membership, Membership::Lost { .. }));
-    assert_eq!(pods[&TWO].placement, None);
-    let old = &pods[&TWO.leaving()];
-    assert_eq!(old.leaving_since, Some(run.now));
-    assert_eq!(old.replace.map(|it| it.since), Some(run.now));
+    let pods = &run.model.record.seats;
+    assert!(matches!(pods[TWO].membership, Membership::Lost { .. }));
+    assert_eq!(pods[TWO].placement, None);
+    let old = &pods[TWO.leaving()];
+    assert_eq!(old.duty, Duty::handing_over(run.now));
+    assert_eq!(old.duty.request().map(|it| it.since), Some(run.now));
 }
 
 /// The service had five members. The volumes of two are kept, and hold their ports.
@@ -213,8 +194,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
         placement: pod(agent).placement.unwrap(),
         since: NOW,
         why: "fewer members".into(),
-        awaits_approval: true,
-        can_be_missed: false,
+        fate: Fate::KeepForOperator,
         superseded: BTreeSet::new(),
         partial_since: None,
         absent_since: None,
@@ -250,15 +230,18 @@ fn kept_volumes_on_all_free_agents_are_named() {
     );
     healthy.wait(60);
     told(&mut healthy);
-    let two = &healthy.model.record.pods[&TWO];
-    let why = two.not_replaced.clone().unwrap();
-    assert!(two.replace.is_none() && why.contains(remedy), "{why}");
+    let two = &healthy.model.record.seats[TWO];
+    let why = two.duty.given_up().cloned().unwrap();
+    assert!(
+        two.duty.request().is_none() && why.contains(remedy),
+        "{why}"
+    );
     // A member whose host was lost has left.
-    let two = Pod {
+    let two = Seat {
         deployed: true,
-        ..Pod::default()
+        ..Seat::default()
     };
-    run.model.record.pods.insert(TWO, two);
+    run.model.record.seats.insert(TWO, two);
     let why = told(&mut run);
     assert!(
         why.starts_with("no offer is suitable") && why.contains(remedy),
@@ -293,13 +276,13 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     let gone = Event::AgentGone { host: host(TWO) };
     run.model.apply(gone, run.now);
     take_turn(&mut run);
-    assert!(run.model.record.pods[&TWO].placement.is_some());
+    assert!(run.model.record.seats[TWO].placement.is_some());
     lose_agent_of(&mut run, TWO);
     run.model.apply(Event::Tick, run.now);
     take_turn(&mut run);
-    let two = &run.model.record.pods[&TWO];
+    let two = &run.model.record.seats[TWO];
     assert!(matches!(two.membership, Membership::Lost { .. }), "{two:?}");
-    assert_eq!((&two.placement, two.host_gone), (&None, false));
+    assert_eq!((&two.placement, two.notes().host_gone), (&None, false));
 }
 
 /// The task has ended. As long as Mesos lists the agent, the name of the host may be a mistake.
@@ -313,7 +296,7 @@ fn a_place_is_given_up_once_mesos_has_lost_its_agent() {
         let gone = Event::AgentGone { host: host(TWO) };
         run.model.apply(gone, run.now);
         take_turn(&mut run);
-        let place = &run.model.record.pods[&TWO].placement;
+        let place = &run.model.record.seats[TWO].placement;
         assert_eq!(place.is_some(), is_kept);
     }
 }
@@ -327,7 +310,11 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
         silence(&mut run, pod);
         lose_agent_of(&mut run, pod);
     }
-    let left = run.model.observed.probes.get_mut(&PodIndex(0)).unwrap();
+    let left = run
+        .model
+        .seen_mut(PodIndex(0))
+        .and_then(|it| it.probe.as_mut())
+        .unwrap();
     let answer = left.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);
     let judge = |run: &Run| restore::judge_member(&run.model, PodIndex(0), &[]);
@@ -341,7 +328,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     assert!(why.contains("`reseed etcd-0`"), "{why}");
     run.model.absorb(decision, run.now);
     let ended = |run: &Run| {
-        let pods = run.model.record.pods.values();
+        let pods = run.model.record.seats.values();
         let launches = pods.filter_map(|pod| pod.launch.as_ref());
         launches.filter(|launch| launch.end.is_some()).count()
     };
@@ -364,7 +351,7 @@ fn an_agent_is_emptied() {
         let (host, by) = (host(TWO), "alice".into());
         run.model.apply(Event::AgentDrained { host, by }, run.now);
         take_turn(&mut run);
-        let is_paused = |run: &Run| run.model.record.pods[&TWO].paused.is_some();
+        let is_paused = |run: &Run| run.model.record.seats[TWO].wish.paused.is_some();
         let at_once = is_paused(&run);
         run.wait(60);
         take_turn(&mut run);
@@ -383,7 +370,7 @@ fn a_forced_step_ends_with_its_pod() {
         let plan = PlanName::Recovery;
         forced.insert(ForcedStep { plan, pod });
     }
-    run.model.observed.probes.remove(&TWO);
+    run.model.see(TWO, |it| it.probe = None);
     take_turn(&mut run);
     let forced = &run.model.record.overrides.forced;
     let pods: Vec<PodIndex> = forced.iter().map(|step| step.pod).collect();

@@ -3,8 +3,7 @@
 use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
 use etcd_planner::effect::Outcome;
-use etcd_planner::record::MaintenanceRequest;
-use etcd_planner::record::{Exchange, Paused};
+use etcd_planner::record::{Exchange, MaintenanceRequest, Paused};
 use etcd_planner::target::DefragmentWhen;
 
 use super::*;
@@ -62,7 +61,7 @@ impl Cared {
 
     /// Every member answers now, with this changed about its last answer.
     pub(super) fn all_say(&mut self, change: impl Fn(&mut MemberAnswer)) {
-        for (pod, probe) in self.model.observed.probes.clone() {
+        for (pod, probe) in self.model.seen_of_all(|it| it.probe.clone()) {
             let mut answer = probe.answer.unwrap();
             change(&mut answer);
             let at = self.now;
@@ -227,21 +226,29 @@ fn what_comes_first() {
     let pod = PodIndex(2);
     check(
         |cared| {
-            cared.model.observed.probes.remove(&pod);
+            cared.model.see(pod, |it| it.probe = None);
         },
         others,
     );
     check(
         |cared| {
-            cared.model.observed.answering_since.insert(pod, NOW);
+            cared.model.see(pod, |it| it.answering_since = Some(NOW));
         },
         others,
     );
     check(
         |cared| {
-            let probe = cared.model.observed.probes.get_mut(&pod).unwrap();
+            let probe = cared
+                .model
+                .seen_mut(pod)
+                .and_then(|it| it.probe.as_mut())
+                .unwrap();
             probe.answer.as_mut().unwrap().raft_applied_index = 0;
-            let probe = cared.model.observed.probes.get_mut(&PodIndex(0)).unwrap();
+            let probe = cared
+                .model
+                .seen_mut(PodIndex(0))
+                .and_then(|it| it.probe.as_mut())
+                .unwrap();
             probe.answer.as_mut().unwrap().raft_applied_index = 1_000_000;
         },
         others,
@@ -252,8 +259,8 @@ fn what_comes_first() {
     );
     check(
         |cared| {
-            let asked = cared.model.record.pods.get_mut(&pod).unwrap();
-            asked.exchange_asked = Some(Exchange::InPlace);
+            let asked = cared.model.record.seats.get_mut(pod).unwrap();
+            asked.duty.choose(Exchange::InPlace);
         },
         others,
     );
@@ -261,8 +268,8 @@ fn what_comes_first() {
         |cared| {
             let by = "bob".into();
             let since = NOW;
-            let paused = cared.model.record.pods.get_mut(&pod).unwrap();
-            paused.paused = Some(Paused { by, since });
+            let paused = cared.model.record.seats.get_mut(pod).unwrap();
+            paused.wish.paused = Some(Paused { by, since });
         },
         others,
     );

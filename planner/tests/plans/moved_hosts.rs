@@ -26,7 +26,7 @@ fn stays(agent: u16) -> AgentFacts {
 }
 
 fn address(model: &Model, pod: u16) -> String {
-    let placement = model.record.pods[&PodIndex(pod)].placement.as_ref();
+    let placement = model.record.seats[PodIndex(pod)].placement.as_ref();
     placement.unwrap().address.clone()
 }
 
@@ -60,7 +60,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         ..moved(1)
     };
     let agent_of = |model: &Model| {
-        let placement = model.record.pods[&PodIndex(1)].placement.as_ref();
+        let placement = model.record.seats[PodIndex(1)].placement.as_ref();
         placement.unwrap().agent_id.0.clone()
     };
     let both = vec![stays(0), stays(1), stays(2), returned.clone()];
@@ -79,10 +79,10 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         words: String::new(),
         report: None,
     };
-    model.observed.tasks.insert(PodIndex(1), seen);
+    model.see(PodIndex(1), |it| it.task = Some(seen));
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(agent_of(&model), "agent-new");
-    assert!(!model.record.pods[&PodIndex(1)].runs());
+    assert!(!model.record.seats[PodIndex(1)].runs());
 }
 
 /// Nobody finds anybody. The newest data has all that clients were told to be written.
@@ -100,7 +100,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
             words: String::new(),
             report: None,
         };
-        model.observed.tasks.insert(index, seen);
+        model.see(index, |it| it.task = Some(seen));
         let answer = MemberAnswer {
             leader: None,
             linearizable: false,

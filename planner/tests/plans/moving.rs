@@ -43,7 +43,7 @@ fn room(run: &Run, mem: u64) -> Bundle {
 }
 
 fn has_begun(run: &Run) -> bool {
-    run.model.record.pods.contains_key(&PodIndex(1).leaving())
+    run.model.record.seats.has(PodIndex(1).leaving())
 }
 
 fn flow(run: &Run) -> bool {
@@ -116,7 +116,8 @@ fn a_place_that_only_the_member_itself_stands_against() {
             more_memory_anywhere(target);
             target.placement = r#"[["rack", "UNIQUE"]]"#.parse().unwrap();
         });
-        for (index, pod) in &mut run.model.record.pods {
+        for pod in run.model.record.seats.values_mut() {
+            let index = pod.name();
             let placement = pod.placement.as_mut().unwrap();
             let rack = format!("rack-{}", index.0);
             placement.attributes.insert("rack".into(), [rack].into());

@@ -2,7 +2,7 @@
 //! would go with it.
 
 use etcd_planner::effect::Effect;
-use etcd_planner::record::Exchange;
+use etcd_planner::record::{Duty, Exchange};
 
 use super::*;
 
@@ -10,8 +10,13 @@ use super::*;
 fn asked(how: Exchange) -> Model {
     let mut model = service(Parallel, 1);
     model.target.members = 1;
-    let pod = model.record.pods.get_mut(&PodIndex(0)).unwrap();
-    pod.exchange_asked = Some(how);
+    let pod = model.record.seats.get_mut(PodIndex(0)).unwrap();
+    pod.duty = Duty::Leave(
+        how,
+        Duty::handing_over(NOW)
+            .request()
+            .filter(|_| how == Exchange::JoinFirst),
+    );
     model
 }
 
@@ -20,9 +25,9 @@ fn asked(how: Exchange) -> Model {
 fn check_kept(model: &Model, index: PodIndex, code: &str) {
     let turn = turn_at(NOW);
     let decision = plan(model, &turn);
-    let kept = &decision.record.pods[&index];
-    assert_eq!(kept.placement, model.record.pods[&index].placement);
-    assert_eq!(kept.membership, model.record.pods[&index].membership);
+    let kept = &decision.record.seats[index];
+    assert_eq!(kept.placement, model.record.seats[index].placement);
+    assert_eq!(kept.membership, model.record.seats[index].membership);
     assert!(decision.record.abandoned.is_empty());
     let harm = decision.effects.iter().find(|effect| {
         matches!(effect, Effect::Kill { .. } | Effect::RemoveMember { .. })
@@ -45,22 +50,21 @@ fn it_goes_down_before_its_successor_joins() {
 #[test]
 fn it_goes_down_while_it_leaves() {
     let mut model = asked(Exchange::JoinFirst);
-    model.observed.tasks.insert(
-        PodIndex(0),
-        TaskSeen {
+    model.see(PodIndex(0), |it| {
+        it.task = Some(TaskSeen {
             task_id: TaskId("task-0".into()),
             epoch: 1,
             state: TaskState::Running,
             at: NOW,
             words: "TASK_RUNNING".into(),
             report: None,
-        },
-    );
+        })
+    });
     model.apply(Event::Tick, NOW);
     let leaving = PodIndex(0).leaving();
-    assert!(model.record.pods.contains_key(&leaving), "it leaves");
-    model.observed.probes.remove(&leaving);
-    let launch = model.record.pods.get_mut(&leaving).unwrap().launch.as_mut();
+    assert!(model.record.seats.has(leaving), "it leaves");
+    model.see(leaving, |it| it.probe = None);
+    let launch = model.record.seats.get_mut(leaving).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: NOW,
         kind: EndKind::Failed,

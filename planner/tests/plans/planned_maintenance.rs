@@ -22,8 +22,8 @@ fn schedule(run: &mut Run, agents: u16, maintained: usize, from: Option<Timestam
 }
 
 fn paused(run: &Run) -> Vec<u16> {
-    let pods = run.model.record.pods.iter();
-    let paused = pods.filter(|(_, pod)| pod.paused.is_some());
+    let pods = run.model.record.seats.iter();
+    let paused = pods.filter(|(_, pod)| pod.wish.paused.is_some());
     paused.map(|(index, _)| index.0).collect()
 }
 
@@ -77,7 +77,7 @@ fn a_member_moves_before_the_window() {
     let mut run = Run::new(|_| {});
     let from = run.now.plus(std::time::Duration::from_secs(300));
     schedule(&mut run, 4, 1, Some(from));
-    let replace = run.model.record.pods[&TWO].replace.unwrap();
+    let replace = run.model.record.seats[TWO].duty.request().unwrap();
     assert_eq!(replace.cause, ReplaceCause::Maintenance);
     // No offer of the other agent suits, so the member stops when it is time.
     for _ in 0..5 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_planner::changes::replace::{self, CancelRefusal, ReplaceRefusal};
 use etcd_planner::changes::{pause, restart};
 use etcd_planner::offer::AgentFacts;
-use etcd_planner::record::{Exchange, HowToReplace, NewPlace};
+use etcd_planner::record::{Duty, Exchange, HowToReplace, NewPlace};
 
 use super::changes::settle;
 use super::*;
@@ -58,7 +58,7 @@ fn at(seconds: u64) -> Timestamp {
 fn turn(model: &mut Model, pod: PodIndex, second: u64) -> (Vec<String>, String) {
     let now = at(second);
     model.clock = now;
-    for probe in model.observed.probes.values_mut() {
+    for probe in model.observed.probes_mut() {
         probe.at = now;
     }
     let turn = Turn {
@@ -113,10 +113,10 @@ fn elsewhere_or_not_at_all() {
     replace(&mut model, TWO, ELSEWHERE);
     turn(&mut model, TWO, 0);
     turn(&mut model, TWO, 60);
-    let pod = &model.record.pods[&TWO];
-    assert_eq!((pod.replace, pod.exchange_asked), (None, None));
+    let pod = &model.record.seats[TWO];
+    assert_eq!((pod.duty.request(), pod.duty.way()), (None, None));
     assert!(pod.launch.as_ref().unwrap().stop_asked.is_none());
-    let why = pod.not_replaced.as_deref().unwrap();
+    let why = pod.duty.given_up().unwrap();
     assert!(why.contains("Add an agent"), "{why}");
     let plans = etcd_planner::plans::plans(&model, &Default::default());
     let recovery = plans.iter().find(|plan| plan.name == "recovery").unwrap();
@@ -196,8 +196,8 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let canceled = |model: &mut Model| {
         replace::judge_cancel(model, TWO).unwrap();
         model.apply(Event::ReplaceCanceled { pod: TWO }, at(1));
-        let pod = &model.record.pods[&TWO];
-        assert_eq!((pod.replace, pod.exchange_asked), (None, None));
+        let pod = &model.record.seats[TWO];
+        assert_eq!((pod.duty.request(), pod.duty.way()), (None, None));
         assert_eq!(pod.membership.member_id(), Some(member_id(2)));
     };
     let mut model = healthy(3, 4);
@@ -223,13 +223,9 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let mut model = healthy(3, 3);
     replace(&mut model, TWO, ANY);
     turn(&mut model, TWO, 0);
-    let pod = model.record.pods.get_mut(&TWO).unwrap();
-    pod.membership = Membership::Lost {
-        member_id: member_id(2),
-        why: String::new(),
-    };
-    pod.replace = None;
-    pod.exchange_asked = None;
+    let pod = model.record.seats.get_mut(TWO).unwrap();
+    pod.membership = Membership::lost(member_id(2), String::new());
+    pod.duty = Duty::Serve;
     let refusal = replace::judge_cancel(&model, TWO);
     assert_eq!(refusal, Err(CancelRefusal::TooLate));
 }
@@ -244,34 +240,26 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         fail(&mut model, 2);
         turn(&mut model, TWO, 1);
         assert!(matches!(
-            model.record.pods[&TWO].membership,
+            model.record.seats[TWO].membership,
             Membership::Lost { .. }
         ));
         fail(&mut model, 0);
-        let left = model.observed.probes.get_mut(&PodIndex(1)).unwrap();
+        let left = model
+            .seen_mut(PodIndex(1))
+            .and_then(|it| it.probe.as_mut())
+            .unwrap();
         let left = left.answer.as_mut().unwrap();
         left.linearizable = false;
         if is_removed {
             left.members.retain(|it| it.member_id != member_id(2));
         }
         turn(&mut model, TWO, 2);
-        let pod = &model.record.pods[&TWO];
+        let pod = &model.record.seats[TWO];
         let returns = matches!(pod.membership, Membership::Voter(_));
         assert_eq!(returns, !is_removed, "{:?}", pod.membership);
         assert_eq!(pod.membership.member_id(), Some(member_id(2)));
-        assert_eq!(pod.not_replaced.is_some(), returns);
+        assert_eq!(pod.duty.given_up().is_some(), returns);
     }
-}
-
-fn rename_observed(observed: &mut Observed, from: PodIndex, to: PodIndex) {
-    let since = observed.answering_since.remove(&from).unwrap();
-    observed.answering_since.insert(to, since);
-    let since = observed.healthy_since.remove(&from).unwrap();
-    observed.healthy_since.insert(to, since);
-    let probe = observed.probes.remove(&from).unwrap();
-    observed.probes.insert(to, probe);
-    let task = observed.tasks.remove(&from).unwrap();
-    observed.tasks.insert(to, task);
 }
 
 /// An operator keeps the old member while the new one becomes a voter. With two voters, stopping
@@ -281,11 +269,10 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
     let one = PodIndex(1);
     let mut model = healthy(2, 2);
     model.target.members = 1;
-    let mut old = model.record.pods.remove(&one).unwrap();
-    old.stays = true;
-    model.record.pods.insert(ZERO.leaving(), old);
-    rename_observed(&mut model.observed, one, ZERO.leaving());
-    for probe in model.observed.probes.values_mut() {
+    let mut old = model.record.seats.remove(one).unwrap();
+    old.duty = Duty::Stay(Duty::handing_over(NOW).request().unwrap());
+    model.record.seats.insert(ZERO, old);
+    for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().leader = Some(member_id(1));
     }
     let (effects, why) = turn(&mut model, ZERO.leaving(), 0);
@@ -305,20 +292,19 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
 #[test]
 fn a_wedged_replacement_goes_on_in_place() {
     let mut model = healthy(3, 3);
-    let mut old = model.record.pods.remove(&TWO).unwrap();
-    old.leaving_since = Some(Timestamp(1));
-    model.record.pods.insert(TWO.leaving(), old);
-    let new = Pod {
+    let mut old = model.record.seats.remove(TWO).unwrap();
+    old.duty = Duty::handing_over(Timestamp(1));
+    model.record.seats.insert(TWO, old);
+    let new = Seat {
         deployed: true,
-        ..Pod::default()
+        ..Seat::default()
     };
-    model.record.pods.insert(TWO, new);
-    rename_observed(&mut model.observed, TWO, TWO.leaving());
+    model.record.seats.insert(TWO, new);
     model.apply(Event::Tick, NOW);
-    assert!(!model.record.pods.contains_key(&TWO.leaving()));
-    let pod = &model.record.pods[&TWO];
+    assert!(!model.record.seats.has(TWO.leaving()));
+    let pod = &model.record.seats[TWO];
     assert_eq!(pod.membership.member_id(), Some(member_id(2)));
     turn(&mut model, TWO, 1);
-    let way = model.record.pods[&TWO].exchange_asked;
+    let way = model.record.seats[TWO].duty.way();
     assert_eq!(way, Some(Exchange::InPlace));
 }

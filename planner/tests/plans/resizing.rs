@@ -9,7 +9,7 @@ use etcd_planner::offer::{
     Bundle, Disk, DiskKind, DiskSource, Offer, OfferId, OperationId, PortRange,
     ReservedBundle,
 };
-use etcd_planner::record::{AbandonedPlacement, ResizeStage};
+use etcd_planner::record::{AbandonedPlacement, Fate, ResizeStage};
 
 use super::changes::settle;
 use super::*;
@@ -64,7 +64,7 @@ impl Run {
     pub(super) fn wait(&mut self, seconds: u64) {
         self.now = self.now.plus(Duration::from_secs(seconds));
         self.model.clock = self.now;
-        for probe in self.model.observed.probes.values_mut() {
+        for probe in self.model.observed.probes_mut() {
             probe.at = self.now;
         }
     }
@@ -78,9 +78,11 @@ impl Run {
         let before = std::mem::replace(&mut self.model, Model::new(id, target, stored));
         self.model.clock = self.now;
         self.model.observed.mesos = before.observed.mesos;
-        self.model.observed.probes = before.observed.probes;
-        self.model.observed.tasks = before.observed.tasks;
-        self.model.observed.answering_since = before.observed.answering_since;
+        for (id, before) in before.observed.seats {
+            let seen = self.model.observed.seats.entry(id).or_default();
+            (seen.probe, seen.task) = (before.probe, before.task);
+            seen.answering_since = before.answering_since;
+        }
     }
 
     /// One offer of the agent of a pod: so much is free, so much reserved for the pod.
@@ -92,7 +94,7 @@ impl Run {
         has_volume: bool,
     ) {
         self.offers += 1;
-        let pod = &self.model.record.pods[&PodIndex(index)];
+        let pod = &self.model.record.seats[PodIndex(index)];
         let placement = pod.placement.as_ref().unwrap();
         let volume = (placement.volume_id.clone(), placement.needs.volume);
         let ours = ReservedBundle {
@@ -127,7 +129,7 @@ impl Run {
 
     /// The pod's task ends as it was told.
     pub(super) fn ends(&mut self, index: u16) {
-        let pod = &self.model.record.pods[&PodIndex(index)];
+        let pod = &self.model.record.seats[PodIndex(index)];
         let task_id = pod.launch.as_ref().unwrap().task_id.clone();
         let status = TaskStatus {
             task_id,
@@ -142,7 +144,7 @@ impl Run {
     /// The pod's task runs, its etcd answers, and has for a minute.
     pub(super) fn runs(&mut self, index: u16) {
         let pod = PodIndex(index);
-        let launch = self.model.record.pods[&pod].launch.as_ref().unwrap();
+        let launch = self.model.record.seats[pod].launch.as_ref().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: None,
@@ -198,7 +200,7 @@ impl Run {
     }
 
     pub(super) fn placement(&self, index: u16) -> &Placement {
-        let pod = &self.model.record.pods[&PodIndex(index)];
+        let pod = &self.model.record.seats[PodIndex(index)];
         pod.placement.as_ref().unwrap()
     }
 }
@@ -265,7 +267,7 @@ fn growth_with_room() {
         run.turn(1, "");
         assert_eq!(run.placement(1).resize, None);
         assert_eq!(run.placement(1).over_since, None);
-        assert_eq!(run.model.record.pods[&PodIndex(1)].updating, None);
+        assert_eq!(run.model.record.seats[PodIndex(1)].wish.updating, None);
     }
 }
 
@@ -497,9 +499,15 @@ fn a_reservation_that_nobody_asked_for() {
 #[test]
 fn a_member_that_was_not_asked_yet() {
     let mut run = Run::new(|target| target.needs.mem = Megabytes(512));
-    let probe = run.model.observed.probes.remove(&PodIndex(2)).unwrap();
+    let probe = run
+        .model
+        .seen_mut(PodIndex(2))
+        .unwrap()
+        .probe
+        .take()
+        .unwrap();
     run.turn(2, "etcd-2: waiting for the first answer of etcd-2");
-    run.model.observed.probes.insert(PodIndex(2), probe);
+    run.model.see(PodIndex(2), |it| it.probe = Some(probe));
     run.turn(1, "kill etcd-1\netcd-1: etcd is stopping");
 }
 
@@ -564,7 +572,7 @@ fn a_member_that_fails_with_less() {
         "accept agent-1 for etcd-1: launch as existing\n\
          etcd-1: starting: the offer is being accepted",
     );
-    let pod = run.model.record.pods.get_mut(&PodIndex(1)).unwrap();
+    let pod = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
     pod.failures.in_a_row = 3;
     pod.failures.last = Some("out of memory".into());
     let launch = pod.launch.as_mut().unwrap();
@@ -596,7 +604,7 @@ fn a_member_that_fails_with_less() {
 #[test]
 fn a_resized_place_is_given_back() {
     let mut run = Run::new(|_| {});
-    let pod = run.model.record.pods.get_mut(&PodIndex(2)).unwrap();
+    let pod = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
     let placement = pod.placement.clone().unwrap();
     run.model.record.abandoned.push(AbandonedPlacement {
         pod: PodIndex(2),
@@ -609,8 +617,7 @@ fn a_resized_place_is_given_back() {
         },
         since: NOW,
         why: "it moved".into(),
-        awaits_approval: false,
-        can_be_missed: true,
+        fate: Fate::GiveBack,
         superseded: Default::default(),
         partial_since: None,
         absent_since: None,
@@ -703,7 +710,7 @@ fn a_volume_grows_in_place() {
     for (is_resized, on_path) in [(true, false), (false, false), (true, true)] {
         let mut run = Run::new(|_| {});
         if on_path {
-            for pod in run.model.record.pods.values_mut() {
+            for pod in run.model.record.seats.values_mut() {
                 pod.placement.as_mut().unwrap().disk = Some(shared_disk());
             }
         }
@@ -740,7 +747,7 @@ fn a_volume_grows_in_place() {
         let launches = "accept agent-1 for etcd-1: launch as existing\n\
                         etcd-1: starting: the offer is being accepted";
         if is_resized {
-            let placement = run.model.record.pods.get_mut(&PodIndex(1)).unwrap();
+            let placement = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
             let placement = placement.placement.as_mut().unwrap();
             placement.needs.volume = Megabytes(6000);
             run.offers(1, disk(20), whole(&needs()), true);
@@ -756,7 +763,7 @@ fn a_volume_grows_in_place() {
             run.offers(1, disk(20), reserved, true);
             run.turn(1, launches);
         }
-        let pod = &run.model.record.pods[&PodIndex(1)];
+        let pod = &run.model.record.seats[PodIndex(1)];
         let size = pod.placement.as_ref().unwrap().needs.volume;
         let expected = if is_resized { 6000 } else { 5120 };
         assert_eq!(size, Megabytes(expected));
@@ -770,8 +777,8 @@ fn what_takes_another_place() {
     let check = |change: fn(&mut Target)| {
         let mut run = Run::new(change);
         run.turn(1, "");
-        let pod = &run.model.record.pods[&PodIndex(1)];
-        assert!(pod.replace.is_some(), "{:?}", run.model.target);
+        let pod = &run.model.record.seats[PodIndex(1)];
+        assert!(pod.duty.request().is_some(), "{:?}", run.model.target);
     };
     check(|target| target.needs.peer_port = 2381);
     check(|target| target.disk = DiskWish::Path);
@@ -789,13 +796,18 @@ fn what_takes_another_place() {
 #[test]
 fn an_agent_must_know_another_user_before_its_member_leaves() {
     let mut run = Run::new(|target| target.user = "etcd".into());
-    let is_replaced = |run: &Run| run.model.record.pods[&PodIndex(1)].replace.is_some();
+    let is_replaced =
+        |run: &Run| run.model.record.seats[PodIndex(1)].duty.request().is_some();
     run.turn(
         1,
         "try options beside etcd-1\netcd-1: checking on the agent that etcd accepts the new options",
     );
     assert!(!is_replaced(&run));
-    let trial = run.model.observed.trials.get_mut(&PodIndex(1)).unwrap();
+    let trial = run
+        .model
+        .seen_mut(PodIndex(1))
+        .and_then(|it| it.trial.as_mut())
+        .unwrap();
     trial.verdict = Some(etcd_launch::TrialVerdict::Taken);
     run.turn(1, "");
     assert!(is_replaced(&run));

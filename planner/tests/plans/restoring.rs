@@ -20,10 +20,17 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let mut model = Run::new(|_| {}).model;
     let judge = |model: &Model| restore::judge_member(model, PodIndex(0), &[]);
     assert_eq!(judge(&model), Err(RestoreRefusal::HasQuorum));
-    model.observed.probes.clear();
+    model
+        .observed
+        .seats
+        .values_mut()
+        .for_each(|it| it.probe = None);
     // The scheduler has restarted, and knows no more than that their tasks run.
     assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
-    let task = model.observed.tasks.get_mut(&PodIndex(0)).unwrap();
+    let task = model
+        .seen_mut(PodIndex(0))
+        .and_then(|it| it.task.as_mut())
+        .unwrap();
     task.report = Some(Report {
         format: FORMAT,
         pod: PodIndex(0),
@@ -31,7 +38,10 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         phase: Phase::EtcdStarted,
     });
     for index in [1, 2] {
-        let task = model.observed.tasks.get_mut(&PodIndex(index)).unwrap();
+        let task = model
+            .seen_mut(PodIndex(index))
+            .and_then(|it| it.task.as_mut())
+            .unwrap();
         task.state = TaskState::Unreachable;
     }
     let refused = judge(&model).unwrap_err().to_string();
@@ -43,7 +53,12 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     assert_eq!(restore::judge_member(&model, PodIndex(0), &fenced), Ok(()));
     // Mesos may notice only later that it does not reach them.
     let mut after = model.clone();
-    for task in after.observed.tasks.values_mut() {
+    for task in after
+        .observed
+        .seats
+        .values_mut()
+        .flat_map(|it| &mut it.task)
+    {
         task.state = TaskState::Running;
     }
     let (pod, by) = (PodIndex(0), "alice".into());
@@ -52,20 +67,22 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let running = |model: &Model| {
         let launches = model
             .record
-            .pods
+            .seats
             .values()
             .filter_map(|it| it.launch.as_ref());
         launches.filter(|launch| launch.end.is_none()).count()
     };
     assert_eq!(running(&after), 3);
-    after.observed.tasks = model.observed.tasks.clone();
+    for (pod, task) in model.seen_of_all(|it| it.task.clone()) {
+        after.see(pod, |it| it.task = Some(task));
+    }
     after.apply(Event::Tick, NOW);
     assert_eq!(running(&after), 1);
     let decision = plan(&after, &turn_at(NOW));
     let cluster = decision.record.cluster;
     assert!(matches!(cluster, Cluster::Abandoning { .. }), "{cluster:?}");
     for index in [1, 2] {
-        model.record.pods.get_mut(&PodIndex(index)).unwrap().launch = None;
+        model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None;
     }
     assert_eq!(judge(&model), Ok(()));
     model.target.members = 0;
@@ -81,9 +98,13 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
         linearizable: false,
         ..answer(PodIndex(0))
     };
-    model.observed.probes.clear();
+    model
+        .observed
+        .seats
+        .values_mut()
+        .for_each(|it| it.probe = None);
     for index in [1, 2] {
-        model.record.pods.get_mut(&PodIndex(index)).unwrap().launch = None;
+        model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None;
     }
     let judge = |model: &Model| restore::judge_member(model, PodIndex(0), &[]);
     let not_running = Err(RestoreRefusal::NotRunning(PodIndex(0)));
@@ -266,7 +287,7 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
 fn clients_can_write_again_if_the_members_do_not_stop() {
     let mut run = Run::new(|_| {});
     let members = (0..3).map(member_seen).collect::<Vec<_>>();
-    for probe in run.model.observed.probes.values_mut() {
+    for probe in run.model.observed.probes_mut() {
         let answer = probe.answer.as_mut().unwrap();
         answer.members = members.clone();
         answer.errors = vec!["memberID:7 alarm:CORRUPT ".into()];
@@ -290,17 +311,28 @@ fn clients_can_write_again_if_the_members_do_not_stop() {
 #[test]
 fn the_loss_of_all_data_names_the_way_back() {
     let mut run = Run::new(|_| {});
-    run.model.observed.probes.clear();
+    run.model
+        .observed
+        .seats
+        .values_mut()
+        .for_each(|it| it.probe = None);
     let told = |model: &Model| {
         let waiting = plan(model, &turn_at(NOW)).service_waiting;
         waiting.map(|it| it.to_string()).unwrap_or_default()
     };
     for index in 0..3 {
         assert!(!told(&run.model).contains("restore latest"), "{index}");
-        let pod = run.model.record.pods.get_mut(&PodIndex(index)).unwrap();
+        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
         let member_id = pod.membership.member_id().unwrap();
         let why = "its disk was empty".into();
-        (pod.membership, pod.launch) = (Membership::Lost { member_id, why }, None);
+        (pod.membership, pod.launch) = (
+            Membership::Lost {
+                member_id,
+                why,
+                may_return: None,
+            },
+            None,
+        );
     }
     let all = told(&run.model);
     assert!(all.contains("the data of all members is lost"), "{all}");
@@ -325,7 +357,7 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
             cluster_id: ClusterId(99),
             ..incarnation
         });
-        for (number, pod) in record.pods.values_mut().enumerate() {
+        for (number, pod) in record.seats.values_mut().enumerate() {
             pod.membership = Membership::Founder(Enrolled {
                 member_id: pod.membership.member_id().unwrap(),
                 peer_url: format!("http://10.0.0.{number}:2380"),
@@ -362,7 +394,7 @@ fn members_begin_anew_on_their_places() {
     };
     for index in 0..3 {
         run.ends(index);
-        let pod = run.model.record.pods.get_mut(&PodIndex(index)).unwrap();
+        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
         pod.launch = None;
         pod.membership = Membership::Founder(Enrolled {
             member_id: pod.membership.member_id().unwrap(),
@@ -375,7 +407,7 @@ fn members_begin_anew_on_their_places() {
     let placed = |run: &Run| {
         let record = plan(&run.model, &turn_at(run.now)).record;
         record
-            .pods
+            .seats
             .values()
             .filter(|pod| pod.placement.is_some())
             .count()
@@ -400,7 +432,7 @@ fn a_volume_has_to_be_missing_for_a_minute() {
         run.wait(seconds);
         run.offers(0, Bundle::default(), Bundle::default(), false);
         let decision = plan(&run.model, &turn_at(run.now));
-        let is_kept = decision.record.pods[&PodIndex(0)].placement.is_some();
+        let is_kept = decision.record.seats[PodIndex(0)].placement.is_some();
         run.model.absorb(decision, run.now);
         is_kept
     };
@@ -415,18 +447,22 @@ fn a_volume_has_to_be_missing_for_a_minute() {
 fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     let mut run = Run::new(|target| target.reseed_after_ms = Some(600_000));
     for index in [1, 2] {
-        let pod = run.model.record.pods.get_mut(&PodIndex(index)).unwrap();
+        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
         pod.launch = None;
-        run.model.observed.probes.remove(&PodIndex(index));
+        run.model.see(PodIndex(index), |it| it.probe = None);
     }
-    let task = run.model.observed.tasks.get_mut(&PodIndex(0)).unwrap();
+    let task = run
+        .model
+        .seen_mut(PodIndex(0))
+        .and_then(|it| it.task.as_mut())
+        .unwrap();
     task.report = Some(Report {
         format: FORMAT,
         pod: PodIndex(0),
         generation: PodGeneration::default(),
         phase: Phase::EtcdStarted,
     });
-    let mut probe = run.model.observed.probes[&PodIndex(0)].clone();
+    let mut probe = run.model.seen(PodIndex(0)).probe.clone().unwrap();
     let answer = probe.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);
     let by = |run: &mut Run, seconds: u64| {
@@ -441,10 +477,14 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     assert_eq!(by(&mut run, 1), None);
     assert_eq!(by(&mut run, 9999), None, "their hosts may come back");
     for index in [1, 2] {
-        let pod = run.model.record.pods.get_mut(&PodIndex(index)).unwrap();
+        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
         let member_id = pod.membership.member_id().unwrap();
         let why = "its agent is gone".into();
-        pod.membership = Membership::Lost { member_id, why };
+        pod.membership = Membership::Lost {
+            member_id,
+            why,
+            may_return: None,
+        };
     }
     assert_eq!(by(&mut run, 1).as_deref(), Some("service.reseed_after"));
     run.model.observed.without_quorum_since = Some(run.now);

@@ -72,11 +72,15 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
 #[test]
 fn a_lost_learner_is_no_missing_vote() {
     let mut run = Run::new(|_| {});
-    run.model.record.pods.remove(&PodIndex(2));
-    let learner = run.model.record.pods.get_mut(&PodIndex(1)).unwrap();
+    run.model.record.seats.remove(PodIndex(2));
+    let learner = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
     let member_id = learner.membership.member_id().unwrap();
     let why = "its volume is read-only".to_owned();
-    learner.membership = Membership::Lost { member_id, why };
+    learner.membership = Membership::Lost {
+        member_id,
+        why,
+        may_return: None,
+    };
     learner.launch = None;
     silence(&mut run, 0, false);
     assert!(may_serve(restore::judge_unsaved(&run.model, &[])).is_some());
@@ -100,7 +104,7 @@ fn a_member_that_serves_is_not_down() {
             let decision = plan(&run.model, &turn_at(run.now));
             run.model.absorb(decision, run.now);
         }
-        run.model.record.pods[&PodIndex(1)].replace.is_some()
+        run.model.record.seats[PodIndex(1)].duty.request().is_some()
     };
     assert!(!is_replaced(true));
     assert!(is_replaced(false));

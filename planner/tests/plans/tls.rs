@@ -16,8 +16,8 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     target.tls = goal;
     let id = TargetId("t2".into());
     model.apply(Event::TargetChanged { id, target }, NOW);
-    for (pod, stage) in model.record.pods.values_mut().zip(stages) {
-        pod.recipe.as_mut().unwrap().tls = stage;
+    for (pod, stage) in model.record.seats.values_mut().zip(stages) {
+        pod.wish.recipe.as_mut().unwrap().tls = stage;
         let Membership::Voter(enrolled) = &mut pod.membership else {
             unreachable!();
         };
@@ -26,11 +26,11 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     }
     let urls: Vec<String> = model
         .record
-        .pods
+        .seats
         .values()
         .map(|pod| pod.membership.enrolled().unwrap().peer_url.clone())
         .collect();
-    for probe in model.observed.probes.values_mut() {
+    for probe in model.observed.probes_mut() {
         let members = &mut probe.answer.as_mut().unwrap().members;
         for (member, url) in members.iter_mut().zip(&urls) {
             member.peer_urls = vec![url.clone()];
@@ -54,11 +54,11 @@ fn effects(model: &Model, name: &str) -> usize {
 /// The next member that is restarted, and its new stage.
 fn next(model: &Model) -> Option<(PodIndex, TlsStage)> {
     let record = decide(model).record;
-    let pods = record.pods.into_iter();
-    let mut pods = pods.filter(|(_, pod)| pod.updating.is_some());
+    let pods = record.seats.iter();
+    let mut pods = pods.filter(|(_, pod)| pod.wish.updating.is_some());
     let (index, pod) = pods.next()?;
     assert!(pods.next().is_none(), "two at a time");
-    Some((index, pod.recipe.unwrap().tls))
+    Some((index, pod.wish.recipe.as_ref().unwrap().tls))
 }
 
 #[test]
@@ -92,11 +92,14 @@ fn no_member_is_two_stages_ahead_of_a_learner() {
     let zero = PodIndex(0);
     for (learner, expected) in [(Off, None), (Prepared, Some((zero, Peers)))] {
         let mut model = members([Prepared, learner, Off], On);
-        model.record.pods.remove(&PodIndex(2));
-        let pod = model.record.pods.get_mut(&PodIndex(1)).unwrap();
+        model.record.seats.remove(PodIndex(2));
+        let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
         let enrolled = pod.membership.enrolled().unwrap().clone();
         pod.membership = Membership::Learner(enrolled);
-        let answer = model.observed.probes.get_mut(&PodIndex(1)).unwrap();
+        let answer = model
+            .seen_mut(PodIndex(1))
+            .and_then(|it| it.probe.as_mut())
+            .unwrap();
         answer.answer.as_mut().unwrap().members[1].is_learner = true;
         fail(&mut model, 0);
         assert_eq!(next(&model), expected, "{learner:?}");
@@ -109,22 +112,25 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
     let zero = PodIndex(0);
     for (scheme, expected) in [("http", Prepared), ("https", Peers)] {
         let mut model = members([Prepared; 3], On);
-        let pod = model.record.pods.get_mut(&zero).unwrap();
-        pod.recipe.as_mut().unwrap().tls = Peers;
+        let pod = model.record.seats.get_mut(zero).unwrap();
+        pod.wish.recipe.as_mut().unwrap().tls = Peers;
         fail(&mut model, 0);
         fail(&mut model, 2);
-        let left = model.observed.probes.get_mut(&PodIndex(1)).unwrap();
+        let left = model
+            .seen_mut(PodIndex(1))
+            .and_then(|it| it.probe.as_mut())
+            .unwrap();
         let left = left.answer.as_mut().unwrap();
         left.linearizable = false;
         left.members[0].peer_urls = vec![format!("{scheme}://10.0.0.0:2380")];
         model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
-        let pod = &decide(&model).record.pods[&zero];
+        let pod = &decide(&model).record.seats[zero];
         assert_eq!(
             pod.launch.as_ref().unwrap().end,
             None,
             "it was not launched"
         );
-        assert_eq!(pod.recipe.as_ref().unwrap().tls, expected);
+        assert_eq!(pod.wish.recipe.as_ref().unwrap().tls, expected);
     }
 }
 
@@ -207,9 +213,9 @@ fn tls_is_not_switched_by_other_restarts() {
     assert!(
         updated
             .record
-            .pods
+            .seats
             .values()
-            .any(|pod| pod.updating.is_some())
+            .any(|pod| pod.wish.updating.is_some())
     );
     assert_eq!(status_of(&mut updated, "update"), "IN_PROGRESS");
     let mut switched = members([Off, Off, Off], On);
@@ -245,8 +251,8 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
         let mut model = members([stage; 3], On);
         model.target.authentication = true;
         model.target.tuning.client_cert_auth = true;
-        for pod in model.record.pods.values_mut() {
-            pod.recipe.as_mut().unwrap().tuning.client_cert_auth = true;
+        for pod in model.record.seats.values_mut() {
+            pod.wish.recipe.as_mut().unwrap().tuning.client_cert_auth = true;
         }
         model
     };
@@ -307,7 +313,7 @@ fn old_authorities_are_forgotten_when_members_and_clients_are_ready() {
                     expires: NOW,
                 }),
             };
-            model.observed.certificates.insert(PodIndex(index), seen);
+            model.see(PodIndex(index), |it| it.certificates = Some(seen));
         }
         model
     };

@@ -22,7 +22,7 @@ fn reconciled(state: TaskState) -> Model {
         words: "TASK_RUNNING, REASON_RECONCILIATION".into(),
         report: None,
     };
-    model.observed.tasks.insert(TWO, seen);
+    model.see(TWO, |it| it.task = Some(seen));
     model
 }
 
@@ -31,7 +31,7 @@ fn a_member_that_ran_before_is_not_starting() {
     let mut model = reconciled(TaskState::Running);
     let mut probe = |answer| {
         let probe = Probe { at: NOW, answer };
-        model.observed.probes.insert(TWO, probe);
+        model.see(TWO, |it| it.probe = Some(probe));
         reason(&model)
     };
     let dead = probe(Err("no route to host".into()));
@@ -49,9 +49,9 @@ fn a_member_that_ran_before_is_not_starting() {
 #[test]
 fn the_agent_of_a_member_that_was_just_launched_is_not_unreachable() {
     let mut model = reconciled(TaskState::Unreachable);
-    model.observed.probes.remove(&TWO);
+    model.see(TWO, |it| it.probe = None);
     assert!(reason(&model).contains("agent 10.0.0.2 is unreachable"));
-    let launch = model.record.pods.get_mut(&TWO).unwrap().launch.as_mut();
+    let launch = model.record.seats.get_mut(TWO).unwrap().launch.as_mut();
     launch.unwrap().task_id = TaskId("task-new".into());
     let why = "waiting for Mesos to report the task's status";
     assert_eq!(reason(&model), why);
@@ -62,7 +62,7 @@ fn a_launch_that_is_due_waits_for_no_time() {
     let mut model = service(Parallel, 3);
     fail(&mut model, 2);
     let mut failed_until = |until: u64| {
-        let failures = &mut model.record.pods.get_mut(&TWO).unwrap().failures;
+        let failures = &mut model.record.seats.get_mut(TWO).unwrap().failures;
         failures.in_a_row = 2;
         failures.last = Some("TASK_FAILED".into());
         failures.retry_at = Some(Timestamp(until));

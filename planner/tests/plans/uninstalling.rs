@@ -1,6 +1,7 @@
 //! The removal of the whole service.
 
 use etcd_planner::Effect;
+use etcd_planner::record::Seats;
 
 use super::maintenance::Cared;
 use super::*;
@@ -44,7 +45,7 @@ fn all_members_stop_at_once() {
 #[test]
 fn the_framework_goes_last_and_the_end_stays_the_end() {
     let mut cared = asked(false);
-    cared.model.record.pods.clear();
+    cared.model.record.seats = Seats::default();
     cared.check("remove the framework\nservice: uninstalling");
     // The answer is awaited.
     cared.check("service: uninstalling");

@@ -6,7 +6,7 @@ use std::sync::PoisonError;
 use etcd_launch::PodIndex;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_planner::Record;
-use etcd_planner::record::{Authority as Numbers, Pod};
+use etcd_planner::record::{Authority as Numbers, Seat};
 use rcgen::{CertificateSigningRequestParams, SanType};
 use tracing::warn;
 
@@ -58,7 +58,7 @@ impl Certificates {
         request: CertificateRequest,
     ) -> Result<Wanted, NoCertificates> {
         let runs_it = |index: &PodIndex| {
-            let launch = record.pods.get(index).and_then(Pod::running);
+            let launch = record.seats.get(*index).and_then(Seat::running);
             launch.is_some_and(|launch| {
                 record.is_present(*index, request.generation)
                     && launch.agent_id.0 == agent
@@ -69,7 +69,7 @@ impl Certificates {
         let own = [request.pod, request.pod.leaving()]
             .into_iter()
             .find(runs_it);
-        let pod = own.and_then(|index| record.pods.get(&index));
+        let pod = own.and_then(|index| record.seats.get(index));
         let placement = pod.and_then(|pod| pod.placement.as_ref());
         let placement = placement.ok_or(NoCertificates::NotItsPod)?;
         let differ = clock::now().0.abs_diff(request.now_ms);

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_launch::certificates::CertificateRequest;
 use etcd_launch::{PodGeneration, PodIndex};
 use etcd_planner::Timestamp;
-use etcd_planner::record::{Rotation, RotationStage};
+use etcd_planner::record::{Duty, Rotation, RotationStage};
 use rcgen::{CertificateSigningRequestParams, DnType, DnValue};
 use serde_json::{Value, json};
 
@@ -327,9 +327,8 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
 #[test]
 fn a_member_that_is_being_replaced_gets_new_certificates() {
     let (mut record, frame) = (samples::formed_record(), samples::frame());
-    let old = record.pods.remove(&PodIndex(1)).unwrap();
-    record.pods.insert(PodIndex(1).leaving(), old);
-    record.pods.insert(PodIndex(1), Default::default());
+    record.seats.get_mut(PodIndex(1)).unwrap().duty = Duty::handing_over(samples::NOW);
+    record.seats.insert(PodIndex(1), Default::default());
     let executor = ("agent-1", "etcd__etcd__1");
     let wanted = Certificates::judge(&record, &frame, executor, request()).unwrap();
     assert!(wanted.reached_at.contains(&"127.0.0.3".to_owned()));

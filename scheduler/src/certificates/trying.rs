@@ -39,7 +39,7 @@ impl Tried {
         is_time: bool,
     ) {
         let places = record
-            .pods
+            .seats
             .values()
             .filter_map(|pod| pod.placement.as_ref());
         let mut reached_at: Vec<String> = places.map(|it| it.address.clone()).collect();

@@ -165,14 +165,14 @@ async fn look(
 }
 
 fn members(published: &Published) -> impl Iterator<Item = Ports> {
-    published.record.pods.iter().filter_map(|(index, pod)| {
+    published.record.seats.iter().filter_map(|(index, pod)| {
         let launch = pod.running()?;
         let placement = pod.placement.as_ref()?;
         let tls = pod.launched_recipe()?.tls;
         let at = |port| (placement.address.clone(), port);
         let peers = at(placement.needs.peer_port);
         tls.has_certificates().then(|| Ports {
-            pod: *index,
+            pod: index,
             executor: launch.executor_id.0.clone(),
             clients: at(placement.needs.client_port),
             peers: (tls.peer_scheme() == "https").then_some(peers),

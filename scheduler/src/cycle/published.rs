@@ -14,7 +14,7 @@ use etcd_planner::observed::{
 };
 use etcd_planner::offer::{AgentFacts, AgentId};
 use etcd_planner::plans::{PlanView, plans};
-use etcd_planner::record::{EndKind, Pod, TargetId};
+use etcd_planner::record::{EndKind, Seat, TargetId};
 use etcd_planner::refusal::OfferRefusal;
 use etcd_planner::{Model, Record, Target, Timestamp, WaitingReason, quorum};
 use tokio::sync::watch;
@@ -85,7 +85,7 @@ pub struct Published {
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
     let known = model.observed.agents.as_ref()?;
-    let pods = model.record.pods.values();
+    let pods = model.record.seats.values();
     let kept = model.record.abandoned.iter().map(|old| &old.placement);
     let places = pods.filter_map(|pod| pod.placement.as_ref()).chain(kept);
     let ids = places.map(|place| &place.agent_id);
@@ -103,9 +103,8 @@ impl Published {
     ) -> Self {
         let healthy = model
             .record
-            .pods
-            .keys()
-            .copied()
+            .seats
+            .names()
             .filter(|pod| quorum::is_healthy_voter_seen(model, *pod))
             .collect();
         Published {
@@ -115,11 +114,11 @@ impl Published {
             target: model.target.clone(),
             target_id: model.target_id.clone(),
             mesos: model.observed.mesos.clone(),
-            tasks: model.observed.tasks.clone(),
-            probes: model.observed.probes.clone(),
-            disk_room: model.observed.disk_room.clone(),
+            tasks: model.seen_of_all(|seen| seen.task.clone()),
+            probes: model.seen_of_all(|seen| seen.probe.clone()),
+            disk_room: model.seen_of_all(|seen| seen.disk_room),
             hashes: model.observed.hashes.clone(),
-            certificates: model.observed.certificates.clone(),
+            certificates: model.seen_of_all(|seen| seen.certificates.clone()),
             healthy,
             serving: quorum::voters(&model.record)
                 .into_iter()
@@ -146,7 +145,7 @@ impl Published {
     pub fn pods(&self) -> BTreeSet<PodIndex> {
         let is_kept = self.record.uninstall.is_none();
         let wanted = (0..self.target.members).filter(|_| is_kept).map(PodIndex);
-        wanted.chain(self.record.pods.keys().copied()).collect()
+        wanted.chain(self.record.seats.names()).collect()
     }
 
     /// Pods, ports, and for how many days their certificates are valid.
@@ -162,7 +161,7 @@ impl Published {
     }
 
     /// The scheme of a pod's port for clients.
-    pub fn client_scheme(&self, pod: &Pod) -> &'static str {
+    pub fn client_scheme(&self, pod: &Seat) -> &'static str {
         let recipe = pod.launched_recipe();
         recipe.map_or(self.target.tls, |it| it.tls).client_scheme()
     }
@@ -175,7 +174,7 @@ impl Published {
     /// Mesos' newest word on a pod's task. None when there is no launch, or when
     /// this scheduler has not heard of it (yet).
     pub fn task_state(&self, pod: PodIndex) -> Option<&'static str> {
-        let launch = self.record.pods.get(&pod)?.launch.as_ref()?;
+        let launch = self.record.seats.get(pod)?.launch.as_ref()?;
         if let Some(end) = &launch.end {
             return Some(match end.kind {
                 EndKind::Asked => "TASK_KILLED",

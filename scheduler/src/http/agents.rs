@@ -31,8 +31,8 @@ async fn list(State(state): State<ApiState>) -> Response {
 pub(super) fn agents(published: &Published) -> Vec<Agent> {
     let record = &published.record;
     let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
-    let pods = record.pods.iter();
-    let in_use = pods.filter_map(|(pod, it)| Some((*pod, it.placement.as_ref()?, None)));
+    let pods = record.seats.iter();
+    let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement.as_ref()?, None)));
     let kept = record
         .abandoned
         .iter()
@@ -81,7 +81,7 @@ fn empty(published: &Published, placement: &Placement) -> Agent {
 
 /// An operator and Mesos' statuses know more than the list of agents.
 fn state_by_pod(published: &Published, pod: PodIndex) -> Option<AgentState> {
-    if published.record.pods.get(&pod)?.host_gone {
+    if published.record.seats.get(pod)?.notes().host_gone {
         return Some(AgentState::Gone);
     }
     let is_lost = published.task_state(pod) == Some("TASK_UNREACHABLE");

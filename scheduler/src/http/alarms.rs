@@ -76,11 +76,14 @@ mod tests {
     #[test]
     fn an_alarm_is_told_once() {
         let mut model = samples::healthy_model();
-        for probe in model.observed.probes.values_mut() {
+        for probe in model.observed.probes_mut() {
             let answer = probe.answer.as_mut().unwrap();
             answer.errors = vec!["memberID:177 alarm:NOSPACE ".into()];
         }
-        let silent = model.observed.probes.get_mut(&PodIndex(2)).unwrap();
+        let silent = model
+            .seen_mut(PodIndex(2))
+            .and_then(|it| it.probe.as_mut())
+            .unwrap();
         silent.answer.as_mut().unwrap().errors = vec!["etcdserver: no leader".into()];
         let warnings = warnings(&samples::published(&model));
         let [alarm, leaderless] = warnings.as_slice() else {

@@ -29,7 +29,7 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
         return None;
     };
     let has_formed = published.record.cluster.is_formed();
-    let mut pods = published.record.pods.values();
+    let mut pods = published.record.seats.values();
     let is_needed = pods.any(
         |pod| matches!(&pod.membership, Membership::Founder(enrolled) if !enrolled.started),
     );

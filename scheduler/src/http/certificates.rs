@@ -7,7 +7,7 @@ use axum::response::Response;
 use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
 use etcd_launch::PodIndex;
 use etcd_planner::observed::CertificateSeen;
-use etcd_planner::record::Pod;
+use etcd_planner::record::Seat;
 use tracing::info;
 
 use super::refusal::Answer;
@@ -26,8 +26,8 @@ pub(super) fn all(published: &Published) -> Vec<Certificate> {
     };
     // A member that was restarted without TLS has none any more.
     let has_some = |pod: &PodIndex| {
-        let pod = published.record.pods.get(pod);
-        let recipe = pod.and_then(Pod::launched_recipe);
+        let pod = published.record.seats.get(*pod);
+        let recipe = pod.and_then(Seat::launched_recipe);
         recipe.is_some_and(|it| it.tls.has_certificates())
     };
     let seen = published.certificates.iter().filter(|it| has_some(it.0));

@@ -6,7 +6,7 @@ use axum::response::Response;
 
 use etcd_api::{Endpoint, ScrapeTarget};
 use etcd_config::Options;
-use etcd_planner::record::{Membership, Pod};
+use etcd_planner::record::{Membership, Seat};
 use etcd_planner::target::Network;
 
 use super::refusal::{Answer, Refused};
@@ -45,7 +45,7 @@ pub(super) async fn show(
 /// Every voter, for Prometheus.
 pub(super) async fn scraped(State(state): State<ApiState>) -> Response {
     let published = state.published();
-    let voters = published.record.pods.iter().filter(|(_, pod)| votes(pod));
+    let voters = published.record.seats.iter().filter(|(_, pod)| votes(pod));
     let targets = voters.filter_map(|(index, pod)| {
         let placement = pod.placement.as_ref()?;
         let port = placement.needs.client_port;
@@ -63,7 +63,7 @@ pub(super) async fn scraped(State(state): State<ApiState>) -> Response {
     answer::ok(&targets.collect::<Vec<_>>())
 }
 
-fn votes(pod: &Pod) -> bool {
+fn votes(pod: &Seat) -> bool {
     let membership = &pod.membership;
     matches!(membership, Membership::Founder(_) | Membership::Voter(_))
 }
@@ -81,7 +81,7 @@ fn endpoint(published: &Published, options: &Options) -> Endpoint {
             published.target.needs.client_port
         ),
     };
-    for (index, pod) in &published.record.pods {
+    for (index, pod) in published.record.seats.iter() {
         if let (true, Some(placement)) = (votes(pod), &pod.placement) {
             let port = placement.needs.client_port;
             let domain = match &placement.network {

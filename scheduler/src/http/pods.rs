@@ -77,16 +77,16 @@ pub(super) fn known_pod(published: &Published, name: &str) -> Result<PodIndex, R
 }
 
 pub(super) fn newest_launch(published: &Published, pod: PodIndex) -> Option<&Launch> {
-    published.record.pods.get(&pod)?.launch.as_ref()
+    published.record.seats.get(pod)?.launch.as_ref()
 }
 
 /// The task's state as the SDK writes it, which has words of its own for pauses.
 fn sdk_state(published: &Published, pod: PodIndex) -> Option<&'static str> {
     let state = published.task_state(pod)?.trim_start_matches("TASK_");
-    let recorded = published.record.pods.get(&pod)?;
+    let recorded = published.record.seats.get(pod)?;
     let launch = recorded.launch.as_ref()?;
     let running = recorded.runs() && state == "RUNNING";
-    Some(match (recorded.paused.is_some(), launch.paused) {
+    Some(match (recorded.wish.paused.is_some(), launch.paused) {
         (true, true) if running => "PAUSED",
         (true, _) => "PAUSING",
         (false, true) => "STARTING",
@@ -112,8 +112,8 @@ fn task_records(published: &Published, pod: PodIndex) -> Vec<TaskRecord> {
     };
     let placement = published
         .record
-        .pods
-        .get(&pod)
+        .seats
+        .get(pod)
         .and_then(|pod| pod.placement.as_ref());
     let info = TaskInfo {
         name: pod.task_name(),

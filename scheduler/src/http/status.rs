@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use axum::response::Response;
+use etcd_planner::record::{Cluster, Fate, Membership, Seat, SnapshotTaken};
 
 use etcd_admin::{known_data_bugs, update_against_bugs};
 use etcd_api::ServiceStatus;
@@ -18,7 +19,6 @@ use etcd_planner::health::serving::Serving;
 use etcd_planner::observed::{MesosLink, OfferStream};
 use etcd_planner::overrides::PlanName;
 use etcd_planner::plans::PlanView;
-use etcd_planner::record::{Cluster, Membership, Pod, SnapshotTaken};
 
 use super::plans::progress;
 use super::{ApiState, alarms, answer, certificates as of_tls};
@@ -113,14 +113,14 @@ fn cluster_status(cluster: &Cluster) -> ClusterStatus {
 
 /// The pod that has this member.
 pub(super) fn pod_of(published: &Published, member_id: MemberId) -> Option<PodIndex> {
-    let mut pods = published.record.pods.iter();
+    let mut pods = published.record.seats.iter();
     pods.find(|(_, pod)| pod.membership.member_id() == Some(member_id))
-        .map(|(index, _)| *index)
+        .map(|(index, _)| index)
 }
 
 fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
-    let nobody = Pod::default();
-    let pod = published.record.pods.get(&index).unwrap_or(&nobody);
+    let nobody = Seat::default();
+    let pod = published.record.seats.get(index).unwrap_or(&nobody);
     let placement = pod.placement.as_ref();
     let member_id = pod.membership.member_id();
     let probe = published.probes.get(&index);
@@ -256,7 +256,7 @@ fn warnings(published: &Published) -> Vec<String> {
         ));
     }
     let record = &published.record;
-    let found = record.pods.iter();
+    let found = record.seats.iter();
     let found = found.filter(|(_, it)| record.runs_as_found(it));
     let found: Vec<String> = found.map(|(pod, _)| pod.to_string()).collect();
     if !found.is_empty() {
@@ -325,7 +325,7 @@ fn left_as_they_are(published: &Published) -> Vec<String> {
     let mut warnings: Vec<String> =
         plans.flat_map(|plan| plan.left_undone.clone()).collect();
     for abandoned in &published.record.abandoned {
-        let what_follows = if abandoned.can_be_missed {
+        let what_follows = if abandoned.fate == Fate::GiveBack {
             "The volume is deleted when the agent offers it."
         } else {
             "The volume is kept until all members are healthy without it."

@@ -177,9 +177,9 @@ fn healthy() -> Service {
 fn deploying() -> Service {
     let mut model = samples::healthy_model();
     let third = PodIndex(2);
-    model.record.pods.remove(&third);
-    model.observed.tasks.remove(&third);
-    model.observed.probes.remove(&third);
+    model.record.seats.remove(third);
+    model.see(third, |it| it.task = None);
+    model.see(third, |it| it.probe = None);
     let Cluster::Formed(incarnation) = model.record.cluster.clone() else {
         panic!("the sample is formed")
     };
@@ -199,14 +199,14 @@ fn deploying() -> Service {
 fn recovering() -> Model {
     let mut model = samples::healthy_model();
     let pod = PodIndex(1);
-    let launch = model.record.pods.get_mut(&pod).unwrap().launch.as_mut();
+    let launch = model.record.seats.get_mut(pod).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: samples::NOW,
         kind: EndKind::Failed,
         why: "TASK_FAILED: out of memory".into(),
     });
-    model.observed.tasks.remove(&pod);
-    model.observed.probes.remove(&pod);
+    model.see(pod, |it| it.task = None);
+    model.see(pod, |it| it.probe = None);
     model
 }
 

@@ -98,14 +98,14 @@ pub async fn probe_members(
 pub fn running_members(published: &Published) -> Vec<(PodIndex, String)> {
     published
         .record
-        .pods
+        .seats
         .iter()
         .filter_map(|(index, pod)| {
             pod.launch.as_ref().filter(|launch| launch.end.is_none())?;
             let placement = pod.placement.as_ref()?;
             let scheme = published.client_scheme(pod);
             let (address, port) = (&placement.address, placement.needs.client_port);
-            Some((*index, format!("{scheme}://{address}:{port}")))
+            Some((index, format!("{scheme}://{address}:{port}")))
         })
         .collect()
 }

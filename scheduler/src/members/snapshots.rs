@@ -52,7 +52,7 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
     let Cluster::Formed(cluster) = &published.record.cluster else {
         return Vec::new();
     };
-    let voters = published.record.pods.values().filter_map(|pod| {
+    let voters = published.record.seats.values().filter_map(|pod| {
         let (Membership::Founder(enrolled) | Membership::Voter(enrolled)) =
             &pod.membership
         else {
@@ -93,11 +93,12 @@ pub(crate) fn can_be_taken(published: &Published, donors: Donors) -> bool {
 
 /// Pods whose data may be left, even if their members are down.
 pub(crate) fn with_data(published: &Published) -> impl Iterator<Item = PodIndex> {
-    let pods = published.record.pods.iter();
+    let pods = published.record.seats.iter();
     let votes =
         |it: &Membership| matches!(it, Membership::Founder(_) | Membership::Voter(_));
-    let pods = pods.filter(move |(_, pod)| votes(&pod.membership) && !pod.host_gone);
-    pods.map(|(index, _)| *index)
+    let pods =
+        pods.filter(move |(_, pod)| votes(&pod.membership) && !pod.notes().host_gone);
+    pods.map(|(index, _)| index)
 }
 
 /// Whether the data of any member is left.
@@ -219,8 +220,8 @@ mod tests {
         // The leader of three is spared, whatever the others are.
         published.healthy.remove(&PodIndex(1));
         check(&published, &[]);
-        published.record.pods.remove(&PodIndex(0));
-        published.record.pods.remove(&PodIndex(1));
+        published.record.seats.remove(PodIndex(0));
+        published.record.seats.remove(PodIndex(1));
         check(&published, &["etcd-2"]);
         published.probes.clear();
         check(&published, &[]);

@@ -270,7 +270,7 @@ impl Looker {
             // A member whose place nobody knows may still run there.
             Ok(Some(record))
                 if !away.is_empty()
-                    && record.pods.values().any(|it| it.placement.is_none()) =>
+                    && record.seats.values().any(|it| it.placement.is_none()) =>
             {
                 Look::NotYet(NotAdopted::AgentsAway(away.join(", ")))
             }

@@ -78,7 +78,7 @@ pub fn name_users(record: &mut Record, so_far: &ServiceOptions, network: &Networ
 fn places_mut(record: &mut Record) -> impl Iterator<Item = &mut Placement> {
     let abandoned = record.abandoned.iter_mut();
     let abandoned = abandoned.map(|place| &mut place.placement);
-    let of_pods = record.pods.values_mut();
+    let of_pods = record.seats.values_mut();
     of_pods
         .filter_map(|pod| pod.placement.as_mut())
         .chain(abandoned)
@@ -87,7 +87,7 @@ fn places_mut(record: &mut Record) -> impl Iterator<Item = &mut Placement> {
 /// Every place that the service has or has had, and may still hold.
 pub fn places(record: &Record) -> impl Iterator<Item = &Placement> {
     let abandoned = record.abandoned.iter().map(|place| &place.placement);
-    let of_pods = record.pods.values();
+    let of_pods = record.seats.values();
     of_pods
         .filter_map(|pod| pod.placement.as_ref())
         .chain(abandoned)
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn roles_of_old_places_are_kept() {
         let mut record = samples::formed_record();
-        let mut pods = record.pods.values_mut();
+        let mut pods = record.seats.values_mut();
         let mut place = |role: &str| {
             let placement = pods.next().unwrap().placement.as_mut().unwrap();
             placement.role = Some(role.to_owned());

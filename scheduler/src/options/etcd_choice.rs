@@ -285,8 +285,8 @@ mod tests {
         #[track_caller]
         fn check(running: &[&str], present: &str, wanted: Option<&str>, expected: &str) {
             let mut record = samples::formed_record();
-            for (pod, version) in record.pods.values_mut().zip(running) {
-                pod.recipe.as_mut().unwrap().program = programs(Some(version));
+            for (pod, version) in record.seats.values_mut().zip(running) {
+                pod.wish.recipe.as_mut().unwrap().program = programs(Some(version));
             }
             let present = programs(Some(present));
             let options = samples::options();

@@ -245,7 +245,9 @@ impl Store {
         let what = "the record";
         let FormatOfRecordEntry { record } = self.parse(what, &json)?;
         self.check_format(what, record.format.into(), RECORD_FORMAT.into())?;
-        Ok(Some(self.parse(what, &json)?))
+        let mut stored: StoredRecord = self.parse(what, &json)?;
+        stored.record.format = RECORD_FORMAT;
+        Ok(Some(stored))
     }
 
     /// Replaces the record if the stored one still has `expected_version`
@@ -264,7 +266,10 @@ impl Store {
     ) -> Result<u64, StoreError> {
         let entry = StoredRecord {
             version: expected_version + 1,
-            record: record.clone(),
+            record: Record {
+                format: record.oldest_format(),
+                ..record.clone()
+            },
         };
         let json = self.encode("the record", &entry, RECORD_LIMIT_BYTES)?;
         self.write(Table::Records, RECORD_KEY, &json, |sealed| {

@@ -8,7 +8,9 @@ use etcd_config::GivenOptions;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, PodIndex};
 use etcd_planner::offer::FrameworkId;
 use etcd_planner::programs::ExecutorProgram;
-use etcd_planner::record::{Cluster, Enrolled, Incarnation, Membership, Pod};
+use etcd_planner::record::{
+    Cluster, Duty, Enrolled, Exchange, Incarnation, Membership, Seat,
+};
 use etcd_planner::target::Network;
 use etcd_planner::{Model, Timestamp};
 use serde_json::json;
@@ -299,11 +301,11 @@ fn a_newer_record_is_refused() {
     // Of a newer format nothing but the place of the number is promised.
     put_raw(
         &directory,
-        &json!({"record": {"format": 2, "pods": "elsewhere"}}),
+        &json!({"record": {"format": 3, "pods": "elsewhere"}}),
     );
     let error = Store::open(directory.path()).err().unwrap();
     assert!(
-        matches!(error, StoreError::Newer { found: 2, .. }),
+        matches!(error, StoreError::Newer { found: 3, .. }),
         "{error}"
     );
     assert!(error.to_string().contains("newer release"), "{error}");
@@ -350,7 +352,7 @@ fn format_1_stays_readable() {
             since: Timestamp(1_763_690_000_000),
         })
     );
-    let pod: &Pod = &record.pods[&PodIndex(0)];
+    let pod: &Seat = &record.seats[PodIndex(0)];
     assert_eq!(
         pod.membership,
         Membership::Founder(Enrolled {
@@ -364,8 +366,47 @@ fn format_1_stays_readable() {
         pod.placement.as_ref().unwrap().hostname.0,
         "agent-0.example"
     );
-    assert_eq!(record.pods.len(), 3);
+    assert_eq!(record.seats.values().len(), 3);
     assert_eq!(record.abandoned.len(), 1);
+}
+
+/// Frozen, too. Once every seat serves, the record is stored in format 1 again.
+#[test]
+fn format_2_stays_readable() {
+    let frozen = include_str!("../../tests/samples/record-format-2.json");
+    let directory = directory();
+    put_raw(&directory, &serde_json::from_str(frozen).unwrap());
+    let store = Store::open(directory.path()).unwrap();
+    let mut record = store.load().unwrap().unwrap().record;
+    let old = Duty::handing_over(Timestamp(1_763_690_100_000));
+    let duties: Vec<Duty> = record.seats.values().map(|it| it.duty.clone()).collect();
+    let asked = Duty::Replace(old.request().unwrap());
+    assert_eq!(
+        duties,
+        [
+            Duty::Serve,
+            Duty::Leave(Exchange::InPlace, None),
+            asked,
+            old
+        ]
+    );
+
+    let stored_format = |record: &Record, version| {
+        store.save(record, version).unwrap();
+        let json = store.get(Table::Records, RECORD_KEY).unwrap().unwrap();
+        store
+            .parse::<FormatOfRecordEntry>("the record", &json)
+            .unwrap()
+            .record
+            .format
+    };
+    assert_eq!(stored_format(&record, 7), 2);
+    record.seats.remove(PodIndex(0));
+    record
+        .seats
+        .values_mut()
+        .for_each(|it| it.duty = Duty::Serve);
+    assert_eq!(stored_format(&record, 8), 1);
 }
 
 /// Frozen, too: what the release before changes of targets has stored, which knew no
@@ -429,19 +470,19 @@ fn the_release_before_start_options_goes_on() {
     assert_eq!(stored.given, Some(json!({"node": {"mem": 2048}})));
     // No member is restarted for it: each is known to run with the same recipe.
     let recipe = as_before.recipe(etcd_launch::TlsStage::Off);
-    let launched = |pod: &&Pod| {
+    let launched = |pod: &&Seat| {
         let launch = pod.launch.as_ref();
         launch.is_some_and(|launch| launch.target == id)
     };
     let mut pods = beginning
         .model
         .record
-        .pods
+        .seats
         .values()
         .filter(launched)
         .peekable();
     assert!(pods.peek().is_some());
-    assert!(pods.all(|pod| pod.recipe.as_ref() == Some(&recipe)));
+    assert!(pods.all(|pod| pod.wish.recipe.as_ref() == Some(&recipe)));
     // Another one. What is there belongs to whom it did.
     let beginning = start(2048, 5, "etcd");
     let Model { target, record, .. } = beginning.model;
@@ -449,7 +490,7 @@ fn the_release_before_start_options_goes_on() {
     assert_eq!(record.framework_user.as_deref(), Some("root"));
     let abandoned = record.abandoned.iter().map(|place| &place.placement);
     let of_pods = record
-        .pods
+        .seats
         .values()
         .filter_map(|pod| pod.placement.as_ref());
     for place in of_pods.chain(abandoned) {

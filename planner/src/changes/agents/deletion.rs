@@ -6,7 +6,7 @@ use etcd_launch::PodIndex;
 use super::{is_on, is_on_its_way, leaves_agent, pods_on};
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, Hostname, ReservationId};
-use crate::model::record::{Pod, Record};
+use crate::model::record::{Fate, Record, Seat};
 use crate::model::time::Turn;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
@@ -102,11 +102,11 @@ impl HostNeeded {
 pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     let record = &model.record;
     if let Some(pod) = pods_on(record, host).first() {
-        return Err(why_there(*pod, &record.pods[pod]));
+        return Err(why_there(*pod, &record.seats[*pod]));
     }
     let mut old = record.abandoned.iter();
     if let Some(old) = old.find(|old| is_on(&old.placement, host)) {
-        return Err(match old.awaits_approval {
+        return Err(match old.fate == Fate::KeepForOperator {
             true => HostNeeded::HasKeptVolume(old.pod),
             false => HostNeeded::HasOldVolume(old.pod),
         });
@@ -123,16 +123,16 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
     }
 }
 
-fn why_there(index: PodIndex, pod: &Pod) -> HostNeeded {
+fn why_there(index: PodIndex, seat: &Seat) -> HostNeeded {
     let name = index.successor();
-    if leaves_agent(index, pod) || pod.host_gone {
+    if leaves_agent(index, seat) || seat.notes().host_gone {
         HostNeeded::Moves {
             pod: name,
             why: None,
         }
-    } else if pod.paused.is_some() {
+    } else if seat.wish.paused.is_some() {
         HostNeeded::HasStopped(name)
-    } else if let Some(why) = pod.not_replaced.clone() {
+    } else if let Some(why) = seat.duty.given_up().cloned() {
         HostNeeded::NotMoved { pod: name, why }
     } else {
         HostNeeded::HasMember(name)
@@ -175,9 +175,9 @@ fn not_healthy(draft: &Draft<'_>) -> Option<Cause> {
     if !record.cluster.is_formed() {
         return Some(Cause::FoundersForm);
     }
-    let votes = |pod: &PodIndex| record.pods.get(pod).is_some_and(Pod::votes);
-    let mut pods = record.pods.iter();
-    let busy = pods.find(|(index, pod)| is_on_its_way(**index, pod));
+    let votes = |pod: &PodIndex| record.seats.get(*pod).is_some_and(Seat::votes);
+    let mut seats = record.seats.iter();
+    let busy = seats.find(|(index, pod)| is_on_its_way(*index, pod));
     let busy = busy.map(|(index, _)| Cause::JoiningOrLeaving(index.successor()));
     busy.or_else(|| {
         draft

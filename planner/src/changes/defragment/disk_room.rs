@@ -27,7 +27,7 @@ const COUNTS_FOR: Duration = Duration::from_secs(150);
 
 /// How much room the member's disk lacks, if that is known.
 pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
-    let room = draft.model.observed.disk_room.get(&index)?;
+    let room = draft.model.seen(index).disk_room?;
     let is_known = draft.now().since(room.at) <= COUNTS_FOR;
     let free = room.free_bytes;
     let in_use = quorum::fresh_answer(draft.model, index)?.db_size_in_use_bytes;
@@ -41,8 +41,8 @@ pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
 /// Records the free disk space that an executor reports. Ignores executors of earlier
 /// launches.
 pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
-    if model.record.is_present(report.pod, report.generation) {
-        let before = model.observed.disk_room.get(&report.pod);
+    if let Some(index) = model.record.seat_of_executor(report.pod, report.generation) {
+        let before = model.seen(index).disk_room;
         let before = before.filter(|before| before.log_end == report.log_end);
         let room = DiskRoom {
             at: now,
@@ -53,9 +53,9 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
             data_bytes: report.data_bytes.unwrap_or_default(),
             etcd: report.etcd,
         };
-        model.observed.disk_room.insert(report.pod, room);
-        let pod = model.record.pods.get_mut(&report.pod);
-        if let Some(launch) = pod.and_then(|pod| pod.launch.as_mut()) {
+        model.see(index, |it| it.disk_room = Some(room));
+        let seat = model.record.seats.get_mut(index);
+        if let Some(launch) = seat.and_then(|seat| seat.launch.as_mut()) {
             // If the record was lost, Mesos tells only that the task runs.
             launch.paused |= report.is_paused;
         }

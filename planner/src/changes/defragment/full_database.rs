@@ -74,8 +74,8 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
     }
     let voters = quorum::voters(&draft.record).into_iter();
     let since = voters.map(|voter| {
-        let seen = draft.model.observed.in_use.get(&voter);
-        seen.map_or(now, |(_, since)| *since).max(compacted)
+        let seen = draft.model.seen(voter).in_use;
+        seen.map_or(now, |(_, since)| since).max(compacted)
     });
     let steady_at = since.max()?.plus(ROOM_IS_STEADY_AFTER);
     (now < steady_at).then_some(steady_at)
@@ -106,8 +106,8 @@ pub(super) fn finish(draft: &mut Draft<'_>) {
             say_alarms_wait(draft, index);
             return;
         };
-        let pod = draft.pod(index);
-        let tuning = pod.recipe.as_ref().map(|recipe| &recipe.tuning);
+        let seat = draft.seat(index);
+        let tuning = seat.wish.recipe.as_ref().map(|recipe| &recipe.tuning);
         let quota = tuning.map_or(u64::MAX, |tuning| tuning.quota_backend_bytes);
         if answer.db_size_bytes > quota / 100 * alarms::ROOMY_BELOW_PERCENT {
             large.get_or_insert_with(|| alarms::fullness(index, answer, quota));

@@ -63,17 +63,17 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     if let Some(leaving) = leaving.next() {
         return Some(Cause::Leaving(leaving));
     }
-    for index in draft.wanted_pods().chain(draft.recorded_pods()) {
-        let Some(pod) = draft.record.pods.get(&index) else {
+    for index in draft.wanted_pods().chain(draft.seat_names()) {
+        let Some(seat) = draft.record.seats.get(index) else {
             return Some(Cause::NotVoter(index));
         };
-        if pod.restart_asked || pod.is_to_be_replaced() || pod.is_told_to_stop() {
+        if seat.wish.restart_asked || seat.is_to_be_replaced() || seat.is_told_to_stop() {
             return Some(Cause::Restarting(index));
         }
-        if pod.paused.is_some() {
+        if seat.wish.paused.is_some() {
             return Some(Cause::Paused(index));
         }
-        if index.is_leaving() || !pod.votes() {
+        if index.is_leaving() || !seat.votes() {
             return Some(Cause::JoiningOrLeaving(index));
         }
     }

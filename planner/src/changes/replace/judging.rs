@@ -5,7 +5,7 @@ use etcd_launch::PodIndex;
 use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::Model;
-use crate::model::record::{HowToReplace, NewPlace, Pod, Record, ReplaceCause};
+use crate::model::record::{Duty, HowToReplace, NewPlace, Record, ReplaceCause, Seat};
 use crate::model::target::Network;
 use crate::places::placing;
 use crate::words::WouldLoseQuorum;
@@ -68,25 +68,23 @@ pub fn judge(
     how: HowToReplace,
 ) -> Result<NewPlace, ReplaceRefusal> {
     let record = &model.record;
-    let Some(pod) = record.pods.get(&index) else {
+    let Some(seat) = record.seats.get(index) else {
         return Ok(how.place);
     };
-    if pod.is_to_be_replaced()
-        || index.is_leaving()
-        || record.pods.contains_key(&index.leaving())
+    if seat.is_to_be_replaced() || index.is_leaving() || record.seats.has(index.leaving())
     {
         return Err(ReplaceRefusal::BeingReplaced(index.successor()));
     }
     if !record.cluster.is_formed() {
         return Err(ReplaceRefusal::NotFormed);
     }
-    if pod.paused.is_some() {
+    if seat.wish.paused.is_some() {
         return Err(ReplaceRefusal::Paused(index));
     }
     if plan_order::obstacle_to_repair(record, index).is_some() {
         return Err(ReplaceRefusal::RecoveryPaused);
     }
-    if !pod.membership.has_vote() {
+    if !seat.membership.has_vote() {
         return Ok(how.place);
     }
     let is_alone = quorum::voters(record).len() == 1;
@@ -113,11 +111,11 @@ pub fn judge(
 ///
 /// Why the replacement cannot be cancelled.
 pub fn judge_cancel(model: &Model, index: PodIndex) -> Result<(), CancelRefusal> {
-    let pods = &model.record.pods;
-    let pod = pods.get(&index);
-    if let Some(old) = pods.get(&index.leaving()) {
+    let seats = &model.record.seats;
+    let seat = seats.get(index);
+    if let Some(old) = seats.get(index.leaving()) {
         // As long as the new member has not proved itself, it can still leave.
-        let has_joined = pod.is_some_and(Pod::votes);
+        let has_joined = seat.is_some_and(Seat::votes);
         let can_leave = quorum::may_stop(model, &model.record, index).is_ok()
             && !member_list::is_changing(model);
         return match old.votes() && (!has_joined || can_leave) {
@@ -125,10 +123,10 @@ pub fn judge_cancel(model: &Model, index: PodIndex) -> Result<(), CancelRefusal>
             false => Err(CancelRefusal::TooLate),
         };
     }
-    match pod {
-        Some(pod) if !pod.is_to_be_replaced() => {
+    match seat {
+        Some(seat) if !seat.is_to_be_replaced() => {
             // The old member has left already, and the new one is joining.
-            let joins = pod.deployed && !pod.votes();
+            let joins = seat.deployed && !seat.votes();
             Err(if joins {
                 CancelRefusal::TooLate
             } else {
@@ -142,16 +140,17 @@ pub fn judge_cancel(model: &Model, index: PodIndex) -> Result<(), CancelRefusal>
 
 /// Cancels the replacement. If the old member was stopped already, it is launched again.
 pub(crate) fn cancel(record: &mut Record, index: PodIndex) {
-    if let Some(old) = record.pods.get_mut(&index.leaving()) {
-        old.stays = true;
+    if let Some(old) = record.seats.get_mut(index.leaving())
+        && let Duty::HandOver(asked, _) = old.duty
+    {
+        old.duty = Duty::Stay(asked);
     }
-    if let Some(pod) = record.pods.get_mut(&index) {
-        let cause = pod.replace.map(|replace| replace.cause);
+    if let Some(seat) = record.seats.get_mut(index) {
+        let cause = seat.duty.request().map(|replace| replace.cause);
         if cause == Some(ReplaceCause::Update) {
-            pod.updating = None;
+            seat.wish.updating = None;
         }
-        pod.replace = None;
-        pod.exchange_asked = None;
+        seat.duty.serve();
     }
 }
 
@@ -162,16 +161,16 @@ pub(super) fn may_be_elsewhere(
     index: PodIndex,
     leaves_first: bool,
 ) -> bool {
-    let pod = record.pods.get(&index);
-    let keeps_address = pod.is_some_and(|pod| keeps_address(model, index, pod));
+    let seat = record.seats.get(index);
+    let keeps_address = seat.is_some_and(|seat| keeps_address(model, index, seat));
     (leaves_first || !keeps_address)
         && placing::may_be_elsewhere(model, record, index, leaves_first)
 }
 
 /// Whether the new member would have the old member's address also on another agent, as
 /// on a virtual network. etcd accepts no two members with one address.
-fn keeps_address(model: &Model, index: PodIndex, pod: &Pod) -> bool {
-    let Some(placement) = &pod.placement else {
+fn keeps_address(model: &Model, index: PodIndex, seat: &Seat) -> bool {
+    let Some(placement) = &seat.placement else {
         return false;
     };
     let target = &model.target;

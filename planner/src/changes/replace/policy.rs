@@ -13,22 +13,22 @@ use crate::turn::draft::Draft;
 /// Requests the replacement of a member that has been down for longer than the target
 /// allows. Replaces one member at a time, and only while the others have quorum.
 pub(crate) fn replace_what_is_down_for_long(draft: &mut Draft<'_>) {
-    for index in draft.recorded_pods() {
+    for index in draft.seat_names() {
         note_how_long_it_is_down(draft, index);
     }
     let after = draft.model.target.replace_after_ms;
     let Some(after) = after.map(Duration::from_millis) else {
         return;
     };
-    let pods = draft.recorded_pods();
+    let pods = draft.seat_names();
     if pods
         .iter()
-        .any(|index| draft.pod(*index).is_to_be_replaced() || index.is_leaving())
+        .any(|index| draft.seat(*index).is_to_be_replaced() || index.is_leaving())
     {
         return;
     }
     for index in pods {
-        let Some(since) = draft.pod(index).down_since else {
+        let Some(since) = draft.seat(index).down_since else {
             continue;
         };
         let (due, how) = (since.plus(after), HowToReplace::default());
@@ -42,26 +42,26 @@ pub(crate) fn replace_what_is_down_for_long(draft: &mut Draft<'_>) {
 }
 
 fn note_how_long_it_is_down(draft: &mut Draft<'_>, index: PodIndex) {
-    let pod = draft.pod(index);
-    let is_told_to_stop = pod.restart_asked || pod.is_told_to_stop();
+    let seat = draft.seat(index);
+    let is_told_to_stop = seat.wish.restart_asked || seat.is_told_to_stop();
     // A pod that an operator stops does not count as down. On a lost agent it does, since
     // the task cannot be told to stop.
     let is_wanted_so =
-        pod.paused.is_some() || is_told_to_stop && draft.is_reachable(index);
+        seat.wish.paused.is_some() || is_told_to_stop && draft.is_reachable(index);
     let now = draft.now();
     let is_maintained =
         defragmenting::busy(draft.model, &draft.record, now) == Some(index);
     // The scheduler may be the one that is cut off.
     let is_served = matches!(serving::of_member(draft.model, index), Serving::Seen(_));
     let counts =
-        pod.deployed && pod.votes() && !is_wanted_so && !is_maintained && !is_served;
+        seat.deployed && seat.votes() && !is_wanted_so && !is_maintained && !is_served;
     match condition(draft, index) {
         Condition::Down if counts => {
-            draft.pod_mut(index).down_since.get_or_insert(now);
+            draft.seat_mut(index).down_since.get_or_insert(now);
         }
         Condition::Unknown if counts => {}
         Condition::Down | Condition::Unknown | Condition::Healthy => {
-            draft.pod_mut(index).down_since = None;
+            draft.seat_mut(index).down_since = None;
         }
     }
 }

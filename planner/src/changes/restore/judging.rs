@@ -7,7 +7,7 @@ use etcd_launch::{Phase, PodIndex};
 use crate::health::quorum;
 use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
 use crate::model::Model;
-use crate::model::record::{Cluster, Pod, RestoreStage};
+use crate::model::record::{Cluster, RestoreStage, Seat};
 
 use super::has_formed;
 
@@ -123,16 +123,17 @@ fn why_shut_out(model: &Model) -> Option<String> {
 
 /// Whether members cannot begin with the restored data. An operator may then choose other data.
 fn is_stuck(model: &Model) -> bool {
-    let mut pods = model.record.pods.iter();
+    let mut seats = model.record.seats.iter();
     if let Cluster::Forming(new) = &model.record.cluster {
         let has_crashed = |index: &PodIndex| {
             let report = model.task(*index).and_then(|seen| seen.report.as_ref());
             report.is_some_and(|it| matches!(it.phase, Phase::Crashed { .. }))
         };
         return model.clock.since(new.since) >= USUAL_START
-            || pods.any(|(index, pod)| pod.failures.in_a_row > 0 || has_crashed(index));
+            || seats
+                .any(|(index, seat)| seat.failures.in_a_row > 0 || has_crashed(&index));
     }
-    pods.any(|(_, pod)| pod.failures.in_a_row > 0)
+    seats.any(|(_, seat)| seat.failures.in_a_row > 0)
 }
 
 /// Whether the cluster can begin anew with the data of a member. The hosts of fenced pods never come
@@ -165,19 +166,16 @@ pub fn judge_member(
     };
     let running: Vec<&PodIndex> = voters.iter().filter(may_serve).collect();
     if voters.len() > 1 && running.len() >= quorum::majority(voters.len()) {
-        let has_moved = |it: &&&PodIndex| {
-            let pod = model.record.pods.get(it);
-            pod.is_some_and(Pod::has_moved)
-        };
-        if running.iter().filter(has_moved).count() < running.len() {
+        let has_moved = |it: &PodIndex| model.record.seats[*it].has_moved();
+        if !running.into_iter().all(has_moved) {
             return Err(RestoreRefusal::MostRun);
         }
         // After a move of all hosts the members do not find each other.
         nobody_is_served(model, fenced).map_err(RestoreRefusal::MayServe)?;
     }
     judge(model, fenced)?;
-    let pod = model.record.pods.get(&index);
-    let votes = pod.is_some_and(|pod| pod.votes() && pod.runs());
+    let seat = model.record.seats.get(index);
+    let votes = seat.is_some_and(|seat| seat.votes() && seat.runs());
     let votes = votes && !fenced.contains(&index);
     match is_known_to_run(model, index) && votes && model.target.wants(index) {
         true => Ok(()),
@@ -188,9 +186,13 @@ pub fn judge_member(
 /// Whether a pod's etcd runs, as far as its executor has reported. `None` if Mesos says that the
 /// task runs, and no more: it repeats no reports to a scheduler that has restarted.
 fn has_started(model: &Model, index: PodIndex) -> Option<bool> {
-    let pod = model.record.pods.get(&index).filter(|pod| !pod.host_gone);
-    if pod
-        .and_then(Pod::running)
+    let seat = model
+        .record
+        .seats
+        .get(index)
+        .filter(|seat| !seat.notes().host_gone);
+    if seat
+        .and_then(Seat::running)
         .is_none_or(|launch| launch.paused)
     {
         return Some(false);
@@ -218,7 +220,7 @@ fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
         answer.is_some_and(|answer| Some(answer.member_id) == member_id)
     };
     let has_log = || {
-        let room = model.observed.disk_room.get(&index);
+        let room = model.seen(index).disk_room;
         room.is_some_and(|room| room.log_end.is_some())
     };
     has_started(model, index).unwrap_or_else(|| answers() || has_log())
@@ -226,11 +228,12 @@ fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
 
 /// Members that may run where Mesos cannot stop them.
 pub(super) fn why_unreachable(model: &Model, fenced: &[PodIndex]) -> Option<String> {
-    let pods = model.record.pods.iter().filter(|(_, pod)| pod.runs());
-    let pods = pods.filter(|(index, pod)| !pod.host_gone && !fenced.contains(index));
-    let names = pods
+    let seats = model.record.seats.iter().filter(|(_, seat)| seat.runs());
+    let seats =
+        seats.filter(|(index, seat)| !seat.notes().host_gone && !fenced.contains(index));
+    let names = seats
         .filter(|(index, _)| {
-            let seen = model.task(**index);
+            let seen = model.task(*index);
             seen.is_some_and(|seen| seen.state.is_out_of_reach())
         })
         .map(|(index, _)| index.to_string());

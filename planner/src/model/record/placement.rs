@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use etcd_launch::{PodIndex, SupersededIdentity};
 
+use super::formats::StoredFate;
 use crate::model::offer::{
     AgentId, Attributes, BaseReservation, Bundle, Disk, DiskKind, Domain, Hostname,
     Megabytes, Offer, OperationId, ReservationId, TaskId, VolumeId,
@@ -59,6 +60,23 @@ pub struct Placement {
     /// Since when more than `needs` may be reserved. The surplus must be given back.
     #[serde(default)]
     pub over_since: Option<Timestamp>,
+    /// What has happened there. It is stored with the seat.
+    #[serde(skip)]
+    pub notes: PlaceNotes,
+}
+
+/// What is known of a place as long as a seat has it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlaceNotes {
+    /// Whether etcd may have been started there as a voter, with any member id. Then the
+    /// volume may have important data even if the present member has never started.
+    #[serde(rename = "place_was_used")]
+    pub was_used: bool,
+    /// An operator has said that the host is gone for good.
+    pub host_gone: bool,
+    /// The begin of the planned maintenance for which the member was moved or stopped.
+    pub left_for: Option<Timestamp>,
 }
 
 /// A change to other amounts of resources for a place.
@@ -212,7 +230,7 @@ pub struct AvoidedAgent {
     pub why: String,
 }
 
-/// An old place that no pod uses any more.
+/// What is left of a seat without a member: an old place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbandonedPlacement {
     /// The pod that had it.
@@ -223,13 +241,9 @@ pub struct AbandonedPlacement {
     pub since: Timestamp,
     /// The reason.
     pub why: String,
-    /// The place is kept until an operator gives it up, even if all members are healthy.
-    #[serde(default)]
-    pub awaits_approval: bool,
-    /// The volume has no data that the cluster could need, whatever happens. The place is
-    /// given back as soon as it is offered.
-    #[serde(default)]
-    pub can_be_missed: bool,
+    /// Whether it is kept.
+    #[serde(flatten)]
+    pub fate: Fate,
     /// The members that were there. If a pod uses the place again, their data is set
     /// aside.
     #[serde(default)]
@@ -241,4 +255,39 @@ pub struct AbandonedPlacement {
     /// there hides it for a while.
     #[serde(default)]
     pub absent_since: Option<Timestamp>,
+}
+
+impl AbandonedPlacement {
+    /// A place that a pod leaves now.
+    pub fn new(
+        pod: PodIndex,
+        placement: Placement,
+        since: Timestamp,
+        why: &str,
+        fate: Fate,
+    ) -> Self {
+        let notes = PlaceNotes::default();
+        AbandonedPlacement {
+            pod: pod.successor(),
+            placement: Placement { notes, ..placement },
+            since,
+            why: why.to_owned(),
+            fate,
+            superseded: BTreeSet::new(),
+            partial_since: None,
+            absent_since: None,
+        }
+    }
+}
+
+/// The duty of an old place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredFate", into = "StoredFate")]
+pub enum Fate {
+    /// Its data may be the newest. It is kept until the voters are seen to have all of that.
+    Keep,
+    /// It is kept until an operator gives it up, even if all members are healthy.
+    KeepForOperator,
+    /// The cluster needs nothing of it, whatever happens. It is given back as soon as it is offered.
+    GiveBack,
 }

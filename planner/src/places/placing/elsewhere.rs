@@ -16,9 +16,11 @@ use crate::turn::draft::Draft;
 /// The places of the members. If the pod's member leaves first, its own place does not
 /// count.
 fn places(record: &Record, index: PodIndex, leaves_first: bool) -> Vec<&Placement> {
-    let pods = record.pods.iter();
-    let pods = pods.filter(|(other, _)| !leaves_first || **other != index);
-    pods.filter_map(|(_, pod)| pod.placement.as_ref()).collect()
+    let seats = record.seats.iter();
+    let seats = seats.filter(|(other, _)| !leaves_first || *other != index);
+    seats
+        .filter_map(|(_, seat)| seat.placement.as_ref())
+        .collect()
 }
 
 /// Whether a present offer from another agent suits the member's successor.
@@ -34,7 +36,7 @@ pub(crate) fn could_move(
     let places = places(&draft.record, index, leaves_first);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
     let rules = Rules::of(draft, index, &spots);
-    let own = draft.pod(index).placement.as_ref().map(|it| &it.agent_id);
+    let own = draft.seat(index).placement.as_ref().map(|it| &it.agent_id);
     let mut refusals = draft.refusals.get(&index).cloned().unwrap_or_default();
     let offers = draft.untaken_offers().into_iter();
     let now = draft.now();
@@ -62,7 +64,7 @@ pub(crate) fn could_stay(
     let places = places(&draft.record, index, true);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
     let rules = Rules::of(draft, index, &spots);
-    let Some(own) = &draft.pod(index).placement else {
+    let Some(own) = &draft.seat(index).placement else {
         return Ok(());
     };
     let mut refusals = BTreeMap::new();
@@ -91,9 +93,9 @@ pub(crate) fn may_be_elsewhere(
     };
     let places = places(record, index, leaves_first);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
-    let pods = record.pods.values();
-    let taken: Vec<&AgentId> = pods
-        .filter_map(|pod| Some(&pod.placement.as_ref()?.agent_id))
+    let seats = record.seats.values();
+    let taken: Vec<&AgentId> = seats
+        .filter_map(|seat| Some(&seat.placement.as_ref()?.agent_id))
         .collect();
     let constraints = model.target.placement.constraints();
     agents.values().any(|agent| {

@@ -9,7 +9,7 @@ use super::may_be_elsewhere;
 use crate::model::effect::Operation;
 use crate::model::observed::{RoomSeen, VolumeSeen};
 use crate::model::offer::{AgentId, Offer, OfferId};
-use crate::model::record::{AbandonedPlacement, Placement, PlacementStage};
+use crate::model::record::{AbandonedPlacement, Fate, Placement, PlacementStage};
 use crate::turn::draft::Draft;
 
 /// How long to look for other agents first.
@@ -28,17 +28,17 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
             })
         })
     };
-    let others = draft.record.pods.values();
+    let others = draft.record.seats.values();
     let others: Vec<&Placement> =
-        others.filter_map(|pod| pod.placement.as_ref()).collect();
+        others.filter_map(|seat| seat.placement.as_ref()).collect();
     // The executor would refuse data of an unknown member.
-    let known = !draft.pod(index).superseded.is_empty();
+    let known = !draft.seat(index).superseded.is_empty();
     let knows_data = |old: &AbandonedPlacement| known || !old.superseded.is_empty();
     let found = draft.record.abandoned.iter().rposition(|old| {
         let is_free =
             |agent: &AgentId| others.iter().all(|other| other.agent_id != *agent);
         old.pod == index
-            && !old.can_be_missed
+            && old.fate != Fate::GiveBack
             && knows_data(old)
             && draft.model.suits_place(&old.placement)
             && is_free(&old.placement.agent_id)
@@ -58,18 +58,18 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     let old = draft.record.abandoned.remove(found);
     let mut placement = old.placement;
     placement.stage = PlacementStage::Confirmed;
-    let pod = draft.pod_mut(index);
-    pod.generation = pod.generation.next();
-    pod.placement = Some(placement);
-    pod.superseded.extend(old.superseded);
-    pod.place_was_used = true;
+    let seat = draft.seat_mut(index);
+    seat.generation = seat.generation.next();
+    seat.placement = Some(placement);
+    seat.superseded.extend(old.superseded);
+    seat.note(|place| place.was_used = true);
     let seen = VolumeSeen {
         present: true,
         since: draft.now(),
         offers: 1,
         newest: draft.now(),
     };
-    draft.volumes_seen.insert(index, seen);
+    draft.see_volume(index, Some(seen));
     true
 }
 
@@ -83,7 +83,9 @@ pub(super) fn freed(
 ) -> BTreeMap<OfferId, (Offer, Operation)> {
     let old = draft.record.abandoned.iter();
     let old = old.filter(|old| {
-        old.pod == index && !old.can_be_missed && !draft.model.suits_place(&old.placement)
+        old.pod == index
+            && old.fate != Fate::GiveBack
+            && !draft.model.suits_place(&old.placement)
     });
     let offers = draft.untaken_offers();
     let shown = old.filter_map(|old| {

@@ -10,9 +10,8 @@ use crate::model::record::Record;
 use crate::model::refusal::OfferRefusal;
 use crate::model::target::{DiskWish, Target};
 use crate::model::time::Timestamp;
-use crate::places::constraints;
 use crate::places::constraints::Spot;
-use crate::places::offers_refused;
+use crate::places::{constraints, offers_refused};
 use crate::turn::draft::Draft;
 
 /// How long an agent's failures are remembered, and that an operator has drained it.
@@ -69,14 +68,15 @@ impl<'a> Rules<'a> {
 
     /// Whether another agent, which nobody has drained, may soon make an offer.
     fn awaits_another(&self) -> bool {
-        let pods = &self.record.pods;
+        let seats = &self.record.seats;
         let mut names = [self.pod, self.pod.leaving()].into_iter();
-        let since = names.find_map(|name| Some(pods.get(&name)?.replace.as_ref()?.since));
+        let since =
+            names.find_map(|name| Some(seats.get(name)?.duty.request().as_ref()?.since));
         let is_new = |since| self.now.since(since) < PREFERS_OTHERS_FOR;
         let Some(agents) = self.model.observed.agents.as_ref() else {
             return false;
         };
-        let places = pods.values().filter_map(|pod| pod.placement.as_ref());
+        let places = seats.values().filter_map(|seat| seat.placement.as_ref());
         let taken: Vec<&AgentId> = places.map(|place| &place.agent_id).collect();
         let constraints = self.target.placement.constraints();
         since.is_some_and(is_new)

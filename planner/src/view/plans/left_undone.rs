@@ -12,7 +12,7 @@ use crate::model::overrides::PlanName;
 /// A sentence for each pod.
 pub(super) fn by(model: &Model, plan: PlanName) -> Vec<String> {
     let wanted = (0..model.target.members).map(PodIndex);
-    let known = model.record.pods.keys().copied();
+    let known = model.record.seats.names();
     let pods: BTreeSet<PodIndex> = wanted.chain(known).collect();
     let undone = pods.into_iter().filter_map(|pod| of_pod(model, plan, pod));
     undone.collect()
@@ -20,8 +20,8 @@ pub(super) fn by(model: &Model, plan: PlanName) -> Vec<String> {
 
 fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<String> {
     let record = &model.record;
-    let pod = record.pods.get(&index);
-    let not_replaced = pod.and_then(|pod| pod.not_replaced.as_ref());
+    let seat = record.seats.get(index);
+    let not_replaced = seat.and_then(|seat| seat.duty.given_up());
     if let (PlanName::Recovery, Some(why)) = (plan, not_replaced) {
         return Some(format!("{index} was not replaced: {why}"));
     }
@@ -29,13 +29,13 @@ fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<String> {
         return None;
     }
     let is_undone = match plan {
-        PlanName::Deploy => !pod.is_some_and(|pod| pod.deployed),
+        PlanName::Deploy => !seat.is_some_and(|seat| seat.deployed),
         PlanName::Recovery => needs_recovery(model, index),
-        PlanName::Update => pod.is_some_and(|pod| {
-            pod.recipe.as_ref() != Some(&model.target.recipe_for(pod))
+        PlanName::Update => seat.is_some_and(|seat| {
+            seat.wish.recipe.as_ref() != Some(&model.target.recipe_for(seat))
         }),
         PlanName::RollingRestart => {
-            let runs_since = pod.and_then(|pod| Some(pod.running()?.issued));
+            let runs_since = seat.and_then(|seat| Some(seat.running()?.issued));
             let asked = record.rolling_restart.as_ref().map(|it| it.since);
             runs_since.is_some() && runs_since < asked
         }

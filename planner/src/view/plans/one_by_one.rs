@@ -13,7 +13,7 @@ use crate::health::quorum;
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::record::Pod;
+use crate::model::record::{Fate, Seat};
 use crate::procedure::rolling;
 use crate::words::WaitingReason;
 
@@ -50,14 +50,14 @@ fn rolling_step(
     index: PodIndex,
 ) -> StepView {
     let record = &model.record;
-    let pod = record.pods.get(&index);
-    let kept_back = pod
+    let seat = record.seats.get(index);
+    let kept_back = seat
         .filter(|_| plan == PlanName::Update)
-        .and_then(|pod| recipe::kept_back(model, pod));
+        .and_then(|seat| recipe::kept_back(model, seat));
     let is_forced = record.overrides.is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
     let is_due = changes::due(model, record, index) == Some(plan)
-        && !pod.is_some_and(rolling::is_stopping);
+        && !seat.is_some_and(rolling::is_stopping);
     let idle = not_started(model, plan).is_some();
     let (status, said) = if let (Some(kept), false) = (kept_back, is_forced) {
         let reason = WaitingReason::UpdateFailed {
@@ -69,7 +69,9 @@ fn rolling_step(
         (Status::Pending, None)
     } else if plan == PlanName::Update
         && record.cluster.is_formed()
-        && !pod.is_some_and(|pod| pod.votes() || pod.deployed && pod.updating.is_none())
+        && !seat.is_some_and(|seat| {
+            seat.votes() || seat.deployed && seat.wish.updating.is_none()
+        })
         && !is_forced
     {
         (Status::Pending, waiting.get(&index).cloned())
@@ -87,7 +89,7 @@ fn rolling_step(
         (Status::Complete, None)
     } else if is_due && interrupted {
         (Status::Waiting, waiting.get(&index).cloned())
-    } else if is_due || !pod.is_some_and(|pod| is_under_way(model, index, pod)) {
+    } else if is_due || !seat.is_some_and(|seat| is_under_way(model, index, seat)) {
         (Status::Pending, waiting.get(&index).cloned())
     } else {
         (Status::Starting, waiting.get(&index).cloned())
@@ -101,9 +103,9 @@ fn rolling_step(
 }
 
 /// Whether a pod is being restarted. Some plans restart a pod several times.
-fn is_under_way(model: &Model, index: PodIndex, pod: &Pod) -> bool {
-    pod.updating.is_some()
-        || rolling::is_stopping(pod)
+fn is_under_way(model: &Model, index: PodIndex, seat: &Seat) -> bool {
+    seat.wish.updating.is_some()
+        || rolling::is_stopping(seat)
         || !quorum::is_healthy_voter_seen(model, index)
 }
 
@@ -116,8 +118,8 @@ pub(super) fn decommissioning(
     let record = &model.record;
     let leaving = decommission::surplus(record, &model.target);
     let is_told = |pod| {
-        let pod = record.pods.get(&pod);
-        pod.is_none_or(|pod| !pod.runs() || pod.is_told_to_stop())
+        let seat = record.seats.get(pod);
+        seat.is_none_or(|seat| !seat.runs() || seat.is_told_to_stop())
     };
     let leaving = leaving.into_iter().map(|pod| {
         let status = if is_told(pod) {
@@ -130,7 +132,7 @@ pub(super) fn decommissioning(
     let kept = record
         .abandoned
         .iter()
-        .filter(|place| place.awaits_approval);
+        .filter(|place| place.fate == Fate::KeepForOperator);
     let kept = kept.map(|place| {
         let hostname = place.placement.hostname.clone();
         let reason = WaitingReason::VolumeKept { hostname };

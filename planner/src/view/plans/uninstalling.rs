@@ -17,11 +17,11 @@ pub(super) fn plan(
     uninstall: &Uninstall,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> PlanView {
-    let tasks = model.record.pods.keys().map(|index| StepView {
-        pod: *index,
-        name: step_name(*index),
+    let tasks = model.record.seats.names().map(|index| StepView {
+        pod: index,
+        name: step_name(index),
         status: Status::Started,
-        waiting: waiting.get(index).cloned(),
+        waiting: waiting.get(&index).cloned(),
     });
     let places = model.record.abandoned.iter().map(|place| StepView {
         pod: place.pod,

@@ -1,5 +1,7 @@
 //! What must hold after every step, and in the end.
 
+use etcd_planner::record::Fate;
+
 use super::*;
 
 impl World {
@@ -26,7 +28,7 @@ impl World {
         self.check_snapshot(decision)?;
         let hosts: Vec<_> = decision
             .record
-            .pods
+            .seats
             .values()
             .filter_map(|pod| Some(&pod.placement.as_ref()?.hostname))
             .collect();
@@ -151,31 +153,34 @@ impl World {
     pub(crate) fn is_well(&self) -> bool {
         let record = &self.model.record;
         let asked = record.rolling_restart.as_ref().map(|asked| asked.since);
-        let restarted_since = |pod: &etcd_planner::record::Pod| {
+        let restarted_since = |pod: &etcd_planner::record::Seat| {
             let issued = pod.launch.as_ref().map(|launch| launch.issued);
             asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
         };
-        let decided = record.abandoned.iter().all(|place| !place.awaits_approval);
-        let nobody_else =
-            decided && record.pods.len() == usize::from(self.model.target.members);
+        let decided = record
+            .abandoned
+            .iter()
+            .all(|place| place.fate != Fate::KeepForOperator);
+        let nobody_else = decided
+            && record.seats.values().len() == usize::from(self.model.target.members);
         matches!(record.cluster, Cluster::Formed(_))
             && record.maintenance.open().is_none()
             && record.authority.rotation.is_none()
             && !record.restore.as_ref().is_some_and(Restore::is_under_way)
             && nobody_else
             && (0..self.model.target.members).map(PodIndex).all(|index| {
-                record.pods.get(&index).is_some_and(|pod| {
+                record.seats.get(index).is_some_and(|pod| {
                     pod.deployed
-                        && !pod.restart_asked
-                        && pod.replace.is_none()
-                        && pod.exchange_asked.is_none()
-                        && pod.paused.is_none()
+                        && !pod.wish.restart_asked
+                        && pod.duty.request().is_none()
+                        && pod.duty.way().is_none()
+                        && pod.wish.paused.is_none()
                         && restarted_since(pod)
                         && pod
                             .launch
                             .as_ref()
                             .is_some_and(|it| it.stop_asked.is_none())
-                        && pod.recipe.as_ref()
+                        && pod.wish.recipe.as_ref()
                             == Some(&self.model.target.recipe(self.model.target.tls))
                         && pod.placement.as_ref().is_some_and(|placement| {
                             placement.needs == self.model.target.needs
@@ -205,7 +210,7 @@ impl World {
     /// Old places that nobody needs any more.
     pub(crate) fn places_to_give_back(&self) -> u64 {
         let places = self.model.record.abandoned.iter();
-        places.filter(|place| place.can_be_missed).count() as u64
+        places.filter(|place| place.fate == Fate::GiveBack).count() as u64
     }
 
     /// Whichever way the cluster came about: as many voters as wanted, and nobody
@@ -240,7 +245,7 @@ impl World {
     fn check_reserved(&self) -> Result<(), String> {
         let record = &self.model.record;
         let of_pods = record
-            .pods
+            .seats
             .values()
             .filter_map(|pod| pod.placement.as_ref());
         let of_pods: BTreeMap<&ReservationId, &Placement> =
@@ -300,7 +305,7 @@ impl World {
 
     /// Whether a member had more than this log.
     pub(super) fn is_older_copy(&self, wal: &Wal) -> bool {
-        let mut pods = self.stored.pods.values();
+        let mut pods = self.stored.seats.values();
         let its =
             pods.find(|pod| pod.membership.member_id() == Some(wal.identity.member_id));
         let reached = its.and_then(|pod| pod.reached());

@@ -327,8 +327,8 @@ impl World {
         let mut probes = Vec::new();
         for (id, task) in &self.tasks {
             // Whoever asks knows members by the pods that are recorded.
-            let mut pods = self.model.record.pods.iter();
-            let launched = |pod: &etcd_planner::record::Pod| {
+            let mut pods = self.model.record.seats.iter();
+            let launched = |pod: &etcd_planner::record::Seat| {
                 let launch = pod.launch.as_ref();
                 launch.is_some_and(|launch| launch.task_id == *id && launch.end.is_none())
             };
@@ -346,7 +346,7 @@ impl World {
             });
             let answer = unheard.map_or(answer, Err);
             probes.push((
-                *index,
+                index,
                 Probe {
                     at: self.now,
                     answer,
@@ -363,7 +363,7 @@ impl World {
         if !self.tick.is_multiple_of(SEES_CERTIFICATES_EVERY) {
             return;
         }
-        for (index, pod) in &self.model.record.pods {
+        for (index, pod) in self.model.record.seats.iter() {
             let member_id = pod.membership.member_id();
             let mut clusters = self.etcd.clusters.values();
             let member = clusters.find_map(|it| it.members.get(&member_id?));
@@ -383,7 +383,7 @@ impl World {
                 clients: peers.clone(),
                 peers,
             };
-            let pod = *index;
+            let pod = index;
             self.inbox.push(Event::CertificatesSeen { pod, seen });
         }
     }

@@ -1,19 +1,13 @@
 //! An operator who tells plans this and that, and looks whether it is obeyed.
 
-use etcd_planner::WaitingReason;
-use etcd_planner::changes::agents;
-use etcd_planner::changes::defragment;
-use etcd_planner::changes::pause;
-use etcd_planner::changes::replace;
-use etcd_planner::changes::restart;
-use etcd_planner::changes::restore;
+use etcd_planner::changes::{agents, defragment, pause, replace, restart, restore};
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::PlanCommand;
-use etcd_planner::plan_command::PlanVerb;
+use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::programs::EtcdVersion;
-use etcd_planner::record::MaintenanceRequest;
-use etcd_planner::record::{EndKind, HowToReplace, Membership, NewPlace};
-use etcd_planner::versions;
+use etcd_planner::record::{
+    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace,
+};
+use etcd_planner::{WaitingReason, versions};
 
 use super::*;
 
@@ -102,13 +96,13 @@ impl World {
             for plan in forced {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(plan));
             }
-            let mut pods = self.model.record.pods.values();
-            if pods.any(|pod| pod.kept_back.is_some()) {
+            let mut pods = self.model.record.seats.values();
+            if pods.any(|pod| pod.wish.kept_back.is_some()) {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(PlanName::Update));
             }
             // Also those that are not wanted any more: a paused one does not leave.
-            let pods = self.model.record.pods.keys();
-            let resumed = pods.map(|pod| Event::ResumeAsked { pod: *pod });
+            let pods = self.model.record.seats.names();
+            let resumed = pods.map(|pod| Event::ResumeAsked { pod });
             self.inbox.extend(resumed);
             let dead = self.agents.iter().filter(|agent| agent.is_dead);
             let gone = dead.map(|agent| Event::AgentGone {
@@ -164,7 +158,7 @@ impl World {
         let can_begin = |pod: &PodIndex| {
             self.faults.reseeds && restore::judge_member(&self.model, *pod, &[]).is_ok()
         };
-        let pods = self.model.record.pods.keys().copied().filter(can_begin);
+        let pods = self.model.record.seats.names().filter(can_begin);
         // The command shows how new the data of each member is.
         let newest = pods.max_by_key(|pod| self.log_of(*pod));
         if let Some(pod) = newest {
@@ -189,19 +183,19 @@ impl World {
             place: NewPlace::InPlace,
             force: false,
         };
-        let pods = self.model.record.pods.iter().filter(|(_, pod)| {
+        let pods = self.model.record.seats.iter().filter(|(_, pod)| {
             let end = pod.launch.as_ref().and_then(|launch| launch.end.as_ref());
             end.is_some_and(|end| end.kind == EndKind::DataBehind)
         });
         // Or those that are silent while the others serve.
-        let silent = self.model.observed.silent_since.iter();
-        let silent = silent.filter(|(_, since)| self.now.since(**since) >= LONG_SILENT);
-        let silent =
-            silent.filter_map(|(pod, _)| self.model.record.pods.get_key_value(pod));
+        let silent = self.model.record.seats.iter().filter(|(name, _)| {
+            let since = self.model.seen(*name).silent_since;
+            since.is_some_and(|since| self.now.since(since) >= LONG_SILENT)
+        });
         let pods = pods.chain(silent);
         let resets =
-            pods.filter(|(pod, _)| replace::judge(&self.model, **pod, how).is_ok());
-        let resets = resets.map(|(pod, _)| Event::ReplaceAsked { pod: *pod, how });
+            pods.filter(|(pod, _)| replace::judge(&self.model, *pod, how).is_ok());
+        let resets = resets.map(|(pod, _)| Event::ReplaceAsked { pod, how });
         self.inbox.extend(resets.collect::<Vec<_>>());
     }
 
@@ -244,7 +238,7 @@ impl World {
         let how = HowToReplace { place, force };
         let taken = replace::judge(&self.model, pod, how).is_ok();
         self.note(|| format!("replace {pod}, {how:?}: {taken}"));
-        if taken && self.model.record.pods.contains_key(&pod) {
+        if taken && self.model.record.seats.has(pod) {
             self.inbox.push(Event::ReplaceAsked { pod, how });
         }
     }
@@ -525,7 +519,7 @@ impl World {
     fn work_by_hand(&mut self) {
         let members = u64::from(self.model.target.members);
         let pod = PodIndex(u16::try_from(self.pick(members)).unwrap());
-        let member = self.model.record.pods.get(&pod).map(|pod| &pod.membership);
+        let member = self.model.record.seats.get(pod).map(|pod| &pod.membership);
         let enrolled = member.and_then(Membership::enrolled).cloned();
         match (self.pick(4), enrolled) {
             (0 | 1, _) => {
@@ -546,9 +540,9 @@ impl World {
                     && self
                         .model
                         .record
-                        .pods
+                        .seats
                         .values()
-                        .any(|it| it.paused.is_some()) => {}
+                        .any(|it| it.wish.paused.is_some()) => {}
             (_, Some(enrolled)) => {
                 let added_again = self.chance.once_in(2);
                 let done = self.remove_by_hand(enrolled.member_id);
@@ -564,7 +558,7 @@ impl World {
 
     /// A member that was added by hand for a place that was given up since.
     fn remove_what_is_no_pods(&mut self) {
-        let pods = self.model.record.pods.values();
+        let pods = self.model.record.seats.values();
         let known: BTreeSet<MemberId> = pods
             .clone()
             .filter_map(|pod| pod.membership.member_id())
@@ -636,7 +630,7 @@ impl World {
         command: Option<&PlanCommand>,
     ) -> Result<(), String> {
         let deploying = |record: &Record, index: PodIndex| {
-            let deployed = record.pods.get(&index).is_some_and(|pod| pod.deployed);
+            let deployed = record.seats.get(index).is_some_and(|pod| pod.deployed);
             !deployed && !record.overrides.is_forced(PlanName::Deploy, index)
         };
         let wanted = (0..self.model.target.members).map(PodIndex);
@@ -651,7 +645,7 @@ impl World {
         }
         for index in wanted.filter(|index| deploying(next, *index)) {
             let (Some(before), Some(after)) =
-                (self.stored.pods.get(&index), next.pods.get(&index))
+                (self.stored.seats.get(index), next.seats.get(index))
             else {
                 continue;
             };

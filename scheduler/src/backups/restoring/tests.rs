@@ -134,10 +134,14 @@ fn without_data() -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.healthy.clear();
     published.probes.clear();
-    for pod in published.record.pods.values_mut() {
+    for pod in published.record.seats.values_mut() {
         let member_id = pod.membership.member_id().unwrap();
         let why = "its disk was empty".to_owned();
-        pod.membership = Membership::Lost { member_id, why };
+        pod.membership = Membership::Lost {
+            member_id,
+            why,
+            may_return: None,
+        };
     }
     published
 }
@@ -259,10 +263,10 @@ fn a_copy_of_one_member_is_not_enough() {
     // Its host is gone for good.
     published
         .record
-        .pods
-        .get_mut(&PodIndex(1))
+        .seats
+        .get_mut(PodIndex(1))
         .unwrap()
-        .host_gone = true;
+        .note(|place| place.host_gone = true);
     assert_eq!(not_saved(&published, None), silent[1..]);
     assert_eq!(not_saved(&published, Some(NO_FOLLOWER.into())), silent[1..]);
     let full = ["etcd-2 does not answer", "the disk is full"];

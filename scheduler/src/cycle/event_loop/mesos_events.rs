@@ -127,7 +127,7 @@ impl EventLoop {
     fn answer_inverse_offers(&mut self, epoch: Epoch, offers: Vec<v1::InverseOffer>) {
         let record = &self.model.record;
         let has_to_stay = |offer: &v1::InverseOffer| {
-            let mut places = record.pods.values().filter_map(|it| it.placement.as_ref());
+            let mut places = record.seats.values().filter_map(|it| it.placement.as_ref());
             let id = offer.agent_id.as_ref().map(|id| id.value.as_str());
             let place = places.find(|it| Some(it.agent_id.0.as_str()) == id);
             place.is_some_and(|it| judge_drain(&self.model, &it.hostname).is_err())

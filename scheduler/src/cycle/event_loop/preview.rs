@@ -38,11 +38,7 @@ mod tests {
     fn a_restart_says_what_comes_first() {
         let mut model = samples::healthy_model();
         let now = clock::now();
-        model
-            .observed
-            .probes
-            .values_mut()
-            .for_each(|it| it.at = now);
+        model.observed.probes_mut().for_each(|it| it.at = now);
         model.clock = now;
         let pod = PodIndex(1);
         let first = |model: &Model| {
@@ -50,7 +46,7 @@ mod tests {
             reason.map(|reason| reason.code())
         };
         assert_eq!(first(&model), Some("stopping"));
-        let other = model.record.pods.get_mut(&PodIndex(2)).unwrap();
+        let other = model.record.seats.get_mut(PodIndex(2)).unwrap();
         other.launch.as_mut().unwrap().stop_asked = Some(StopCause::Restart);
         // A member that was told to stop counts as down.
         assert_eq!(first(&model), Some("stop_would_cost_quorum"));

@@ -66,15 +66,14 @@ pub(super) async fn show(
 
 /// What can be done with a pod. One that leaves is left alone.
 fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
-    let mut pods = published.record.pods.iter();
+    let mut pods = published.record.seats.iter();
     let recorded = pods.find(|(index, _)| index.to_string() == pod.name);
     let Some((index, recorded)) = recorded.filter(|(index, _)| !index.is_leaving())
     else {
         return html! {};
     };
-    let is_replaced = recorded.replace.is_some()
-        || recorded.exchange_asked.is_some()
-        || published.record.pods.contains_key(&index.leaving());
+    let is_replaced =
+        recorded.is_to_be_replaced() || published.record.seats.has(index.leaving());
     let does = |action, label| button(scope, action, &pod.name, label);
     html! {
         div.actions {
@@ -83,7 +82,7 @@ fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
                 true => (does("keep", "Keep the old member")),
                 false => { (does("replace", "Replace")) (does("reset", "Reset")) }
             }
-            @match recorded.paused.is_some() {
+            @match recorded.wish.paused.is_some() {
                 true => (does("resume", "Resume")),
                 false => (does("pause", "Pause")),
             }
@@ -117,7 +116,7 @@ fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Mark
     let text = |value: &Option<String>| value.as_ref().map(|it| html! { (it) });
     let code = |value: &Option<String>| value.as_ref().map(|it| html! { code { (it) } });
     let size = pod.db_size_bytes;
-    let needs = published.record.pods.iter();
+    let needs = published.record.seats.iter();
     let needs = needs.filter(|(index, _)| index.to_string() == pod.name);
     let needs = needs.filter_map(|(_, pod)| Some(pod.placement.as_ref()?.needs));
     let days = members::certificate_days(published, pod);

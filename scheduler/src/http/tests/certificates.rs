@@ -20,11 +20,11 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
         peers: None,
     };
     for pod in [PodIndex(0), PodIndex(1)] {
-        model.observed.certificates.insert(pod, seen.clone());
+        model.see(pod, |it| it.certificates = Some(seen.clone()));
     }
     // The other one runs without TLS now.
     let recipe = model.target.recipe(TlsStage::On);
-    model.record.pods.get_mut(&PodIndex(1)).unwrap().recipe = Some(recipe);
+    model.record.seats.get_mut(PodIndex(1)).unwrap().wish.recipe = Some(recipe);
     let service = Service::of(&model);
     let status = service.ask("GET", "/v1/tls", Some(READ)).await;
     let status: TlsStatus = serde_json::from_str(&status.body).unwrap();

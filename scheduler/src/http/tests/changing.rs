@@ -169,7 +169,7 @@ async fn a_change_and_what_is_told_of_it() {
     let last = order[2].as_str().unwrap();
     let last: PodIndex = last.parse().unwrap();
     let model = service.model.lock().unwrap().clone();
-    let member = model.record.pods[&last]
+    let member = model.record.seats[last]
         .membership
         .enrolled()
         .unwrap()
@@ -326,10 +326,11 @@ async fn one_step_back() {
     let service = Changing::new();
     // etcd-1 already has what comes next, and the others have what is there.
     let programs = service.state.artifacts.served().clone();
-    for (index, pod) in &mut service.model.lock().unwrap().record.pods {
+    for pod in service.model.lock().unwrap().record.seats.values_mut() {
+        let index = pod.name();
         let mut options = samples::options();
         options.etcd.heartbeat_interval.0 = if index.0 == 1 { 200 } else { 100 };
-        pod.recipe = Some(target(&options, programs.clone()).recipe(TlsStage::Off));
+        pod.wish.recipe = Some(target(&options, programs.clone()).recipe(TlsStage::Off));
     }
     let back = async |query: &str| {
         let path = format!("{TARGET}?previous=true{query}");

@@ -2,6 +2,7 @@
 
 use etcd_planner::decision::{Judged, OfferOutcome};
 use etcd_planner::offer::{AgentId, Hostname};
+use etcd_planner::record::Fate;
 
 use super::*;
 
@@ -125,15 +126,14 @@ async fn task_statuses() {
 #[tokio::test]
 async fn reservations() {
     let mut model = samples::healthy_model();
-    let pod = model.record.pods.get_mut(&PodIndex(1)).unwrap();
+    let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
     let placement = pod.placement.take().unwrap();
     model.record.abandoned.push(AbandonedPlacement {
         pod: PodIndex(1),
         placement,
         since: samples::NOW,
         why: "its agent is gone".into(),
-        awaits_approval: false,
-        can_be_missed: false,
+        fate: Fate::Keep,
         superseded: Default::default(),
         partial_since: None,
         absent_since: None,

@@ -131,7 +131,7 @@ async fn the_browser_is_told_to_run_nothing_else() {
 #[tokio::test]
 async fn names_and_reasons_are_text() {
     let mut model = samples::healthy_model();
-    let pod = model.record.pods.get_mut(&PodIndex(1)).unwrap();
+    let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
     pod.placement.as_mut().unwrap().hostname.0 = HTML.to_owned();
     let why = Cause::Silent(HTML.to_owned()).into();
     let waiting = BTreeMap::from([(PodIndex(1), WaitingReason::NotHealthy { why })]);

@@ -36,7 +36,7 @@ async fn endpoints() {
     options.service.virtual_network_domain = "example.org".to_owned();
     let mut model = samples::healthy_model();
     // This member is still on the network of before.
-    let pod = model.record.pods.get_mut(&PodIndex(1)).unwrap();
+    let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
     pod.placement.as_mut().unwrap().network = Some(Network::Virtual(VirtualNetwork {
         name: "dcos".into(),
         labels: Vec::new(),
@@ -205,13 +205,12 @@ async fn the_status_page_of_trouble() {
     model.observed.mesos = MesosLink::Disconnected {
         why: "connection refused".into(),
     };
-    model.observed.probes.insert(
-        PodIndex(0),
-        Probe {
+    model.see(PodIndex(0), |it| {
+        it.probe = Some(Probe {
             at: Timestamp(1),
             answer: Err("deadline exceeded".into()),
-        },
-    );
+        })
+    });
     model.observed.unknown_reservations = ["r-9".to_owned()].into();
     let value = Service::of(&model).get("/v1/status").await.json();
     assert_eq!(value["mesos"]["state"], "disconnected");

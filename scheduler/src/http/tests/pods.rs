@@ -2,7 +2,7 @@
 
 use etcd_planner::changes::pause::PauseRefusal;
 use etcd_planner::changes::replace::{CancelRefusal, ReplaceRefusal};
-use etcd_planner::record::{HowToReplace, NewPlace, Paused};
+use etcd_planner::record::{Duty, HowToReplace, NewPlace, Paused};
 use etcd_planner::words::WouldLoseQuorum;
 
 use super::*;
@@ -61,7 +61,11 @@ async fn task_states() {
         (TaskState::Unknown, "UNKNOWN"),
     ] {
         let mut model = samples::healthy_model();
-        model.observed.tasks.get_mut(&PodIndex(0)).unwrap().state = state;
+        model
+            .seen_mut(PodIndex(0))
+            .and_then(|it| it.task.as_mut())
+            .unwrap()
+            .state = state;
         let answer = Service::of(&model).get("/v1/pod/etcd-0/status").await;
         check(&answer, json!(expected));
     }
@@ -245,8 +249,8 @@ async fn states_around_a_pause() {
         (false, true, "STARTING"),
     ] {
         let mut model = samples::healthy_model();
-        let pod = model.record.pods.get_mut(&PodIndex(1)).unwrap();
-        pod.paused = wanted.then(|| Paused {
+        let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+        pod.wish.paused = wanted.then(|| Paused {
             by: "alice".into(),
             since: Timestamp(1),
         });
@@ -259,8 +263,8 @@ async fn states_around_a_pause() {
 #[tokio::test]
 async fn a_member_that_leaves_is_found_by_its_name() {
     let mut model = samples::healthy_model();
-    let old = model.record.pods.remove(&PodIndex(0)).unwrap();
-    model.record.pods.insert(PodIndex(0).leaving(), old);
+    model.record.seats.get_mut(PodIndex(0)).unwrap().duty =
+        Duty::handing_over(samples::NOW);
     let service = Service::of(&model);
     let names = service.get("/v1/pod").await.json();
     assert_eq!(

@@ -244,6 +244,7 @@ impl Site {
             stage: PlacementStage::Confirmed,
             resize: None,
             over_since: None,
+            notes: Default::default(),
         })
     }
 }

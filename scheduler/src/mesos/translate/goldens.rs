@@ -86,7 +86,7 @@ fn virtual_network(name: &str, maps_ports: bool, labels: &[(&str, &str)]) -> Net
 
 fn placement() -> Placement {
     let mut record = samples::formed_record();
-    let pod = record.pods.remove(&PodIndex(0)).unwrap();
+    let pod = record.seats.remove(PodIndex(0)).unwrap();
     Placement {
         role: Some("etcd-role".into()),
         ..pod.placement.unwrap()

@@ -3,7 +3,7 @@
 use etcd_config::{Change, ChangeClass, find_option};
 use etcd_launch::PodIndex;
 use etcd_planner::programs::Programs;
-use etcd_planner::record::Pod;
+use etcd_planner::record::Seat;
 use etcd_planner::{Model, Record, Target, restart_order};
 
 use super::{Found, NotProposed, Started, options_of};
@@ -85,11 +85,11 @@ pub fn affected(
     let model = Model::new(record.target.clone(), target, record);
     let target = &model.target;
     let launched = restart_order(&model).into_iter().filter_map(|index| {
-        let pod = model.record.pods.get(&index)?;
+        let pod = model.record.seats.get(index)?;
         let launch = pod.launch.as_ref()?;
         let stays = !index.is_leaving() && index.0 < target.members;
         let differs = (is_about_places && !has_place(pod, target)) || {
-            let own = pod.recipe.as_ref();
+            let own = pod.wish.recipe.as_ref();
             own != Some(&target.recipe_for(pod))
                 || own.is_some_and(|it| it.tls != target.tls)
         };
@@ -99,7 +99,7 @@ pub fn affected(
 }
 
 /// Whether a pod has the amounts, the disk, the user and the network that are wanted.
-fn has_place(pod: &Pod, target: &Target) -> bool {
+fn has_place(pod: &Seat, target: &Target) -> bool {
     pod.placement.as_ref().is_some_and(|place| {
         let disk = place.disk.as_ref().map(|disk| &disk.source);
         let (user, network) = (place.user.as_ref(), place.network.as_ref());

@@ -30,11 +30,15 @@ fn without_permission(
 /// Gives every pod the recipe of its last launch. Records of earlier releases lack it,
 /// and without it all members would be restarted.
 pub(super) fn name_recipes(record: &mut Record, store: &Store) -> Result<(), StoreError> {
-    for pod in record.pods.values_mut().filter(|pod| pod.recipe.is_none()) {
+    for pod in record
+        .seats
+        .values_mut()
+        .filter(|pod| pod.wish.recipe.is_none())
+    {
         if let Some(launch) = &pod.launch
             && let Some(stored) = store.target(&launch.target)?
         {
-            pod.recipe = Some(stored.target.recipe(stored.target.tls));
+            pod.wish.recipe = Some(stored.target.recipe(stored.target.tls));
         }
     }
     Ok(())

@@ -411,8 +411,8 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
         .model
         .target
         .recipe(etcd_launch::TlsStage::Off);
-    let pods = record.pods.values_mut();
-    pods.for_each(|pod| pod.recipe = Some(recipe.clone()));
+    let pods = record.seats.values_mut();
+    pods.for_each(|pod| pod.wish.recipe = Some(recipe.clone()));
     service.store.save(&record, stored.version).unwrap();
 
     let skipping = served("c", "3.6.14", "f");
@@ -492,14 +492,14 @@ fn the_release_before_programs_were_kept_goes_on() {
     let model = &beginning.model;
     assert_eq!(model.target.program, now.programs);
     assert_eq!(recipes(&model.record), "ae ae 9e");
-    let of = |index| model.record.pods[&etcd_launch::PodIndex(index)].clone();
+    let of = |index| model.record.seats[etcd_launch::PodIndex(index)].clone();
     let recipe = model.target.recipe(etcd_launch::TlsStage::Off);
-    assert_eq!(of(0).recipe, Some(recipe.clone()));
-    assert_eq!(of(1).recipe, Some(recipe));
-    let went_back = of(1).updating.unwrap().from.unwrap().program;
-    assert_eq!(of(2).recipe.unwrap().program, went_back);
+    assert_eq!(of(0).wish.recipe, Some(recipe.clone()));
+    assert_eq!(of(1).wish.recipe, Some(recipe));
+    let went_back = of(1).wish.updating.unwrap().from.unwrap().program;
+    assert_eq!(of(2).wish.recipe.unwrap().program, went_back);
     // The update that had failed is not tried again for an upgrade of the scheduler.
-    assert_eq!(of(2).kept_back.unwrap().target, model.target_id);
+    assert_eq!(of(2).wish.kept_back.unwrap().target, model.target_id);
     // The one that went back runs something of which nobody knows the version.
     assert_eq!(
         (went_back.version, went_back.executor.is_some()),

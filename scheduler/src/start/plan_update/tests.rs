@@ -42,8 +42,8 @@ impl Service {
         let options_in_use::Beginning { model, version, .. } = begun.unwrap();
         let mut record = samples::formed_record();
         record.target = model.target_id;
-        for pod in record.pods.values_mut() {
-            pod.recipe = Some(model.target.recipe(etcd_launch::TlsStage::Off));
+        for pod in record.seats.values_mut() {
+            pod.wish.recipe = Some(model.target.recipe(etcd_launch::TlsStage::Off));
         }
         store.save(&record, version).unwrap();
         service
@@ -145,7 +145,7 @@ async fn another_executor_restarts_members_though_no_option_differs() {
     assert!(!told.contains("etcd: "), "{told}");
     // Whom the record knows to be without a task is first.
     service.change_record(|record| {
-        let pod = record.pods.get_mut(&PodIndex(2)).unwrap();
+        let pod = record.seats.get_mut(PodIndex(2)).unwrap();
         pod.launch.as_mut().unwrap().end = Some(LaunchEnd {
             at: Timestamp(1),
             kind: EndKind::Failed,
@@ -220,8 +220,8 @@ async fn members_that_have_it_already_are_not_named() {
     let programs = Artifacts::preview(&executor, &etcd).unwrap();
     let served = Served::preview(&loaded.options, programs).await;
     service.change_record(|record| {
-        let pod = record.pods.get_mut(&PodIndex(1)).unwrap();
-        pod.recipe.as_mut().unwrap().program = served.programs;
+        let pod = record.seats.get_mut(PodIndex(1)).unwrap();
+        pod.wish.recipe.as_mut().unwrap().program = served.programs;
     });
     let told = service.preview(&[]).await;
     assert!(told.ends_with("restart: etcd-0, etcd-2\n"), "{told}");

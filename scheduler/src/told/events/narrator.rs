@@ -8,9 +8,9 @@ use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::alarms::megabytes;
 use etcd_planner::observed::{MesosLink, TaskSeen};
 use etcd_planner::quorum;
-use etcd_planner::record::Stage;
 use etcd_planner::record::{
-    Cluster, Launch, Membership, Placement, PlacementStage, Pod, Record, StopCause,
+    Cluster, Launch, Membership, Placement, PlacementStage, Record, Seat, Stage,
+    StopCause,
 };
 
 use super::NewEvent;
@@ -52,16 +52,20 @@ impl Narrator {
         let mut events = Vec::new();
         events.extend(link(&before.mesos, &after.mesos, &after.record));
         events.extend(cluster(&before.record.cluster, &after.record.cluster));
-        let nobody = Pod::default();
-        let pods = before.record.pods.keys().chain(after.record.pods.keys());
-        for index in pods.copied().collect::<BTreeSet<PodIndex>>() {
+        let nobody = Seat::default();
+        let pods = before
+            .record
+            .seats
+            .names()
+            .chain(after.record.seats.names());
+        for index in pods.collect::<BTreeSet<PodIndex>>() {
             let was = name_before(index, &before.record, &after.record);
-            let old = was.and_then(|was| before.record.pods.get(&was));
+            let old = was.and_then(|was| before.record.seats.get(was));
             let pod = PodChange {
                 index,
                 was,
                 before: old.unwrap_or(&nobody),
-                after: after.record.pods.get(&index).unwrap_or(&nobody),
+                after: after.record.seats.get(index).unwrap_or(&nobody),
                 asker: self.askers.get(&index.successor()),
             };
             events.extend(pod.name());
@@ -137,11 +141,11 @@ impl Narrator {
     /// A request for a pod is done once the pod is healthy again.
     fn forget_askers(&mut self, after: &Published) {
         self.askers.retain(|index, _| {
-            after.record.pods.get(index).is_some_and(|pod| {
+            after.record.seats.get(*index).is_some_and(|pod| {
                 let stops = pod
                     .running()
                     .is_some_and(|launch| launch.stop_asked.is_some());
-                pod.restart_asked || stops || !after.healthy.contains(index)
+                pod.wish.restart_asked || stops || !after.healthy.contains(index)
             })
         });
     }
@@ -153,7 +157,7 @@ fn has_quorum(published: &Published) -> bool {
 }
 
 fn adopted(record: &Record) -> NewEvent {
-    let pods = record.pods.keys().map(PodIndex::to_string).collect();
+    let pods = record.seats.names().map(|it| it.to_string()).collect();
     let why = "the state store was empty, and the members were running";
     NewEvent::of_service(What::ServiceAdopted { pods }).because(Some(why))
 }
@@ -181,7 +185,7 @@ fn link(before: &MesosLink, after: &MesosLink, record: &Record) -> Option<NewEve
 /// Whether no pod has this member any more. A member that is being replaced only changes
 /// its name, and ids of a cluster that never formed were no members.
 fn has_left(member_id: MemberId, record: &Record) -> bool {
-    let mut pods = record.pods.values();
+    let mut pods = record.seats.values();
     record.cluster.is_formed()
         && pods.all(|pod| pod.membership.member_id() != Some(member_id))
 }
@@ -256,12 +260,12 @@ fn cluster(before: &Cluster, after: &Cluster) -> Option<NewEvent> {
 /// is called `-leaving`, and gets its name back if the replacement is cancelled.
 fn name_before(index: PodIndex, before: &Record, after: &Record) -> Option<PodIndex> {
     let successor = index.successor();
-    let goes_on = |record: &Record| record.pods.contains_key(&successor.leaving());
+    let goes_on = |record: &Record| record.seats.has(successor.leaving());
     let is_renamed = goes_on(after) && !goes_on(before);
     let member = |record: &Record, index: PodIndex| {
         record
-            .pods
-            .get(&index)
+            .seats
+            .get(index)
             .and_then(|pod| pod.membership.member_id())
     };
     let comes_back = goes_on(before)
@@ -283,8 +287,8 @@ struct PodChange<'a> {
     index: PodIndex,
     /// Its name in the first state, if it existed then.
     was: Option<PodIndex>,
-    before: &'a Pod,
-    after: &'a Pod,
+    before: &'a Seat,
+    after: &'a Seat,
     asker: Option<&'a Actor>,
 }
 
@@ -361,7 +365,7 @@ impl PodChange<'_> {
                 let member_id = id(&enrolled.member_id);
                 events.push(self.event(What::MemberPromoted { member_id }));
             }
-            Membership::Lost { member_id, why }
+            Membership::Lost { member_id, why, .. }
                 if !matches!(old, Membership::Lost { .. }) =>
             {
                 let member_id = id(member_id);
@@ -461,7 +465,7 @@ fn said<'a>(words: &'a str, reported: Option<&str>) -> Option<&'a str> {
 /// The pod of a member, or the id of a member that no pod has.
 fn name(record: &Record, member_id: MemberId) -> String {
     record
-        .pods
+        .seats
         .iter()
         .find(|(_, pod)| pod.membership.member_id() == Some(member_id))
         .map_or_else(|| member_id.to_string(), |(index, _)| index.to_string())

@@ -4,7 +4,7 @@ use etcd_launch::{FORMAT, Phase, Report};
 use etcd_planner::observed::{CertificateSeen, CertificatesSeen, TaskState};
 use etcd_planner::offer::{ReservationId, TaskId};
 use etcd_planner::record::{
-    AbandonedPlacement, AvoidedAgent, EndKind, Enrolled, LaunchEnd,
+    AbandonedPlacement, AvoidedAgent, Duty, EndKind, Enrolled, Fate, LaunchEnd,
 };
 use etcd_planner::{Model, WaitingReason};
 
@@ -52,8 +52,8 @@ fn check(change: impl FnOnce(&mut Model), expected: &[&str]) {
     assert_eq!(lines(narrator.tell(&after, &after)), [""; 0], "told twice");
 }
 
-fn pod(model: &mut Model) -> &mut etcd_planner::record::Pod {
-    model.record.pods.get_mut(&ONE).unwrap()
+fn pod(model: &mut Model) -> &mut etcd_planner::record::Seat {
+    model.record.seats.get_mut(ONE).unwrap()
 }
 
 fn launch(model: &mut Model) -> &mut etcd_planner::record::Launch {
@@ -127,8 +127,7 @@ fn places() {
                 placement: old,
                 since: samples::NOW,
                 why: "its agent is gone".into(),
-                awaits_approval: false,
-                can_be_missed: false,
+                fate: Fate::Keep,
                 superseded: Default::default(),
                 partial_since: None,
                 absent_since: None,
@@ -185,10 +184,7 @@ fn members() {
         to(Membership::Absent),
         &["member b1 of etcd-1 left the cluster"],
     );
-    let lost = || Membership::Lost {
-        member_id: etcd_launch::MemberId(0xb1),
-        why: "no WAL".into(),
-    };
+    let lost = || Membership::lost(etcd_launch::MemberId(0xb1), "no WAL");
     check(
         to(lost()),
         &["etcd-1 lost the data of member b1 because no WAL"],
@@ -202,7 +198,7 @@ fn members() {
     // What is seen when somebody else leads.
     check(
         |model| {
-            for probe in model.observed.probes.values_mut() {
+            for probe in model.observed.probes_mut() {
                 if let Ok(answer) = &mut probe.answer {
                     answer.leader = Some(samples::member_id(2));
                 }
@@ -216,7 +212,7 @@ fn members() {
 fn tasks() {
     let seen = |state: TaskState, words: &'static str| {
         move |model: &mut Model| {
-            let seen = model.observed.tasks.get_mut(&ONE).unwrap();
+            let seen = model.seen_mut(ONE).and_then(|it| it.task.as_mut()).unwrap();
             seen.state = state;
             seen.words = words.into();
         }
@@ -235,7 +231,7 @@ fn tasks() {
     );
     check(
         |model| {
-            let seen = model.observed.tasks.get_mut(&ONE).unwrap();
+            let seen = model.seen_mut(ONE).and_then(|it| it.task.as_mut()).unwrap();
             seen.words = "TASK_RUNNING: paused".into();
             seen.report = Some(Report {
                 format: FORMAT,
@@ -248,7 +244,7 @@ fn tasks() {
     );
     check(
         |model| {
-            model.observed.tasks.remove(&ONE);
+            model.see(ONE, |it| it.task = None);
             launch(model).end = Some(LaunchEnd {
                 at: samples::NOW,
                 kind: EndKind::Failed,
@@ -281,14 +277,14 @@ fn a_restart_and_who_asked_for_it() {
     journal.note_request(&alice, request, Some(PodIndex(7)), &refused, samples::NOW);
     let request = "restart etcd-1 in place";
     journal.note_request(&alice, request, Some(ONE), &Ok(None), samples::NOW);
-    pod(&mut model).restart_asked = true;
+    pod(&mut model).wish.restart_asked = true;
     turn(&mut journal, &model);
-    pod(&mut model).restart_asked = false;
+    pod(&mut model).wish.restart_asked = false;
     launch(&mut model).stop_asked = Some(StopCause::Restart);
     turn(&mut journal, &model);
     let (seen, probe) = (
-        model.observed.tasks.remove(&ONE).unwrap(),
-        model.observed.probes.remove(&ONE).unwrap(),
+        model.seen_mut(ONE).unwrap().task.take().unwrap(),
+        model.seen_mut(ONE).unwrap().probe.take().unwrap(),
     );
     launch(&mut model).end = Some(LaunchEnd {
         at: samples::NOW,
@@ -305,8 +301,8 @@ fn a_restart_and_who_asked_for_it() {
         task_id: next,
         ..seen
     };
-    model.observed.tasks.insert(ONE, seen);
-    model.observed.probes.insert(ONE, probe);
+    model.see(ONE, |it| it.task = Some(seen));
+    model.see(ONE, |it| it.probe = Some(probe));
     turn(&mut journal, &model);
     // What comes later is nobody's wish.
     launch(&mut model).stop_asked = Some(StopCause::Restart);
@@ -404,11 +400,9 @@ fn a_service_is_ready_once_it_has_a_quorum() {
 fn a_member_that_goes_on_under_another_name_is_neither_lost_nor_new() {
     check(
         |model| {
-            let old = model.record.pods.remove(&ONE).unwrap();
-            model.record.pods.insert(ONE.leaving(), old);
-            model.record.pods.insert(ONE, Default::default());
-            let seen = model.observed.tasks.remove(&ONE).unwrap();
-            model.observed.tasks.insert(ONE.leaving(), seen);
+            model.record.seats.get_mut(ONE).unwrap().duty =
+                Duty::handing_over(samples::NOW);
+            model.record.seats.insert(ONE, Default::default());
         },
         &["etcd-1 gets a new member; the old member is now etcd-1-leaving"],
     );
@@ -429,7 +423,7 @@ fn a_certificate_that_is_not_renewed_is_told_at_each_limit() {
                 clients: None,
                 peers: Some(seen),
             };
-            model.observed.certificates.insert(ONE, seen);
+            model.see(ONE, |it| it.certificates = Some(seen));
         }
     };
     check(expires_in(31), &[]);

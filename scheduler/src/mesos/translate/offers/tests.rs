@@ -228,7 +228,7 @@ fn reserver() -> Reserver {
 
 fn placement_in(offer: &Offer, network: Network) -> Placement {
     let mut record = samples::formed_record();
-    let pod = record.pods.remove(&PodIndex(0)).unwrap();
+    let pod = record.seats.remove(PodIndex(0)).unwrap();
     Placement {
         role: Some(offer.role.clone()),
         base: offer.base.clone(),

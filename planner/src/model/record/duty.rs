@@ -1,0 +1,167 @@
+//! What a seat is for. Replacements, drains, moves and repairs write this.
+//!
+//! ```text
+//! Serve ─> Replace ─> Leave ─┬─ leaves first ─> Serve, with a new member
+//!                            └─ leaves last ──> HandOver ─┬─> the seat is given up
+//!                                                         └─> Stay ─> Serve
+//! ```
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::time::Timestamp;
+
+/// The duty of a seat.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Duty {
+    /// It has the pod's member, or gets one.
+    #[default]
+    Serve,
+    /// The same after a replacement was given up, for this reason.
+    ServeOn(String),
+    /// The member has to be replaced. The way is not chosen yet.
+    Replace(Replace),
+    /// The member leaves in this way. A repair has no request.
+    Leave(Exchange, Option<Replace>),
+    /// Since this time the pod has a second seat. The member leaves once the one there votes.
+    HandOver(Replace, Timestamp),
+    /// That was cancelled. The member stays, and the second seat is given up.
+    Stay(Replace),
+}
+
+impl Duty {
+    /// The request to replace the member.
+    pub fn request(&self) -> Option<Replace> {
+        match *self {
+            Duty::Serve | Duty::ServeOn(_) => None,
+            Duty::Leave(_, asked) => asked,
+            Duty::Replace(asked) | Duty::HandOver(asked, _) | Duty::Stay(asked) => {
+                Some(asked)
+            }
+        }
+    }
+
+    /// The way in which the member is about to leave.
+    pub fn way(&self) -> Option<Exchange> {
+        match *self {
+            Duty::Leave(way, _) => Some(way),
+            _ => None,
+        }
+    }
+
+    /// Why the last replacement was given up.
+    pub fn given_up(&self) -> Option<&String> {
+        match self {
+            Duty::ServeOn(why) => Some(why),
+            _ => None,
+        }
+    }
+
+    /// Whether this is the older one of two seats of a pod.
+    pub fn has_successor(&self) -> bool {
+        matches!(self, Duty::HandOver(..) | Duty::Stay(_))
+    }
+
+    /// Whether the member stays, and its successor leaves.
+    pub fn stays(&self) -> bool {
+        matches!(self, Duty::Stay(_))
+    }
+
+    /// Lets the member leave in this way, unless it has a successor already.
+    pub fn choose(&mut self, way: Exchange) {
+        if !self.has_successor() {
+            *self = Duty::Leave(way, self.request());
+        }
+    }
+
+    /// Opens the choice again. A repair has none.
+    pub(crate) fn choose_again(&mut self) {
+        if let Duty::Leave(_, Some(asked)) = *self {
+            *self = Duty::Replace(asked);
+        }
+    }
+
+    /// Ends a replacement that has no second seat.
+    pub(crate) fn serve(&mut self) {
+        if matches!(self, Duty::Replace(_) | Duty::Leave(..)) {
+            *self = Duty::Serve;
+        }
+    }
+
+    /// The duty of an old member whose request is not known any more.
+    pub fn handing_over(since: Timestamp) -> Self {
+        let (how, cause) = (HowToReplace::default(), ReplaceCause::Operator);
+        Duty::HandOver(Replace { since, how, cause }, since)
+    }
+}
+
+/// A request to replace a pod's member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replace {
+    /// When it was made.
+    pub since: Timestamp,
+    /// Where the new member may be, and who leaves first.
+    pub how: HowToReplace,
+    /// Why the member is replaced.
+    pub cause: ReplaceCause,
+}
+
+/// Why a member is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplaceCause {
+    /// An operator asked for it.
+    Operator,
+    /// It was down for longer than `service.replace_after`.
+    Policy,
+    /// The target needs a place that the present one cannot be changed to.
+    Update,
+    /// An operator drains its agent. If no other agent has room, the member stops.
+    Drain,
+    /// Mesos wants its agent to be empty.
+    Maintenance,
+}
+
+impl ReplaceCause {
+    /// The reason as operators see it.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            ReplaceCause::Operator => "an operator asked for another member",
+            ReplaceCause::Policy => "it was down for longer than service.replace_after",
+            ReplaceCause::Update => "the new options need another place",
+            ReplaceCause::Drain => "an operator drains its agent",
+            ReplaceCause::Maintenance => "Mesos wants its agent to be empty",
+        }
+    }
+}
+
+/// An operator's choices for a replacement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HowToReplace {
+    /// Where the new member may be placed.
+    pub place: NewPlace,
+    /// Whether the old member leaves before the new one has joined.
+    pub force: bool,
+}
+
+/// Where a new member may be placed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NewPlace {
+    /// On another agent, or in place if no other agent is suitable.
+    #[default]
+    Any,
+    /// On the same volume.
+    InPlace,
+    /// Only on another agent.
+    Elsewhere,
+}
+
+/// How a pod's member is exchanged for a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Exchange {
+    /// Replace on another agent. The old member leaves after its successor has joined. If
+    /// it is down, it leaves first.
+    JoinFirst,
+    /// Replace on another agent. The old member leaves before its successor has joined.
+    LeaveFirst,
+    /// Reset: on the same volume. The old member's data there is set aside.
+    InPlace,
+}

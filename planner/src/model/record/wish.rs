@@ -1,0 +1,58 @@
+//! What the next launch of a seat is made of.
+
+use etcd_launch::PodGeneration;
+use serde::{Deserialize, Serialize};
+
+use super::TargetId;
+use crate::model::target::{Needs, Recipe};
+use crate::model::time::Timestamp;
+
+/// Restarts, updates, TLS and pauses write this. Each seat has its own: an old member keeps its
+/// recipe while its successor tries a new one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wish {
+    /// The recipe for launches. `None` in records of older releases.
+    pub recipe: Option<Recipe>,
+    /// An operator asked for a restart, which is not done yet.
+    pub restart_asked: bool,
+    /// Set while etcd must not run.
+    pub paused: Option<Paused>,
+    /// The update to the recipe, until the member is healthy with it.
+    pub updating: Option<Updating>,
+    /// The target that failed here.
+    pub kept_back: Option<KeptBack>,
+}
+
+/// An update of one pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Updating {
+    /// Since when the new recipe applies.
+    pub since: Timestamp,
+    /// The pod's generation at that time. Later launches use the new recipe.
+    pub generation: PodGeneration,
+    /// The recipe before. `None` if it is not known.
+    pub from: Option<Recipe>,
+    /// The amounts of resources before, if they change in place.
+    #[serde(default)]
+    pub needs: Option<Needs>,
+}
+
+/// A target that failed on a pod and is not tried there again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptBack {
+    /// The target.
+    pub target: TargetId,
+    /// What failed.
+    pub why: String,
+    /// Whether the pod has its old recipe: it returned to that, or has never left it.
+    pub went_back: bool,
+}
+
+/// An operator's pause of a pod: its container and volume stay, and etcd does not run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Paused {
+    /// The operator.
+    pub by: String,
+    /// Since when.
+    pub since: Timestamp,
+}
