@@ -10,7 +10,7 @@ use crate::members::{launching, reconciling};
 use crate::model::effect::Effect;
 use crate::model::observed::OfferStream;
 use crate::model::offer::OfferId;
-use crate::places::{amounts, giving_back, placing};
+use crate::places::{giving_back, placing, reserving, surplus};
 use crate::turn::draft::Draft;
 
 /// How long Mesos must not offer declined resources again while other resources are
@@ -137,7 +137,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
             if draft.accepts.contains_key(&index) || draft.accept_in_flight(index) {
                 Appetite::Soon
             } else if placing::wants_place(draft, index)
-                || amounts::looks_for_room(draft, index)
+                || reserving::looks_for_room(draft, index)
             {
                 Appetite::AnyAgent
             } else if launching::is_to_be_launched(draft, index) {
@@ -148,7 +148,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
                 }
             } else if will_want_offers(draft, index) {
                 Appetite::Soon
-            } else if amounts::looks_for_surplus(draft, index)
+            } else if surplus::looks_for_surplus(draft, index)
                 || reconciling::is_out_of_sight(draft, index)
             {
                 Appetite::EmptyPlaces

@@ -18,7 +18,7 @@ use crate::model::Model;
 use crate::model::observed::MesosLink;
 use crate::model::time::Turn;
 use crate::offers;
-use crate::places::{amounts, giving_back, placing};
+use crate::places::{giving_back, placing, reserving, surplus};
 use crate::procedure::rolling;
 use crate::turn::decision::Decision;
 use crate::turn::draft::Draft;
@@ -70,13 +70,13 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     // given up.
     birth::look_for_quorum(&mut draft);
     own_places::look_for_own_places(&mut draft);
-    amounts::look_for_reserved(&mut draft);
+    reserving::look_for_reserved(&mut draft);
     ended_launches::settle(&mut draft);
     birth::settle_lost_founders(&mut draft);
     ended_launches::note_healthy_pods(&mut draft);
     finished::forget_completed(&mut draft);
     giving_back::give_back_places(&mut draft);
-    amounts::give_back_surplus(&mut draft);
+    surplus::give_back_surplus(&mut draft);
     restore::go_on(&mut draft);
     replace::take_back(&mut draft);
     birth::clear_failed_birth(&mut draft);

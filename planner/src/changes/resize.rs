@@ -19,7 +19,7 @@ use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
 use crate::model::record::{HowToReplace, Resize, ResizeStage, Seat};
 use crate::model::target::Needs;
-use crate::places::{amounts, offers_refused, placing};
+use crate::places::{amounts, offers_refused, placing, reserving};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -220,7 +220,7 @@ fn ask(draft: &mut Draft<'_>, index: PodIndex, to: Needs) -> Next {
         return Next::Restart;
     }
     let wanted = amount.to_string();
-    amounts::reserve_more(draft, index, offer, placement, amount);
+    reserving::reserve_more(draft, index, offer, placement, amount);
     amounts::set_resize(draft, index, Some(resize(ResizeStage::Asked(now))));
     Next::Wait(WaitingReason::Growing { hostname, wanted })
 }

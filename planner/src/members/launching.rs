@@ -15,7 +15,7 @@ use crate::model::record::{
 };
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
-use crate::places::{amounts, lent_memory};
+use crate::places::{amounts, lent_memory, reserving, surplus, volume_size};
 use crate::turn::draft::{Draft, DraftAccept};
 use crate::words::{Cause, WaitingReason};
 
@@ -38,7 +38,8 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
         match own_resources(draft, index, Placement::needs_of_next_launch) {
             Some((offer_id, _)) => {
                 let is_reserved_now = draft.accepts.contains_key(&index);
-                if is_reserved_now || !amounts::resize_volume(draft, index, &offer_id) {
+                if is_reserved_now || !volume_size::resize_volume(draft, index, &offer_id)
+                {
                     launch(draft, index, offer_id);
                 }
             }
@@ -65,7 +66,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                         _ => WaitingReason::OwnResourcesNotOffered { hostname },
                     };
                     draft.wait(index, reason);
-                    amounts::reserve_again(draft, index);
+                    reserving::reserve_again(draft, index);
                 }
             }
         }
@@ -86,7 +87,7 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: PodIndex) -> bool {
         && seat.membership.enrolled().is_some()
         && !seat.runs()
         && !draft.accept_in_flight(index)
-        && !amounts::is_asked(seat)
+        && !reserving::is_asked(seat)
         && plan_order::obstacle_to_launch(&draft.record, index).is_none()
 }
 
@@ -172,7 +173,7 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
     amounts::take_up(draft, index);
     let last = draft.seat(index).launch.as_ref();
     if last.is_some_and(|last| last.lent_mem > lent_mem) {
-        amounts::set_over(draft, index, Some(draft.now()));
+        surplus::set_over(draft, index, Some(draft.now()));
     }
     let Some(mut placement) = draft.seat(index).placement.clone() else {
         return;

@@ -11,7 +11,7 @@ use etcd_launch::PodIndex;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{Bundle, Megabytes, OfferId};
 use crate::model::record::{EndKind, Seat};
-use crate::places::amounts;
+use crate::places::{reserving, surplus};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -50,9 +50,9 @@ pub(crate) fn lend(
     }
     let (hostname, wanted) = (placement.hostname.clone(), lacking.to_string());
     draft.wait(index, WaitingReason::Growing { hostname, wanted });
-    amounts::reserve_more(draft, index, offer, placement, lacking);
+    reserving::reserve_more(draft, index, offer, placement, lacking);
     let now = draft.now();
-    amounts::set_over(draft, index, Some(now));
+    surplus::set_over(draft, index, Some(now));
     // Mesos may drop the reservation, and offer the same again at once.
     draft.seat_mut(index).failures.retry_at = Some(now.plus(ASK_AGAIN_AFTER));
     None

@@ -25,7 +25,7 @@ use crate::model::{Model, refusal};
 use crate::places::constraints::Spot;
 use crate::places::{constraints, earlier_service, offers_refused};
 use crate::turn::decision::OfferOutcome;
-use crate::turn::draft::{Draft, DraftAccept};
+use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 use choice::Choice;
 pub(crate) use elsewhere::{could_move, could_stay, may_be_elsewhere};
@@ -315,15 +315,10 @@ fn take(draft: &mut Draft<'_>, offer: &Offer, disk: Option<Disk>, index: PodInde
     let seat = draft.seat_mut(index);
     seat.generation = seat.generation.next();
     seat.placement = Some(placement.clone());
-    draft.accepts.insert(
+    let reserve = Operation::Reserve(placement.clone());
+    draft.accept(
         index,
-        DraftAccept {
-            offer_id: offer.id.clone(),
-            agent_id: offer.agent_id.clone(),
-            operations: vec![
-                Operation::Reserve(placement.clone()),
-                Operation::CreateVolume(placement),
-            ],
-        },
+        offer,
+        vec![reserve, Operation::CreateVolume(placement)],
     );
 }

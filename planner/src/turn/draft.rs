@@ -161,6 +161,24 @@ impl<'m> Draft<'m> {
             .filter_map(|accept| self.model.observed.offers.get(&accept.offer_id))
     }
 
+    /// Uses an offer for these operations.
+    pub(crate) fn accept(
+        &mut self,
+        index: PodIndex,
+        offer: &Offer,
+        operations: Vec<Operation>,
+    ) {
+        let (offer_id, agent_id) = (offer.id.clone(), offer.agent_id.clone());
+        self.accepts.insert(
+            index,
+            DraftAccept {
+                offer_id,
+                agent_id,
+                operations,
+            },
+        );
+    }
+
     /// Whether an ACCEPT for the pod has no result yet.
     pub(crate) fn accept_in_flight(&self, index: PodIndex) -> bool {
         self.model.is_in_flight(

@@ -1,0 +1,165 @@
+//! Reserves more for a place, and finds out from offers whether that has worked.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use crate::model::effect::Operation;
+use crate::model::observed::RoomSeen;
+use crate::model::offer::{Bundle, Offer};
+use crate::model::record::{Placement, Resize, ResizeStage, Seat};
+use crate::model::time::Timestamp;
+use crate::places::amounts::{
+    NOT_RESERVED_AFTER, extra, lacking, refuse, set_resize, wanted,
+};
+use crate::turn::draft::Draft;
+use crate::words::{Cause, WaitingReason};
+
+/// The same for an agent that makes no offers at all.
+const SILENT_AFTER: Duration = Duration::from_secs(60);
+
+/// Reserves more for a place, from an offer of its agent.
+pub(crate) fn reserve_more(
+    draft: &mut Draft<'_>,
+    index: PodIndex,
+    offer: &Offer,
+    placement: Placement,
+    amount: Bundle,
+) {
+    let more = Operation::ReserveMore {
+        id: placement.grow_operation(draft.now()),
+        placement: Box::new(placement),
+        amount,
+    };
+    draft.accept(index, offer, vec![more]);
+}
+
+/// Reserves again what a place has lost beside its volume, for example because somebody has
+/// unreserved it. An executor that ends gives back its part later, so this must have lasted.
+pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: PodIndex) {
+    let now = draft.now();
+    let lasts = draft.volume_seen(index).is_some_and(|seen| {
+        seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
+    });
+    let Some(placement) = draft.seat(index).placement.clone().filter(|_| lasts) else {
+        return;
+    };
+    let offers = draft.untaken_offers();
+    let found = offers.into_iter().find_map(|offer| {
+        let seen = RoomSeen::of(offer, &placement).filter(|seen| seen.has_volume)?;
+        let lacking = placement.amounts().without(&seen.reserved);
+        (!lacking.is_empty() && seen.free.covers(&lacking)).then_some((offer, lacking))
+    });
+    let Some((offer, amount)) = found else {
+        return;
+    };
+    reserve_more(draft, index, offer, placement, amount);
+    // If it is refused, there is another attempt after the same time.
+    draft.see_volume(index, None);
+}
+
+/// Whether a launch has to wait for the result of a reservation.
+pub(crate) fn is_asked(seat: &Seat) -> bool {
+    let resize = seat.placement.as_ref().and_then(|at| at.resize.as_ref());
+    resize.is_some_and(|resize| matches!(resize.stage, ResizeStage::Asked(_)))
+}
+
+/// Notes in offers whether requested amounts were reserved. Drops requests that are no
+/// longer wanted.
+pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
+    for index in draft.seat_names() {
+        let seat = draft.seat(index);
+        let wanted = wanted(draft.model, seat);
+        let Some(resize) = seat.placement.as_ref().and_then(|at| at.resize.clone())
+        else {
+            continue;
+        };
+        if resize.stage == ResizeStage::AtNextLaunch {
+            continue;
+        }
+        if wanted != Some(resize.to) {
+            set_resize(draft, index, None);
+        } else if let ResizeStage::Asked(asked) = resize.stage
+            && !draft.accept_in_flight(index)
+        {
+            look_for_one(draft, index, &resize, asked);
+        } else if let ResizeStage::Refused { until, .. } = resize.stage
+            && until > draft.now()
+        {
+            draft.wake_at(until);
+        }
+    }
+}
+
+fn look_for_one(
+    draft: &mut Draft<'_>,
+    index: PodIndex,
+    resize: &Resize,
+    asked: Timestamp,
+) {
+    let seat = draft.seat(index);
+    let Some(placement) = &seat.placement else {
+        return;
+    };
+    let lacking = lacking(placement, &resize.to);
+    let mut newest = None;
+    for offer in draft.untaken_offers() {
+        let Some(seen) = RoomSeen::of(offer, placement) else {
+            continue;
+        };
+        if extra(seat, &seen.reserved, seen.has_volume).covers(&lacking) {
+            let resize = Resize {
+                stage: ResizeStage::Reserved,
+                missing_since: None,
+                ..resize.clone()
+            };
+            set_resize(draft, index, Some(resize));
+            return;
+        }
+        // While a task is ending, offers show only a part of its place.
+        let says_all = seat.runs() || seen.has_volume;
+        if says_all && offer.received > asked {
+            newest = newest.max(Some(offer.received));
+        }
+    }
+    let missing_since = resize.missing_since.or(newest);
+    if resize.missing_since != missing_since {
+        let resize = Resize {
+            missing_since,
+            ..resize.clone()
+        };
+        set_resize(draft, index, Some(resize));
+    }
+    if let (Some(since), Some(newest)) = (missing_since, newest)
+        && newest.since(since) >= NOT_RESERVED_AFTER
+    {
+        let session = draft.model.session();
+        if session.is_some_and(|session| asked < session.since) {
+            // The scheduler may have crashed before the request reached Mesos, so it is
+            // sent again.
+            set_resize(draft, index, None);
+        } else {
+            refuse(draft, index, Cause::NotReserved);
+        }
+    } else if draft.now().since(asked) >= SILENT_AFTER {
+        refuse(draft, index, Cause::ReservedNotOffered);
+    } else {
+        draft.wake_at(asked.plus(SILENT_AFTER));
+    }
+}
+
+/// Whether offers of the pod's agent are needed to see its free or reserved resources.
+pub(crate) fn looks_for_room(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let says_so = matches!(
+        draft.waiting.get(&index),
+        Some(
+            WaitingReason::NoRoomToGrow { .. }
+                | WaitingReason::NoPlaceToMove { .. }
+                | WaitingReason::LookingElsewhere { .. }
+                | WaitingReason::NoAgentLeft { .. }
+                | WaitingReason::RoomUnknown { .. }
+                | WaitingReason::Growing { .. }
+        )
+    );
+    says_so || is_asked(draft.seat(index))
+}

@@ -1,0 +1,94 @@
+//! Gives back what is reserved for a place and not used.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use crate::model::effect::Operation;
+use crate::model::observed::TaskState;
+use crate::model::offer::Offer;
+use crate::model::record::ResizeStage;
+use crate::model::time::Timestamp;
+use crate::places::amounts::has_ended;
+use crate::turn::draft::Draft;
+
+/// How long to look for a surplus in offers before giving up.
+const LOOK_FOR_SURPLUS: Duration = Duration::from_secs(300);
+
+/// Gives back resources that are reserved for members but not used. While a task runs,
+/// offers show exactly those.
+pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
+    for index in draft.seat_names() {
+        let Some(since) = runs_as_recorded_since(draft, index) else {
+            continue;
+        };
+        let Some(placement) = draft.seat(index).placement.clone() else {
+            continue;
+        };
+        let offers = draft.untaken_offers();
+        let mut could_show: Vec<&Offer> = offers
+            .into_iter()
+            .filter(|offer| placement.would_be_in(offer) && offer.received > since)
+            .collect();
+        could_show.retain(|offer| {
+            let reserved = offer.reserved.get(&placement.reservation_id);
+            reserved.is_none_or(|reserved| {
+                reserved.volumes.is_empty() && !has_ended(&placement, &reserved.resources)
+            })
+        });
+        let over = could_show.iter().find_map(|offer| {
+            let reserved = offer.reserved.get(&placement.reservation_id)?;
+            Some((*offer, reserved.resources.clone()))
+        });
+        let now = draft.now();
+        if let Some((offer, amount)) = over {
+            let less = Operation::UnreserveSurplus {
+                id: placement.shrink_operation(now),
+                placement: Box::new(placement),
+                amount,
+            };
+            draft.accept(index, offer, vec![less]);
+            set_over(draft, index, Some(now));
+        } else if let Some(over_since) = placement.over_since {
+            // While etcd crashes, offers do not show it.
+            let looked_since = over_since.max(since);
+            let newest = could_show.iter().map(|offer| offer.received).max();
+            let is_gone = newest.is_some_and(|newest| newest > looked_since);
+            if is_gone || now.since(looked_since) >= LOOK_FOR_SURPLUS {
+                set_over(draft, index, None);
+            } else {
+                draft.wake_at(looked_since.plus(LOOK_FOR_SURPLUS));
+            }
+        }
+    }
+}
+
+pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Timestamp>) {
+    if let Some(placement) = &mut draft.seat_mut(index).placement {
+        placement.over_since = since;
+    }
+}
+
+/// Since when a member's task is known to run with the recorded amounts, while nothing
+/// else changes its place.
+fn runs_as_recorded_since(draft: &Draft<'_>, index: PodIndex) -> Option<Timestamp> {
+    let seat = draft.seat(index);
+    let launch = seat.running()?;
+    let seen = draft.model.task(index)?;
+    let at_work = draft.accept_in_flight(index)
+        || draft.accepts.contains_key(&index)
+        || seat.wish.updating.is_some()
+        || launch.stop_asked.is_some();
+    let is_up = matches!(seen.state, TaskState::Starting | TaskState::Running);
+    let resize = seat.placement.as_ref()?.resize.as_ref();
+    let is_resized =
+        resize.is_some_and(|resize| !matches!(resize.stage, ResizeStage::Refused { .. }));
+    (is_up && !at_work && !is_resized).then(|| seen.at.max(launch.issued))
+}
+
+/// Whether offers are needed to give back a surplus.
+pub(crate) fn looks_for_surplus(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let placement = draft.seat(index).placement.as_ref();
+    placement.is_some_and(|placement| placement.over_since.is_some())
+        && runs_as_recorded_since(draft, index).is_some()
+}

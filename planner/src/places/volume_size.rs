@@ -1,0 +1,82 @@
+//! Resizes a volume between two launches.
+
+use etcd_launch::PodIndex;
+
+use crate::model::effect::Operation;
+use crate::model::offer::{Bundle, Megabytes, OfferId};
+use crate::model::record::Placement;
+use crate::model::target::Needs;
+use crate::places::amounts::{NOT_RESERVED_AFTER, note_missing};
+use crate::turn::draft::Draft;
+use crate::words::{Cause, WaitingReason};
+
+/// Resizes the volume to the size for the next launch. Mesos resizes a volume only while
+/// no task uses it, and in a separate ACCEPT. Returns false if nothing has to be resized.
+pub(crate) fn resize_volume(
+    draft: &mut Draft<'_>,
+    index: PodIndex,
+    offer_id: &OfferId,
+) -> bool {
+    let offer = draft.model.observed.offers.get(offer_id);
+    let placement = draft.seat(index).placement.clone();
+    let (Some(offer), Some(placement)) = (offer, placement) else {
+        return false;
+    };
+    let reserved = offer.reserved.get(&placement.reservation_id);
+    let size = reserved.and_then(|it| it.volumes.get(&placement.volume_id).copied());
+    let (Some(reserved), Some(size)) = (reserved, size) else {
+        return false;
+    };
+    let to = placement.needs_of_next_launch();
+    if !draft.model.resizes_volume(&placement) || size == to.volume {
+        return false;
+    }
+    let (now, by) = (draft.now(), Megabytes(size.0.abs_diff(to.volume.0)));
+    let addition = placement.of_volumes_disk(by);
+    let is_there = reserved.resources.covers(&Bundle {
+        disk: Megabytes(to.executor_disk.0 + addition.disk.0),
+        ..addition
+    });
+    let was_tried = placement.resize.as_ref().and_then(|it| it.missing_since);
+    if !placement.next_launch_resizes() {
+        // An earlier attempt was given up, but succeeded later.
+        if let Some(placement) = &mut draft.seat_mut(index).placement {
+            placement.needs.volume = size;
+        }
+        return false;
+    }
+    let is_late =
+        was_tried.is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
+    let hostname = placement.hostname.clone();
+    let reason = WaitingReason::ResizingVolume {
+        hostname,
+        to: to.volume,
+    };
+    draft.wait(index, reason);
+    if is_late || to.volume > size && !is_there {
+        note_missing(draft, index, offer.received);
+        if is_late {
+            // Another attempt would also stop the member without success.
+            let (target, why) = (&draft.model.target_id, Cause::NotResized(to.volume));
+            draft.seat_mut(index).keep_back(target, why.into(), true);
+        }
+        return true;
+    }
+    let place = draft.seat_mut(index).placement.as_mut();
+    if let Some(resize) = place.and_then(|place| place.resize.as_mut()) {
+        resize.missing_since.get_or_insert(offer.received);
+    }
+    let operation = Operation::ResizeVolume {
+        id: placement.resize_operation(now),
+        placement: Box::new(Placement {
+            needs: Needs {
+                volume: size,
+                ..placement.needs
+            },
+            ..placement.clone()
+        }),
+        to: to.volume,
+    };
+    draft.accept(index, offer, vec![operation]);
+    true
+}
