@@ -12,6 +12,9 @@
 
 #![forbid(unsafe_code)]
 
+#[macro_use]
+pub mod words;
+
 mod apply;
 pub mod changes;
 pub mod commands;
@@ -26,7 +29,6 @@ mod plan;
 mod procedure;
 pub mod turn;
 pub mod view;
-pub mod words;
 
 pub use commands::plan_commands;
 pub use health::{alarms, quorum};

@@ -1,4 +1,24 @@
 //! Why something waits. Nothing waits without one of these.
+//!
+//! A sentence that only one place says is written there, with `waits!` or `cause!`. Those here are said
+//! in several places, or the code asks for them. The scheduler's `sentences.txt` lists all.
+
+/// A [`WaitingReason`]: its code, then its sentence as for `format!`.
+macro_rules! waits {
+    ($code:ident, $($text:tt)+) => {
+        $crate::words::WaitingReason::Said {
+            code: stringify!($code),
+            text: format!($($text)+),
+        }
+    };
+}
+
+/// A [`Cause`], as for `format!`.
+macro_rules! cause {
+    ($($text:tt)+) => {
+        $crate::words::Cause::Said(format!($($text)+))
+    };
+}
 
 mod cause;
 mod offers_refused;
@@ -6,11 +26,11 @@ mod quorum_cost;
 
 use std::collections::BTreeMap;
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::PodIndex;
 use thiserror::Error;
 
 use crate::model::adoption::NotAdopted;
-use crate::model::offer::{Hostname, Megabytes};
+use crate::model::offer::Hostname;
 use crate::model::overrides::{Interruption, PlanName, PlanPart};
 use crate::model::refusal::{self, OfferRefusal};
 use crate::model::time::Timestamp;
@@ -23,17 +43,13 @@ pub use quorum_cost::{StopWouldCostQuorum, WouldLoseQuorum};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum WaitingReason {
+    #[error("{text}")]
+    Said { code: &'static str, text: String },
     // Mesos and its offers.
-    #[error("not connected to a Mesos master: {why}")]
-    NotConnected { why: String },
     #[error("{why}. The members keep running, and nothing is started or stopped")]
     NoStore { why: String },
     #[error("waiting for Mesos to report the task's status")]
     Reconciling,
-    #[error(
-        "finding out which volumes have the newest data. The members with it start first"
-    )]
-    ComparingVolumes,
     #[error("{}{why}", earlier_service(why))]
     NotAdopted { why: NotAdopted },
     #[error("waiting for an offer: no agent has offered resources yet")]
@@ -46,11 +62,6 @@ pub enum WaitingReason {
     AgentsNotListed,
     #[error("{} received; waiting briefly for more", counted(.offers, "offer"))]
     CollectingOffers { offers: usize },
-    #[error(
-        "an earlier service of this name has reservations on {hosts}. Start with its state \
-         store. If its data is not needed, set service.new_cluster"
-    )]
-    EarlierService { hosts: String },
     #[error("the service is being uninstalled{}", uninstalling(.hosts, .lost))]
     Uninstalling {
         hosts: Vec<Hostname>,
@@ -69,17 +80,10 @@ pub enum WaitingReason {
     },
     #[error("no offer is suitable{}", .0.after(": "))]
     OffersRefused(OffersRefused),
-    #[error("waiting for agent {hostname} to confirm the reservation")]
-    PlacementUnconfirmed { hostname: Hostname },
     #[error("waiting for agent {hostname} to offer the pod's reserved resources")]
     OwnResourcesNotOffered { hostname: Hostname },
     #[error("agent {hostname} is unreachable. Its etcd may still run")]
     AgentUnreachable { hostname: Hostname },
-    #[error(
-        "Mesos has drained agent {hostname}. The member starts there again when the agent is active \
-         again"
-    )]
-    AgentDrained { hostname: Hostname },
     #[error(
         "agent {hostname} is deactivated in Mesos, and makes no offers. A member can start there when \
          it is active again"
@@ -99,21 +103,7 @@ pub enum WaitingReason {
     EarlierStep { pod: PodIndex },
     #[error("waiting for approval. Continue with `{}`", .part.resume_command())]
     AwaitsApproval { part: PlanPart },
-    #[error(
-        "checking backup {backup} and saving the present data. Nothing has stopped yet"
-    )]
-    PreparingRestore { backup: String },
 
-    #[error(
-        "clients can use http and https now. When all clients use {to}, run \
-         `plan resume switch-tls`"
-    )]
-    ClientsSwitch { to: &'static str },
-    #[error(
-        "clients need the output of `tls authority`, and new certificates if they have some. \
-         When all clients are ready, run `plan resume rotate-ca`"
-    )]
-    ClientsRenew,
     #[error("the member gets no certificates: {why}")]
     NoCertificates { why: String },
 
@@ -130,26 +120,16 @@ pub enum WaitingReason {
         healthy_without: usize,
         voters: usize,
     },
-    #[error("moving leadership to member {to}")]
-    MovingLeader { to: MemberId },
     #[error("waiting for an agent for {}: all founding members start together", listed(.pods))]
     OtherFounders { pods: Vec<PodIndex> },
 
     // New options.
-    #[error("the new options need another agent, and the member cannot move: {why}")]
-    CannotMove { why: String },
     #[error("{}", trial(.not_had.as_deref()))]
     TryingOptions { not_had: Option<String> },
     #[error("the update failed: {why}. {}", advice(.went_back))]
     UpdateFailed { why: String, went_back: bool },
-    #[error("the update stopped at {pod}: {why}")]
-    UpdateStopped { pod: PodIndex, why: String },
     #[error("before the upgrade: {why}")]
     BeforeAnotherEtcd { why: Cause },
-    #[error("the member cannot get the wanted etcd: {why}")]
-    EtcdRefused { why: String },
-    #[error("the member's programs cannot be fetched: {why}")]
-    ProgramMissing { why: String },
 
     // Other sizes.
     #[error(
@@ -177,10 +157,6 @@ pub enum WaitingReason {
     RoomUnknown { hostname: Hostname },
     #[error("reserving {wanted} more on agent {hostname}")]
     Growing { hostname: Hostname, wanted: String },
-    #[error("waiting for agent {hostname} to resize the volume to {to}")]
-    ResizingVolume { hostname: Hostname, to: Megabytes },
-    #[error("agent {hostname} did not reserve more resources, and is asked again: {why}")]
-    GrowthRefused { hostname: Hostname, why: String },
 
     // Another member in its place.
     #[error(
@@ -198,17 +174,8 @@ pub enum WaitingReason {
     NoAgentLeft { hostname: Option<Hostname> },
     #[error("{why}")]
     MembershipUnsettled { why: Cause },
-    #[error("removing the lost member from the cluster: {why}")]
-    RemovingLostMember { why: String },
     #[error("the lost member cannot be removed yet: {why}")]
     RemovalBlocked { why: Cause },
-    #[error("learner, {behind} log entries behind the leader")]
-    LearnerCatchingUp { behind: u64 },
-    #[error(
-        "left the cluster. Its volume on {hostname} is kept until you run \
-         `plan resume decommission`"
-    )]
-    VolumeKept { hostname: Hostname },
 
     // Its own task.
     #[error("starting: {phase}")]
@@ -223,8 +190,6 @@ pub enum WaitingReason {
         failures: u32,
         last: String,
     },
-    #[error("{why}. Run `update start --set node.mem={enough}`")]
-    TooLittleMemory { why: String, enough: u64 },
     #[error("data behind the cluster: reset or replace the pod (failed {}: {why})", times(.failures))]
     DataBehind { why: String, failures: u32 },
     #[error("data damaged: reset or replace the pod (failed {}: {why})", times(.failures))]
@@ -235,12 +200,6 @@ pub enum WaitingReason {
     AbandoningBirth { why: String },
     #[error("no quorum: {what}")]
     NoQuorum { what: String },
-    #[error(
-        "clients are served, but etcd's users are on and refuse the scheduler. It repairs, changes and \
-         saves nothing. Run `etcdctl --user root auth disable`. If clients need users, set \
-         etcd.auth_enabled after that"
-    )]
-    UsersAreOn,
     #[error("{}", shut_out(*.is_served, .members))]
     ShutOut { is_served: bool, members: String },
     #[error("{why}")]
@@ -255,26 +214,21 @@ impl WaitingReason {
     /// A short fixed name, for metrics and JSON.
     pub fn code(&self) -> &'static str {
         match self {
-            WaitingReason::NotConnected { .. } => "not_connected",
+            WaitingReason::Said { code, .. } => code,
             WaitingReason::NoStore { .. } => "no_store",
             WaitingReason::Reconciling => "reconciling",
-            WaitingReason::ComparingVolumes => "comparing_volumes",
             WaitingReason::NotAdopted { .. } => "not_adopted",
             WaitingReason::NoOffer { .. } => "no_offer",
             WaitingReason::AgentsNotListed => "agents_not_listed",
             WaitingReason::CollectingOffers { .. } => "collecting_offers",
-            WaitingReason::EarlierService { .. } => "earlier_service",
             WaitingReason::Uninstalling { .. } => "uninstalling",
             WaitingReason::Uninstalled { .. } => "uninstalled",
             WaitingReason::CannotBePlaced { .. } => "cannot_be_placed",
             WaitingReason::OffersRefused(_) => "no_suitable_offer",
-            WaitingReason::PlacementUnconfirmed { .. } => "placement_unconfirmed",
             WaitingReason::OwnResourcesNotOffered { .. } => "own_resources_not_offered",
             WaitingReason::Interrupted { .. } => "interrupted",
             WaitingReason::Paused { .. } => "paused",
             WaitingReason::WaitingForOthers { .. } => "others_not_well",
-            WaitingReason::PreparingRestore { .. } => "preparing_restore",
-            WaitingReason::CannotMove { .. } => "cannot_move",
             WaitingReason::TryingOptions { .. } => "trying_options",
             WaitingReason::NoRoomToGrow { .. } => "no_room_to_grow",
             WaitingReason::NoPlaceToMove { .. } => "no_place_to_move",
@@ -282,44 +236,30 @@ impl WaitingReason {
             WaitingReason::NoAgentLeft { .. } => "no_agent_left",
             WaitingReason::RoomUnknown { .. } => "room_unknown",
             WaitingReason::Growing { .. } => "growing",
-            WaitingReason::ResizingVolume { .. } => "resizing_volume",
-            WaitingReason::GrowthRefused { .. } => "growth_refused",
             WaitingReason::UpdateFailed { .. } => "update_failed",
-            WaitingReason::UpdateStopped { .. } => "update_stopped",
-            WaitingReason::VolumeKept { .. } => "volume_kept",
             WaitingReason::NotStarted { .. } => "not_started",
             WaitingReason::EarlierStep { .. } => "earlier_step",
             WaitingReason::AwaitsApproval { .. } => "awaits_approval",
-            WaitingReason::ClientsSwitch { .. } => "clients_switch",
-            WaitingReason::ClientsRenew => "clients_renew",
             WaitingReason::NoCertificates { .. } => "no_certificates",
             WaitingReason::OtherFounders { .. } => "other_founders",
             WaitingReason::BackOff { .. } => "back_off",
-            WaitingReason::TooLittleMemory { .. } => "too_little_memory",
             WaitingReason::DataBehind { .. } => "data_behind",
             WaitingReason::DataDamaged { .. } => "data_damaged",
             WaitingReason::DataDiffers { .. } => "data_differs",
             WaitingReason::BeforeAnotherEtcd { .. } => "before_another_etcd",
-            WaitingReason::EtcdRefused { .. } => "etcd_refused",
-            WaitingReason::ProgramMissing { .. } => "program_missing",
             WaitingReason::Launching { .. } => "launching",
             WaitingReason::NoQuorum { .. } => "no_quorum",
-            WaitingReason::UsersAreOn => "users_are_on",
             WaitingReason::ShutOut { .. } => "shut_out",
             WaitingReason::NotHealthy { .. } => "not_healthy",
             WaitingReason::AgentUnreachable { .. } => "agent_unreachable",
-            WaitingReason::AgentDrained { .. } => "agent_drained",
             WaitingReason::AgentDeactivated { .. } => "agent_deactivated",
             WaitingReason::StopWouldCostQuorum { .. } => "stop_would_cost_quorum",
             WaitingReason::OneAtATime { .. } => "one_at_a_time",
             WaitingReason::Maintenance { .. } => "maintenance",
             WaitingReason::NoSpace { .. } => "no_space",
             WaitingReason::Stopping => "stopping",
-            WaitingReason::MovingLeader { .. } => "moving_leader",
             WaitingReason::AbandoningBirth { .. } => "abandoning_birth",
-            WaitingReason::RemovingLostMember { .. } => "removing_lost_member",
             WaitingReason::RemovalBlocked { .. } => "removal_blocked",
-            WaitingReason::LearnerCatchingUp { .. } => "learner_catching_up",
             WaitingReason::MembershipUnsettled { .. } => "membership_unsettled",
         }
     }

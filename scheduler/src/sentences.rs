@@ -6,7 +6,7 @@ use std::mem::discriminant;
 use std::path::Path;
 
 use etcd_api::What;
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::PodIndex;
 use etcd_planner::WaitingReason;
 use etcd_planner::adoption::NotAdopted;
 use etcd_planner::changes::agents::{AgentRefusal, HostNeeded};
@@ -112,7 +112,7 @@ fn offers_refused() -> OffersRefused {
         kept(true),
     ];
     let ports = causes.map(|cause| ((2379, cause), vec![host()]));
-    let failed = Cause::ReservationNotGranted.into();
+    let failed = text("the reservation was not granted");
     OffersRefused {
         ports: ports.into(),
         failed: [(failed, vec![host()])].into(),
@@ -133,16 +133,12 @@ fn reasons() -> Vec<WaitingReason> {
     let lacking = || text("412 MB of memory");
     let wanted = || text("512 MB of memory");
     vec![
-        R::NotConnected {
-            why: text("connection refused"),
-        },
         R::NoStore {
             why: text(
                 "cannot reach the state store zk://10.0.0.1:2181/dcos-service-etcd",
             ),
         },
         R::Reconciling,
-        R::ComparingVolumes,
         not_adopted(N::HasScheduler(FrameworkId(text("5050-0001")))),
         not_adopted(N::SeveralFrameworks(text("5050-0001, 5050-0002"))),
         not_adopted(N::AgentsAway(text("10.0.0.3"))),
@@ -166,9 +162,6 @@ fn reasons() -> Vec<WaitingReason> {
         R::AgentsNotListed,
         R::CollectingOffers { offers: 1 },
         R::CollectingOffers { offers: 3 },
-        R::EarlierService {
-            hosts: text("10.0.0.3, 10.0.0.4"),
-        },
         R::Uninstalling {
             hosts: vec![host()],
             lost: Vec::new(),
@@ -192,10 +185,8 @@ fn reasons() -> Vec<WaitingReason> {
             ..OffersRefused::default()
         }),
         R::OffersRefused(offers_refused()),
-        R::PlacementUnconfirmed { hostname: host() },
         R::OwnResourcesNotOffered { hostname: host() },
         R::AgentUnreachable { hostname: host() },
-        R::AgentDrained { hostname: host() },
         R::AgentDeactivated { hostname: host() },
         R::Interrupted {
             part: PlanPart::plan(PlanName::Recovery),
@@ -207,8 +198,6 @@ fn reasons() -> Vec<WaitingReason> {
         },
         R::EarlierStep { pod: ONE },
         R::AwaitsApproval { part: update },
-        R::ClientsSwitch { to: "https" },
-        R::ClientsRenew,
         R::NoCertificates {
             why: text("the clocks of the agent and of the scheduler differ by 40 days"),
         },
@@ -220,15 +209,8 @@ fn reasons() -> Vec<WaitingReason> {
             healthy_without: 1,
             voters: 3,
         },
-        R::MovingLeader { to: MemberId(0xb1) },
         R::OtherFounders {
             pods: vec![ONE, PodIndex(2)],
-        },
-        R::PreparingRestore {
-            backup: text("20261219-180000"),
-        },
-        R::CannotMove {
-            why: text("the pod has the only voter"),
         },
         R::TryingOptions { not_had: None },
         R::TryingOptions {
@@ -242,18 +224,8 @@ fn reasons() -> Vec<WaitingReason> {
             why: text("etcd ended 3 times in a row"),
             went_back: false,
         },
-        R::UpdateStopped {
-            pod: ONE,
-            why: text("etcd ended 3 times in a row"),
-        },
         R::BeforeAnotherEtcd {
             why: Cause::TakingSnapshot,
-        },
-        R::EtcdRefused {
-            why: text("etcd goes up one minor version at a time"),
-        },
-        R::ProgramMissing {
-            why: text("the copy of etcd 3.5.30 is gone"),
         },
         R::NoRoomToGrow {
             pod: ONE,
@@ -272,14 +244,6 @@ fn reasons() -> Vec<WaitingReason> {
             hostname: host(),
             wanted: wanted(),
         },
-        R::ResizingVolume {
-            hostname: host(),
-            to: Megabytes(6000),
-        },
-        R::GrowthRefused {
-            hostname: host(),
-            why: Cause::NotReserved.into(),
-        },
         R::LookingElsewhere {
             until: NOW,
             refusals: OffersRefused::default(),
@@ -289,26 +253,17 @@ fn reasons() -> Vec<WaitingReason> {
         },
         R::NoAgentLeft { hostname: None },
         R::MembershipUnsettled {
-            why: Cause::HealthyTooShort(ONE),
-        },
-        R::RemovingLostMember {
-            why: Cause::VolumeGone.into(),
+            why: Cause::Said(text("waiting until etcd-1 has been healthy for 5 s")),
         },
         R::RemovalBlocked {
             why: Cause::FoundersForm,
         },
-        R::LearnerCatchingUp { behind: 12_000 },
-        R::VolumeKept { hostname: host() },
         R::Launching {
             phase: text("preparing"),
         },
         R::Stopping,
         R::NotHealthy {
-            why: Cause::CatchingUp.into(),
-        },
-        R::TooLittleMemory {
-            why: text("killed by its memory limit (288 MB)"),
-            enough: 512,
+            why: text("the member is catching up with the leader"),
         },
         R::BackOff {
             until: NOW,
@@ -329,7 +284,6 @@ fn reasons() -> Vec<WaitingReason> {
         R::NoQuorum {
             what: text("1 of 3 voters are up, and 2 are needed"),
         },
-        R::UsersAreOn,
         R::ShutOut {
             is_served: true,
             members: text("etcd-0 (no route to host)"),
@@ -339,7 +293,10 @@ fn reasons() -> Vec<WaitingReason> {
             members: text("etcd-0 (no route to host)"),
         },
         R::DataDiffers {
-            why: Cause::AllDiffer(7),
+            why: Cause::Said(text(
+                "the members' data differs at revision 7, and no majority agrees. Stop \
+                 writing, and decide whose data is right",
+            )),
         },
         R::Maintenance {
             what: Cause::Compacting,
@@ -352,130 +309,24 @@ fn reasons() -> Vec<WaitingReason> {
 
 fn causes() -> Vec<Cause> {
     use Cause as C;
-    let member = MemberId(0xb1);
     vec![
         C::NotHealthy(ONE),
-        C::HealthyTooShort(ONE),
         C::Unproved(ONE),
-        C::UpdateNotHealthy(ONE),
         C::NotVoter(ONE),
         C::NotAsked(ONE),
-        C::Lagging {
-            pod: ONE,
-            entries: 12_000,
-        },
         C::Silent(text("connection refused")),
-        C::WantsUser,
-        C::FilesUsedUp(1024),
-        C::NoLeader,
-        C::IsLearner,
-        C::CatchingUp,
         C::Paused(ONE),
-        C::Updating(ONE),
         C::Restarting(ONE),
         C::JoiningOrLeaving(ONE),
         C::Leaving(ONE),
-        C::Defragmenting(ONE),
-        C::NotBackFromDefragmentation(ONE),
-        C::JustDefragmented(ONE),
         C::LastReplacement,
-        C::MembersChanging,
         C::ChangeNotShown,
-        C::ChangeRefused(text("unhealthy cluster")),
         C::NoMemberList,
-        C::AddingLearner,
-        C::UsersOff,
-        C::ChangingPeerUrl(text("https://10.0.0.2:2380")),
-        C::LearnerUnconfirmed(ONE),
-        C::NewMemberJoins,
-        C::SuccessorJoins(ONE),
-        C::TooFewToRemove {
-            healthy: 1,
-            voters: 3,
-        },
-        C::IdsUnknown(text("a peer URL is wrong")),
         C::FoundersForm,
-        C::AddedByHand {
-            member,
-            urls: text("http://10.0.0.9:2380"),
-        },
-        C::LearnerLeft(member),
-        C::CorruptMember(member),
-        C::AlarmRaised {
-            kind: text("NOSPACE"),
-            member,
-        },
-        C::VersionsDiffer(text("3.5.29 and 3.5.30")),
         C::TakingSnapshot,
-        C::SnapshotFailed(text("no space left on device")),
-        C::DataVersionUnknown(ONE),
-        C::DataNotConverted {
-            pod: ONE,
-            minor: text("3.5"),
-        },
-        C::DataTooNew {
-            pod: ONE,
-            data: text("3.6"),
-            minor: text("3.5"),
-        },
         C::AskingEtcd(text("enable the downgrade to 3.5")),
-        C::EtcdDeclined {
-            question: text("enable the downgrade to 3.5"),
-            why: text("no quorum"),
-        },
-        C::FormsFirst {
-            own: text("3.6"),
-            to: text("3.5"),
-        },
         C::Compacting,
-        C::CompactionFailed(text("no quorum")),
-        C::DefragmentingDatabase(900),
-        C::DefragmentationFailed {
-            pod: ONE,
-            why: text("no answer in time"),
-        },
-        C::DiskTooFull {
-            free: 120,
-            needed: 162,
-        },
-        C::CheckingSize,
-        C::LiveData(text("etcd-1 uses 2048 MB of 2048 MB (2000 MB live)")),
-        C::OutgrownQuota {
-            pod: ONE,
-            size: 2000,
-            quota: 1024,
-        },
-        C::UnknownCorruption,
-        C::CorruptUntilOthersAgree,
-        C::CorruptAndStuck(text("the pod is paused")),
-        C::FewDiffer {
-            fewer: text("etcd-1"),
-            most: text("etcd-0 and etcd-2"),
-            revision: 7,
-        },
-        C::AllDiffer(7),
-        C::TrialRefused(text("no such heartbeat")),
-        C::TooSlow(600),
-        C::Crashes {
-            crashes: 3,
-            exit: text("exited with code 3"),
-        },
-        C::Fails {
-            failures: 3,
-            last: text("TASK_FAILED"),
-        },
-        C::NotResized(Megabytes(6000)),
-        C::ReservedGone,
-        C::NotReserved,
-        C::ReservedNotOffered,
-        C::AgentGone,
-        C::AgentGoneBecause(text("TASK_GONE_BY_OPERATOR")),
-        C::ReservationNotGranted,
-        C::VolumeGone,
-        C::AgentSilent,
         C::PlaceGone,
-        C::FoundUnused,
-        C::PlaceLostWhileAdding,
         C::OldMemberStays,
     ]
 }
@@ -704,8 +555,65 @@ fn source(path: &str) -> String {
 fn check_that_all_are_here<Kind>(samples: &[Kind], written_in: &str) {
     let mut kinds: Vec<_> = samples.iter().map(discriminant).collect();
     kinds.dedup();
-    let written = source(written_in).matches("#[error(").count();
+    let source = source(written_in);
+    let written =
+        source.matches("#[error(").count() - source.matches("\n    Said").count();
     assert_eq!(kinds.len(), written, "samples of {written_in}");
+}
+
+/// The sentences of a macro of the planner, each behind its code if it has one.
+fn written_in_place(path: &Path, name: &str) -> Vec<String> {
+    if let Ok(entries) = std::fs::read_dir(path) {
+        return entries
+            .flat_map(|it| written_in_place(&it.unwrap().path(), name))
+            .collect();
+    }
+    let source = std::fs::read_to_string(path).unwrap();
+    let sentence = |call: &str| {
+        let mut parts = call.split('"');
+        let code = parts.next().unwrap().trim().replace(',', ": ");
+        let lines = parts.next().unwrap().split("\\\n").map(str::trim_start);
+        code + &lines.collect::<String>()
+    };
+    source
+        .split(&format!("{name}!("))
+        .skip(1)
+        .map(sentence)
+        .collect()
+}
+
+/// Whether a line is this sentence, with something in each pair of braces.
+fn is_example(line: &str, sentence: &str) -> bool {
+    let Some((fixed, rest)) = sentence.split_once('{') else {
+        return line == sentence;
+    };
+    let (_, rest) = rest.split_once('}').unwrap();
+    let Some(line) = line.strip_prefix(fixed) else {
+        return false;
+    };
+    (0..=line.len())
+        .filter_map(|at| line.get(at..))
+        .any(|end| is_example(end, rest))
+}
+
+/// A paragraph of the page, in its order. For a sentence that is written in place the page has
+/// examples, which stay as long as they fit.
+fn with_those_in_place(
+    samples: impl Iterator<Item = String>,
+    name: &str,
+    paragraph: usize,
+) -> Vec<String> {
+    let planner = Path::new(env!("CARGO_MANIFEST_DIR")).join("../planner/src");
+    let all: Vec<String> = samples.chain(written_in_place(&planner, name)).collect();
+    let page = source("src/sentences.txt");
+    let old = page.split("\n\n").nth(paragraph).unwrap().lines();
+    let old: Vec<&str> = old
+        .filter(|line| all.iter().any(|it| is_example(line, it)))
+        .collect();
+    let new = all
+        .iter()
+        .filter(|it| !old.iter().any(|line| is_example(line, it)));
+    old.iter().copied().map(text).chain(new.cloned()).collect()
 }
 
 fn page() -> String {
@@ -716,12 +624,16 @@ fn page() -> String {
     let parts = [
         (
             "Why a pod or the service waits",
-            reasons
-                .iter()
-                .map(|reason| format!("{}: {reason}", reason.code()))
-                .collect(),
+            with_those_in_place(
+                reasons.iter().map(|it| format!("{}: {it}", it.code())),
+                "waits",
+                1,
+            ),
         ),
-        ("Causes", causes.iter().map(Cause::to_string).collect()),
+        (
+            "Causes",
+            with_those_in_place(causes.iter().map(Cause::to_string), "cause", 3),
+        ),
         (
             "Refused commands",
             refusals().iter().map(CommandRefusal::to_string).collect(),

@@ -40,7 +40,7 @@ pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
             // Alarms of former members are cleared elsewhere.
             None if *member_id != MemberId(0) => {}
             None => {
-                let why = Cause::UnknownCorruption;
+                let why = cause!("etcd cannot say which member's data is wrong");
                 draft
                     .service_waiting
                     .get_or_insert(WaitingReason::DataDiffers { why });
@@ -68,10 +68,17 @@ fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
     };
     let refusal = replace::judge(draft.model, index, how).err();
     if !agree {
-        let why = Cause::CorruptUntilOthersAgree.into();
+        let why = cause!(
+            "etcd reports corrupt data. The member is rebuilt once the others' data \
+             agrees"
+        )
+        .into();
         draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
     } else if let Some(refusal) = refusal {
-        let why = Cause::CorruptAndStuck(refusal.to_string()).into();
+        let why = cause!(
+            "etcd reports corrupt data, and the member cannot be rebuilt: {refusal}"
+        )
+        .into();
         draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
     } else {
         draft.seat_mut(index).duty.choose(Exchange::InPlace);
@@ -142,12 +149,16 @@ fn what_differs(model: &Model) -> Option<Cause> {
         .flat_map(|group| group.iter().copied())
         .collect();
     Some(if largest.len() >= majority {
-        Cause::FewDiffer {
-            fewer: names(&fewer),
-            most: names(largest),
-            revision,
-        }
+        cause!(
+            "the data of {} differs from that of {} at revision {revision}. Reset it: \
+             `pod reset`",
+            names(&fewer),
+            names(largest)
+        )
     } else {
-        Cause::AllDiffer(revision)
+        cause!(
+            "the members' data differs at revision {revision}, and no majority \
+             agrees. Stop writing, and decide whose data is right"
+        )
     })
 }

@@ -182,15 +182,14 @@ fn gave_up(draft: &Draft<'_>) -> Option<Cause> {
         && is_final(&space.failures)
     {
         let why = last(&space.failures);
-        return Some(Cause::CompactionFailed(why));
+        return Some(cause!("old revisions could not be compacted: {why}"));
     }
     let failed = steps(draft, is_to_be_done).into_iter();
     let mut failed = failed.map(|index| (index, &step(draft, index).failures));
     failed
         .find(|(_, failures)| is_final(failures))
-        .map(|(pod, failures)| Cause::DefragmentationFailed {
-            pod,
-            why: last(failures),
+        .map(|(pod, failures)| {
+            cause!("{pod} could not be defragmented: {}", last(failures))
         })
 }
 
@@ -227,7 +226,10 @@ fn defragmenting(draft: &Draft<'_>, index: PodIndex) -> Cause {
         Stage::Begun { size_before, .. } => alarms::megabytes(size_before),
         Stage::Pending | Stage::Done { .. } => 0,
     };
-    Cause::DefragmentingDatabase(size)
+    cause!(
+        "defragmenting a database of {size} MB. The member serves no requests \
+         meanwhile"
+    )
 }
 
 /// Defragments a member, unless something is in the way.

@@ -33,7 +33,9 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {
     let mut behind = None;
     for voter in quorum::voters(&draft.record) {
         let Some(answer) = answer_to_last_question(model, voter) else {
-            return Some(Cause::DataVersionUnknown(voter));
+            return Some(cause!(
+                "waiting for {voter} to report the version of its data"
+            ));
         };
         is_enabled |= goes_back_to(answer, to);
         if !is_ready(answer, to) {
@@ -43,10 +45,11 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {
     if !is_enabled {
         return Some(ask(draft, Effect::EnableDowngrade { to }));
     }
-    Some(Cause::DataNotConverted {
-        pod: behind?,
-        minor: to.minor_version(),
-    })
+    Some(cause!(
+        "waiting for {} to convert its data for etcd {}",
+        behind?,
+        to.minor_version()
+    ))
 }
 
 /// Why a member cannot start with an older etcd that other members have already.
@@ -58,10 +61,12 @@ pub(crate) fn not_ready(
     let answer = quorum::fresh_answer(model, index)?;
     let data = answer.storage_version?;
     let is_newer = (data.major, data.minor) > (to.major, to.minor);
-    is_newer.then(|| Cause::DataTooNew {
-        pod: index,
-        data: data.minor_version(),
-        minor: to.minor_version(),
+    is_newer.then(|| {
+        cause!(
+            "the data of {index} is for etcd {}, and not yet for {}",
+            data.minor_version(),
+            to.minor_version()
+        )
     })
 }
 
@@ -108,10 +113,7 @@ fn ask(draft: &mut Draft<'_>, question: Effect) -> Cause {
         let again = at.plus(TRY_AGAIN_AFTER);
         if again > draft.now() {
             draft.wake_at(again);
-            return Cause::EtcdDeclined {
-                question: question.to_string(),
-                why: why.clone(),
-            };
+            return cause!("etcd did not {question}, and is asked again: {why}");
         }
     }
     let said = Cause::AskingEtcd(question.to_string());

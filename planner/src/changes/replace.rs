@@ -156,7 +156,8 @@ fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
         if draft.seat(index).membership.is_learner()
             && !member_list::is_proven_learner(draft, index)
         {
-            let why = Cause::LearnerUnconfirmed(index);
+            let why =
+                cause!("waiting for other members to confirm that {index} is a learner");
             draft.wait(index, WaitingReason::MembershipUnsettled { why });
             draft.wake_in(Duration::from_secs(1));
             return;
@@ -167,7 +168,7 @@ fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
             _ if busy.is_some() => Some(why_it_waits(busy)),
             // `hand_over` begins this when events are applied.
             Condition::Healthy if how == Exchange::JoinFirst => {
-                let why = Cause::NewMemberJoins;
+                let why = cause!("waiting for the new member to join on another agent");
                 Some(WaitingReason::MembershipUnsettled { why })
             }
             Condition::Unknown => Some(WaitingReason::Reconciling),
@@ -239,7 +240,7 @@ fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
         } else if draft.record.seats.get(successor).is_some_and(Seat::votes) {
             Cause::Unproved(successor)
         } else {
-            Cause::SuccessorJoins(successor)
+            cause!("the old member runs until the new member of {successor} votes")
         };
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
     }

@@ -123,8 +123,12 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
     match &placement.resize {
         Some(resize) if resize.to == to => match &resize.stage {
             ResizeStage::Refused { until, why } if *until > draft.now() => {
-                let (hostname, why) = (hostname(seat), why.clone());
-                return Some(WaitingReason::GrowthRefused { hostname, why });
+                let hostname = hostname(seat);
+                return Some(waits!(
+                    growth_refused,
+                    "agent {hostname} did not reserve more resources, and is asked \
+                     again: {why}"
+                ));
             }
             ResizeStage::Refused { .. } => {}
             ResizeStage::Asked(_) | ResizeStage::Reserved | ResizeStage::AtNextLaunch => {

@@ -76,7 +76,11 @@ impl Procedure for Plan {
         let restore = record.restore.as_ref();
         let restore = restore.filter(|it| it.stage == RestoreStage::Preparing)?;
         let backup = restore.what.clone();
-        Some(WaitingReason::PreparingRestore { backup })
+        Some(waits!(
+            preparing_restore,
+            "checking backup {backup} and saving the present data. Nothing has \
+             stopped yet"
+        ))
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {

@@ -54,7 +54,11 @@ impl Procedure for Plan {
         let mut seats = record.seats.iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)
             && seats.all(|(index, pod)| !has_old_certificate(model, index, pod));
-        is_renewed.then_some(WaitingReason::ClientsRenew)
+        is_renewed.then(|| waits!(
+            clients_renew,
+            "clients need the output of `tls authority`, and new certificates if they \
+             have some. When all clients are ready, run `plan resume rotate-ca`"
+        ))
     }
 
     fn approve(&self, model: &mut Model) {

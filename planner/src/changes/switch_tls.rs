@@ -62,7 +62,13 @@ impl Procedure for Plan {
         (needs_approval(model, record, reached)
             && is_even(record, reached)
             && !is_under_way)
-            .then_some(WaitingReason::ClientsSwitch { to })
+            .then(|| {
+                waits!(
+                    clients_switch,
+                    "clients can use http and https now. When all clients use {to}, run \
+                 `plan resume switch-tls`"
+                )
+            })
     }
 
     fn approve(&self, model: &mut Model) {

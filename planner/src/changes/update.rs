@@ -19,7 +19,7 @@ use crate::model::target::{Recipe, Target};
 use crate::places::amounts;
 use crate::procedure::{Next, Procedure, rolling};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::words::WaitingReason;
 
 pub(crate) struct Plan;
 
@@ -62,8 +62,11 @@ impl Procedure for Plan {
                     Err(refusal)
                         if draft.seat(index).wish.recipe.as_ref() == Some(&*recipe) =>
                     {
-                        let why = refusal.to_string();
-                        WaitingReason::CannotMove { why }
+                        waits!(
+                            cannot_move,
+                            "the new options need another agent, and the member cannot \
+                             move: {refusal}"
+                        )
                     }
                     // The member gets the changes that are possible in place.
                     Err(_) => return Next::Restart(Some(recipe)),
@@ -135,12 +138,11 @@ impl Procedure for Plan {
 /// Why no member gets another recipe now.
 pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
     if let Some((pod, why)) = recipe::failed(draft.model, &draft.record) {
-        let why = why.to_owned();
-        return Some(WaitingReason::UpdateStopped { pod, why });
+        return Some(waits!(update_stopped, "the update stopped at {pod}: {why}"));
     }
-    let why = Cause::UsersOff;
-    authentication::delays_update(draft)
-        .then_some(WaitingReason::WaitingForOthers { why })
+    authentication::delays_update(draft).then(|| WaitingReason::WaitingForOthers {
+        why: cause!("waiting until etcd's own users are off"),
+    })
 }
 
 /// Whether a member needs no restart because it is healthy and is to leave the service.
@@ -238,7 +240,8 @@ pub(crate) fn watch(draft: &mut Draft<'_>) {
         let took = draft.now().since(updating.since);
         let why = recipe::failing(draft, index).or_else(|| {
             let seconds = limit.as_secs();
-            (took >= limit).then_some(Cause::TooSlow(seconds))
+            (took >= limit)
+                .then(|| cause!("the member was not healthy within {seconds} s"))
         });
         draft.wake_at(updating.since.plus(limit));
         if let (true, Some(why)) = (is_new, why) {

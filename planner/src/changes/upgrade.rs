@@ -44,8 +44,10 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
     let to = target.version;
     let way = match to.map(|to| versions::judge(&running_versions(draft), to)) {
         Some(Err(why)) => {
-            let why = why.to_string();
-            return Some(WaitingReason::EtcdRefused { why });
+            return Some(waits!(
+                etcd_refused,
+                "the member cannot get the wanted etcd: {why}"
+            ));
         }
         Some(Ok(way)) => way,
         None => Way::Members,
@@ -102,7 +104,10 @@ fn forms_first(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let is_older = (to.major, to.minor) < (own.major, own.minor);
     (is_older && seat.launch.is_some()).then(|| {
         let (own, to) = (own.minor_version(), to.minor_version());
-        Cause::FormsFirst { own, to }
+        cause!(
+            "the cluster has to form with etcd {own} first, whose data etcd {to} \
+             cannot read"
+        )
     })
 }
 
@@ -155,10 +160,11 @@ fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
         }
     }
     if let Some(alarm) = alarms::raised(model).first() {
-        return Some(Cause::AlarmRaised {
-            kind: alarm.kind.as_str().to_owned(),
-            member: alarm.member_id,
-        });
+        return Some(cause!(
+            "waiting until alarm {} of member {} is cleared",
+            alarm.kind.as_str(),
+            alarm.member_id
+        ));
     }
     let mut seats = draft.record.seats.iter();
     let is_joining = seats.find(|(_, seat)| seat.membership.joins());
@@ -169,7 +175,10 @@ fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
         return Some(Cause::NoMemberList);
     };
     if let Some(learner) = members.iter().find(|member| member.is_learner) {
-        return Some(Cause::LearnerLeft(learner.member_id));
+        return Some(cause!(
+            "waiting until learner {} votes or is removed",
+            learner.member_id
+        ));
     }
     differing_versions(draft)
 }
@@ -220,7 +229,12 @@ fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
         .map(|answer| answer.version.as_str())
         .collect();
     let versions: Vec<&str> = versions.into_iter().collect();
-    (versions.len() > 1).then(|| Cause::VersionsDiffer(versions.join(" and ")))
+    (versions.len() > 1).then(|| {
+        cause!(
+            "the members run different versions: {}",
+            versions.join(" and ")
+        )
+    })
 }
 
 /// Has a snapshot taken, unless there is a recent one.
@@ -243,7 +257,9 @@ fn no_snapshot(draft: &mut Draft<'_>) -> Option<Cause> {
         let again = at.plus(TRY_AGAIN_AFTER);
         if again > now {
             draft.wake_at(again);
-            return Some(Cause::SnapshotFailed(why.clone()));
+            return Some(cause!(
+                "the snapshot of all data failed, and is tried again: {why}"
+            ));
         }
     }
     let target = model.target_id.clone();

@@ -248,7 +248,10 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
 }
 
 fn move_leader(draft: &mut Draft<'_>, from: PodIndex, to: MemberId) {
-    draft.wait(from, WaitingReason::MovingLeader { to });
+    draft.wait(
+        from,
+        waits!(moving_leader, "moving leadership to member {to}"),
+    );
     let asked = draft.model.seen(from).leader_move;
     match asked {
         Some(at) => draft.wake_at(at.plus(GIVE_UP_MOVING_LEADER_AFTER)),

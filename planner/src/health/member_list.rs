@@ -105,7 +105,7 @@ pub(crate) fn change_in_flight(model: &Model) -> bool {
 /// What must happen before a member can be added.
 pub(crate) fn unsettled(draft: &Draft<'_>) -> Option<Cause> {
     if let Some(busy) = defragmenting::busy(draft.model, &draft.record, draft.now()) {
-        return Some(Cause::Defragmenting(busy));
+        return Some(cause!("waiting until {busy} has been defragmented"));
     }
     not_settled(draft)
 }
@@ -117,7 +117,10 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
     }
     let mut alarms = alarms::raised(draft.model).into_iter();
     if let Some(alarm) = alarms.find(|alarm| alarm.kind == AlarmKind::Corrupt) {
-        return Some(Cause::CorruptMember(alarm.member_id));
+        return Some(cause!(
+            "etcd reports corrupt data of member {}",
+            alarm.member_id
+        ));
     }
     let voters = quorum::voters(&draft.record);
     // A single voter has no peers that must be connected.
@@ -131,7 +134,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
             });
         }
         if has_peers && !quorum::has_answered_for(draft, voter, SETTLED_AFTER) {
-            return Some(Cause::HealthyTooShort(voter));
+            return Some(cause!("waiting until {voter} has been healthy for 5 s"));
         }
     }
     None
@@ -174,7 +177,8 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
     let newest = answers.clone().map(|(_, applied)| applied).max()?;
     let (pod, applied) = answers.min_by_key(|(_, applied)| *applied)?;
     let entries = newest - applied;
-    (entries > IN_SYNC_WITHIN).then_some(Cause::Lagging { pod, entries })
+    (entries > IN_SYNC_WITHIN)
+        .then(|| cause!("waiting for {pod} to catch up ({entries} log entries behind)"))
 }
 
 /// A member that belongs to no pod and keeps etcd from adding others. Its owner may be
@@ -191,8 +195,10 @@ pub(crate) fn unfinished(model: &Model) -> Option<Cause> {
     let mut hindering =
         members.filter(|member| member.is_learner || member.name.is_empty());
     let member = hindering.find(|member| !is_ours(member))?;
-    Some(Cause::AddedByHand {
-        member: member.member_id,
-        urls: member.peer_urls.join(", "),
-    })
+    Some(cause!(
+        "member {member} at {} was added by hand and does not vote. Start it, or run \
+         `etcdctl member remove {member}`",
+        member.peer_urls.join(", "),
+        member = member.member_id
+    ))
 }

@@ -32,7 +32,15 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
     let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for index in &voters {
         match standing(draft, *index) {
-            Standing::RefusesUs => return Some(WaitingReason::UsersAreOn),
+            Standing::RefusesUs => {
+                return Some(waits!(
+                    users_are_on,
+                    "clients are served, but etcd's users are on and refuse the \
+                 scheduler. It repairs, changes and saves nothing. Run `etcdctl --user \
+                 root auth disable`. If clients need users, set etcd.auth_enabled \
+                 after that"
+                ));
+            }
             Standing::Down(why) => down.push(format!("{index} ({why})")),
             Standing::Up => left.push(*index),
             Standing::Serves(why) | Standing::Silent(why) => {

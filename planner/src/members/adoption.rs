@@ -422,7 +422,7 @@ fn enter(record: &mut Record, index: PodIndex, mut members: Vec<Seat>, now: Time
 
 /// A place without a member. It may be kept for a pod that has none.
 fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
-    let why = Cause::FoundUnused.to_string();
+    let why = cause!("found without a member").to_string();
     AbandonedPlacement {
         superseded: BTreeSet::from([SupersededIdentity::ANY]),
         ..AbandonedPlacement::new(place.pod, place.placement, now, &why, Fate::Keep)

@@ -62,7 +62,8 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
         Ok(ids) => ids,
         Err(why) => {
             for index in pods {
-                let why = Cause::IdsUnknown(why.clone());
+                let why =
+                    cause!("the ids of the founding members cannot be computed: {why}");
                 draft.wait(index, WaitingReason::MembershipUnsettled { why });
             }
             return;

@@ -9,7 +9,6 @@ use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, lose_member};
 use crate::model::record::{EndKind, Failures, PlacementStage};
 use crate::turn::draft::Draft;
-use crate::words::Cause;
 
 /// After a member has been healthy for this long, its failures are forgotten.
 pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
@@ -24,7 +23,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             .is_some_and(|placement| placement.stage == PlacementStage::GivenUp)
         {
             seat.launch = None;
-            let why = &Cause::AgentGone.to_string();
+            let why = &cause!("an operator marked the agent as gone").to_string();
             abandon_placement(draft, index, why);
             lose_member(draft, index, why);
             continue;
@@ -46,7 +45,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             EndKind::PlaceUnusable => leave_unusable_place(draft, index, &end.why),
             EndKind::AgentGivenUp => {
                 seat.launch = None;
-                let why = Cause::AgentGoneBecause(end.why.clone()).to_string();
+                let why = cause!("the agent is gone: {}", end.why).to_string();
                 abandon_placement(draft, index, &why);
                 lose_member(draft, index, &why);
             }

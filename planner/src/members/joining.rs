@@ -51,7 +51,10 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
     if let Some((at, why)) = &draft.model.observed.membership_refused {
         let again = at.plus(TRY_AGAIN_AFTER);
         if again > draft.now() {
-            let why = Cause::ChangeRefused(why.clone());
+            let why = cause!(
+                "etcd refused the last change of members, which is tried again: \
+                 {why}"
+            );
             draft.wait(index, WaitingReason::MembershipUnsettled { why });
             draft.wake_at(again);
             return;
@@ -262,7 +265,7 @@ fn after_adding(
         // there.
         Some(seen) => Some(Membership::lost(
             seen.member_id,
-            Cause::PlaceLostWhileAdding,
+            cause!("the place was lost while the member was being added"),
         )),
         None => {
             let has_answer = !member_list::is_changing(draft.model);
@@ -302,15 +305,16 @@ fn remove(
     let agrees = usize::from(quorum::is_healthy_voter_seen(draft.model, index));
     let can_agree = healthy + agrees >= quorum::majority(voters);
     if !can_agree || healthy < quorum::majority(voters.saturating_sub(agrees)) {
-        let why = Cause::TooFewToRemove { healthy, voters };
+        let why = cause!("only {healthy} of {voters} voters are healthy");
         draft.wait(index, WaitingReason::RemovalBlocked { why });
         return;
     }
     draft.wait(
         index,
-        WaitingReason::RemovingLostMember {
-            why: why.to_owned(),
-        },
+        waits!(
+            removing_lost_member,
+            "removing the lost member from the cluster: {why}"
+        ),
     );
     draft.effects.push(Effect::RemoveMember {
         pod: index,
@@ -340,7 +344,7 @@ fn add(draft: &mut Draft<'_>, index: PodIndex, peer_url: String) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
-    let why = Cause::AddingLearner;
+    let why = cause!("adding the member as a learner");
     draft.wait(index, WaitingReason::MembershipUnsettled { why });
     draft.effects.push(Effect::AddLearner {
         pod: index,
@@ -387,7 +391,13 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
         .max()
         .unwrap_or(u64::MAX);
     let behind = leader_index.saturating_sub(answer.raft_applied_index);
-    draft.wait(index, WaitingReason::LearnerCatchingUp { behind });
+    draft.wait(
+        index,
+        waits!(
+            learner_catching_up,
+            "learner, {behind} log entries behind the leader"
+        ),
+    );
     // A voter that was told to stop cannot be missed once there is one voter more.
     let (others, _) = quorum::health_without(draft.model, &draft.record, index);
     let keeps_quorum = others + 1 >= quorum::majority(voters + 1);

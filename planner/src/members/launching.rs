@@ -58,7 +58,11 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                     let agent = agents.and_then(|it| it.get(&placement.agent_id));
                     let reason = match agent {
                         Some(agent) if agent.is_drained => {
-                            WaitingReason::AgentDrained { hostname }
+                            waits!(
+                                agent_drained,
+                                "Mesos has drained agent {hostname}. The member starts there \
+                                 again when the agent is active again"
+                            )
                         }
                         Some(agent) if agent.is_deactivated => {
                             WaitingReason::AgentDeactivated { hostname }
@@ -163,8 +167,13 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         return;
     };
     if let Some(why) = draft.model.observed.why_not_at_hand(&programs) {
-        let why = why.to_owned();
-        draft.wait(index, WaitingReason::ProgramMissing { why });
+        draft.wait(
+            index,
+            waits!(
+                program_missing,
+                "the member's programs cannot be fetched: {why}"
+            ),
+        );
         return;
     }
     let Some(lent_mem) = lent_memory::lend(draft, index, &offer_id) else {

@@ -41,7 +41,11 @@ pub(crate) fn is_compared(seat: &Seat) -> bool {
 pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
     let by = seat.wish.paused.as_ref()?.by.clone();
     Some(match is_compared(seat) {
-        true => WaitingReason::ComparingVolumes,
+        true => waits!(
+            comparing_volumes,
+            "finding out which volumes have the newest data. The members with it \
+             start first"
+        ),
         false => WaitingReason::Paused { by },
     })
 }

@@ -11,7 +11,6 @@ use crate::model::offer::{AgentId, Offer};
 use crate::model::record::{Membership, PlacementStage, Record, RestoreSource, Seat};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
 
 /// A requested reservation counts as refused if two offers lack it and this time has
 /// passed.
@@ -68,9 +67,15 @@ fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
             {
                 return Some(why.clone());
             }
-            (REQUEST_IS_LOST_AFTER, Cause::ReservationNotGranted)
+            (
+                REQUEST_IS_LOST_AFTER,
+                cause!("the reservation was not granted"),
+            )
         }
-        PlacementStage::Confirmed => (VOLUME_IS_GONE_AFTER, Cause::VolumeGone),
+        PlacementStage::Confirmed => (
+            VOLUME_IS_GONE_AFTER,
+            cause!("the agent offers resources without the volume"),
+        ),
         PlacementStage::GivenUp => return None,
     };
     let seen = draft.volume_seen(index);
@@ -96,7 +101,8 @@ fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
         .max(requested)
         .max(seen.map_or(begun, |seen| seen.newest));
     let silent = idle && never_used && now.since(heard) >= SILENT_AGENT_IS_LEFT_AFTER;
-    silent.then(|| Cause::AgentSilent.into())
+    silent
+        .then(|| cause!("the agent is silent, and nothing was started there yet").into())
 }
 
 /// Whether places of pods without a member have no data that a restore may need.

@@ -75,7 +75,7 @@ pub(crate) fn change(draft: &mut Draft<'_>, index: PodIndex) {
 
 fn changing(peer_url: &str) -> WaitingReason {
     WaitingReason::MembershipUnsettled {
-        why: Cause::ChangingPeerUrl(peer_url.to_owned()),
+        why: cause!("changing the member's peer URL to {peer_url}"),
     }
 }
 

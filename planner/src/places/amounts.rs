@@ -151,7 +151,11 @@ pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Time
         if let Some(updating) = &mut seat.wish.updating {
             updating.needs = None;
         }
-        refuse(draft, index, Cause::ReservedGone);
+        refuse(
+            draft,
+            index,
+            cause!("the resources that were reserved for it are gone"),
+        );
     }
 }
 

@@ -23,7 +23,12 @@ pub(crate) fn found(draft: &Draft<'_>) -> Option<WaitingReason> {
         own.any(|reservation| !known.contains(reservation))
     });
     let hosts: Vec<&str> = strange.map(|(_, it)| it.hostname.0.as_str()).collect();
-    (!hosts.is_empty()).then(|| WaitingReason::EarlierService {
-        hosts: hosts.join(", "),
+    let hosts = hosts.join(", ");
+    (!hosts.is_empty()).then(|| {
+        waits!(
+            earlier_service,
+            "an earlier service of this name has reservations on {hosts}. Start with \
+             its state store. If its data is not needed, set service.new_cluster"
+        )
     })
 }

@@ -72,5 +72,8 @@ pub(crate) fn reason(seat: &Seat) -> Option<WaitingReason> {
         None => format!("killed by its memory limit ({limit})"),
     };
     let enough = needed.map_or(2 * (placement.needs.mem.0 + lent), |it| it.0);
-    Some(WaitingReason::TooLittleMemory { why, enough })
+    Some(waits!(
+        too_little_memory,
+        "{why}. Run `update start --set node.mem={enough}`"
+    ))
 }

@@ -13,7 +13,7 @@ use crate::places::amounts::{
     NOT_RESERVED_AFTER, extra, lacking, refuse, set_resize, wanted,
 };
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::words::WaitingReason;
 
 /// The same for an agent that makes no offers at all.
 const SILENT_AFTER: Duration = Duration::from_secs(60);
@@ -139,10 +139,18 @@ fn look_for_one(
             // sent again.
             set_resize(draft, index, None);
         } else {
-            refuse(draft, index, Cause::NotReserved);
+            refuse(
+                draft,
+                index,
+                cause!("the agent did not reserve the resources"),
+            );
         }
     } else if draft.now().since(asked) >= SILENT_AFTER {
-        refuse(draft, index, Cause::ReservedNotOffered);
+        refuse(
+            draft,
+            index,
+            cause!("the agent has not offered the reserved resources"),
+        );
     } else {
         draft.wake_at(asked.plus(SILENT_AFTER));
     }

@@ -8,7 +8,6 @@ use crate::model::record::Placement;
 use crate::model::target::Needs;
 use crate::places::amounts::{NOT_RESERVED_AFTER, note_missing};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
 
 /// Resizes the volume to the size for the next launch. Mesos resizes a volume only while
 /// no task uses it, and in a separate ACCEPT. Returns false if nothing has to be resized.
@@ -48,16 +47,20 @@ pub(crate) fn resize_volume(
     let is_late =
         was_tried.is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
     let hostname = placement.hostname.clone();
-    let reason = WaitingReason::ResizingVolume {
-        hostname,
-        to: to.volume,
-    };
+    let reason = waits!(
+        resizing_volume,
+        "waiting for agent {hostname} to resize the volume to {}",
+        to.volume
+    );
     draft.wait(index, reason);
     if is_late || to.volume > size && !is_there {
         note_missing(draft, index, offer.received);
         if is_late {
             // Another attempt would also stop the member without success.
-            let (target, why) = (&draft.model.target_id, Cause::NotResized(to.volume));
+            let (target, why) = (
+                &draft.model.target_id,
+                cause!("the volume could not be resized to {}", to.volume),
+            );
             draft.seat_mut(index).keep_back(target, why.into(), true);
         }
         return true;

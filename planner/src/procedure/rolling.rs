@@ -59,7 +59,13 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     if let Tried::Refused(why) = tried {
         match plan {
             PlanName::Update => {
-                let (target, why) = (&draft.model.target_id, Cause::TrialRefused(why));
+                let (target, why) = (
+                    &draft.model.target_id,
+                    cause!(
+                        "etcd refused the new options before the member was changed: \
+                     {why}"
+                    ),
+                );
                 draft.seat_mut(index).keep_back(target, why.into(), true);
             }
             // Only an operator's certificate was tried, which can be corrected.
@@ -174,7 +180,9 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
         *index != next && seat.votes() && seat.wish.updating.is_some()
     });
     if let Some((busy, _)) = updating {
-        return Some(Cause::UpdateNotHealthy(busy));
+        return Some(cause!(
+            "waiting for {busy} to be healthy with the new options"
+        ));
     }
     // A member that was not asked since the scheduler started is most likely healthy, and
     // may be the leader.
@@ -212,9 +220,12 @@ fn outgrown_quota(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let size = |pod| Some(quorum::fresh_answer(draft.model, pod)?.db_size_bytes);
     let others = || quorum::voters(&draft.record).into_iter().filter_map(size);
     let size = size(next).or_else(|| others().max())?;
-    (target < present && size >= target).then(|| Cause::OutgrownQuota {
-        pod: next,
-        size: alarms::megabytes(size),
-        quota: alarms::megabytes(target),
+    (target < present && size >= target).then(|| {
+        cause!(
+            "the database of {next} has {} MB, more than the new etcd.quota of {} MB. \
+         Defragment it, or set a larger quota",
+            alarms::megabytes(size),
+            alarms::megabytes(target)
+        )
     })
 }

@@ -57,7 +57,10 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
         let stage = seat.placement.as_ref()?.stage;
         return hostname.map(|hostname| match stage {
             PlacementStage::Requested(_) => {
-                WaitingReason::PlacementUnconfirmed { hostname }
+                waits!(
+                    placement_unconfirmed,
+                    "waiting for agent {hostname} to confirm the reservation"
+                )
             }
             PlacementStage::Confirmed | PlacementStage::GivenUp => {
                 WaitingReason::OwnResourcesNotOffered { hostname }
@@ -152,17 +155,26 @@ fn not_healthy(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
     let files = told.and_then(|told| told.etcd?.open_files);
     let is_full = |files: &OpenFiles| files.used + FILES_IN_RESERVE >= files.limit;
     if let Some(files) = files.filter(is_full) {
-        let why = Cause::FilesUsedUp(files.limit).into();
+        let why = cause!(
+            "etcd has all {} files open that it may have, and accepts no more \
+             clients. Close connections, or raise LimitNOFILE of the Mesos agent and \
+             restart the pod",
+            files.limit
+        )
+        .into();
         return WaitingReason::NotHealthy { why };
     }
     let probe = draft.model.seen(index).probe.as_ref();
     let cause = match probe.map(|probe| &probe.answer) {
         None => Cause::NotAsked(index),
-        Some(Err(silent)) if silent.wants_user => Cause::WantsUser,
+        Some(Err(silent)) if silent.wants_user => cause!(
+            "etcd serves clients, and refuses the scheduler, because etcd's users are \
+             on"
+        ),
         Some(Err(silent)) => Cause::Silent(silent.why.clone()),
-        Some(Ok(answer)) if answer.leader.is_none() => Cause::NoLeader,
-        Some(Ok(answer)) if answer.is_learner => Cause::IsLearner,
-        Some(Ok(_)) => Cause::CatchingUp,
+        Some(Ok(answer)) if answer.leader.is_none() => cause!("the member has no leader"),
+        Some(Ok(answer)) if answer.is_learner => cause!("the member is a learner"),
+        Some(Ok(_)) => cause!("the member is catching up with the leader"),
     };
     WaitingReason::NotHealthy { why: cause.into() }
 }

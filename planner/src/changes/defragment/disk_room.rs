@@ -32,9 +32,13 @@ pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
     let free = room.free_bytes;
     let in_use = quorum::fresh_answer(draft.model, index)?.db_size_in_use_bytes;
     let needed = in_use.saturating_add(LOG_SEGMENT_BYTES);
-    (is_known && free < needed).then_some(Cause::DiskTooFull {
-        free: free >> 20,
-        needed: alarms::megabytes(needed),
+    (is_known && free < needed).then(|| {
+        cause!(
+            "the agent's disk has {} MB free, and a defragmentation needs {} MB. Make \
+         room there",
+            free >> 20,
+            alarms::megabytes(needed)
+        )
     })
 }
 

@@ -114,7 +114,8 @@ pub(super) fn finish(draft: &mut Draft<'_>) {
         }
     }
     if let (Some(fullness), false) = (large, raised.is_empty()) {
-        end(draft, Some(Cause::LiveData(fullness).into()));
+        end(draft, Some(cause!("{fullness}. All of it is live data: delete keys or raise etcd.quota, \
+             then try again").into()));
     } else if raised.is_empty() {
         end(draft, None);
     } else {
@@ -123,5 +124,9 @@ pub(super) fn finish(draft: &mut Draft<'_>) {
 }
 
 fn say_alarms_wait(draft: &mut Draft<'_>, index: PodIndex) {
-    say(draft, index, Cause::CheckingSize);
+    say(
+        draft,
+        index,
+        cause!("checking the size of the database before alarms are cleared"),
+    );
 }

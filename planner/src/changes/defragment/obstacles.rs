@@ -47,12 +47,14 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     // An upgrade may wait for an alarm that only maintenance clears.
     due.retain(|due| !upgrade::waits_for_alarms(draft, due.pod));
     if let Some(busy) = rolling::at_work(draft, &due) {
-        return Some(Cause::Updating(busy));
+        return Some(cause!("waiting until {busy} has been updated or restarted"));
     }
     let changes = draft.effects.iter().any(Effect::changes_members)
         || draft.model.is_in_flight(Effect::changes_members);
     if changes {
-        return Some(Cause::MembersChanging);
+        return Some(cause!(
+            "waiting until the current change of members is finished"
+        ));
     }
     let surplus = decommission::surplus(&draft.record, &draft.model.target);
     let overrides = &draft.record.overrides;
@@ -96,11 +98,13 @@ fn not_back(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
             },
         };
         if defragmenting::seen_after(draft.model, *index, at).is_none() {
-            return Some(Cause::NotBackFromDefragmentation(*index));
+            return Some(cause!(
+                "waiting for {index} to serve again after its defragmentation"
+            ));
         }
         let settled = draft.now().since(at) >= member_list::SETTLED_AFTER;
         if *index != next && !settled {
-            return Some(Cause::JustDefragmented(*index));
+            return Some(cause!("waiting 5 s after the defragmentation of {index}"));
         }
     }
     None

@@ -135,7 +135,11 @@ pub(super) fn decommissioning(
         .filter(|place| place.fate == Fate::KeepForOperator);
     let kept = kept.map(|place| {
         let hostname = place.placement.hostname.clone();
-        let reason = WaitingReason::VolumeKept { hostname };
+        let reason = waits!(
+            volume_kept,
+            "left the cluster. Its volume on {hostname} is kept until you run `plan \
+             resume decommission`"
+        );
         (place.pod, Status::Waiting, Some(reason))
     });
     leaving
