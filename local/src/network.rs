@@ -53,6 +53,11 @@ const ADD_HOST: &str = "
     ip -n $net link set host-$host master hosts up
     ip -n $net route add $containers.$first/28 via $hosts.$host";
 
+const LIMIT_PEERS: &str = "
+tc -n $net-$host qdisc add dev eth0 root handle 1: htb
+tc -n $net-$host class add dev eth0 parent 1: classid 1:1 htb rate ${bytes}bps
+tc -n $net-$host filter add dev eth0 parent 1: protocol ip u32 match ip dport 2380 0xffff flowid 1:1";
+
 /// One such network, by number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostNetwork(u8);
@@ -126,6 +131,20 @@ impl HostNetwork {
     /// Ends a cut.
     pub fn mend(self, host: Ipv4Addr, to: Ipv4Addr, scratch: &Path) -> Result<()> {
         let script = format!("ip -n $net-$host route delete blackhole {to}/32");
+        self.run(&script, host.octets()[3], scratch)
+    }
+
+    /// Lets a host send only so many bytes a second to etcd's port for peers. `None` ends that.
+    pub fn limit_peers(
+        self,
+        host: Ipv4Addr,
+        bytes: Option<u32>,
+        scratch: &Path,
+    ) -> Result<()> {
+        let script = match bytes {
+            Some(bytes) => format!("bytes={bytes}{LIMIT_PEERS}"),
+            None => "tc -n $net-$host qdisc delete dev eth0 root".to_owned(),
+        };
         self.run(&script, host.octets()[3], scratch)
     }
 

@@ -73,6 +73,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     reserving::look_for_reserved(&mut draft);
     ended_launches::settle(&mut draft);
     birth::settle_lost_founders(&mut draft);
+    birth::settle_moved_founders(&mut draft);
     ended_launches::note_healthy_pods(&mut draft);
     finished::forget_completed(&mut draft);
     giving_back::give_back_places(&mut draft);

@@ -160,11 +160,11 @@ pub enum WaitingReason {
 
     // Another member in its place.
     #[error(
-        "waiting up to 60 s for an agent with room for the new member{}",
+        "waiting up to {seconds} s for an agent with room for the new member{}",
         .refusals.after(": ")
     )]
     LookingElsewhere {
-        until: Timestamp,
+        seconds: u64,
         refusals: OffersRefused,
     },
     #[error(

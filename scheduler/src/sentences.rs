@@ -245,7 +245,7 @@ fn reasons() -> Vec<WaitingReason> {
             wanted: wanted(),
         },
         R::LookingElsewhere {
-            until: NOW,
+            seconds: 60,
             refusals: OffersRefused::default(),
         },
         R::NoAgentLeft {

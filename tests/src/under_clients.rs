@@ -10,11 +10,10 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_api::status::ServiceStatus;
 use rustix::process::Pid;
 
-use crate::Service;
 use crate::scheduler::{LOOK_AGAIN, PATIENCE};
 use crate::service::{is_healthy, pod};
-use crate::tls;
-use crate::witness::Witness;
+use crate::witness::{Testimony, Witness};
+use crate::{Service, tls};
 
 /// Healthy members, a known leader, and a witness.
 pub struct UnderClients {
@@ -163,13 +162,19 @@ impl UnderClients {
     /// client was ever told what cannot be, such as that its write is gone. Gives the
     /// status, and the longest time between two acknowledged writes.
     pub async fn wait_until_well(&mut self) -> Result<(ServiceStatus, Duration)> {
+        let (after, testimony) = self.testify().await?;
+        Ok((after, testimony.longest_gap()))
+    }
+
+    /// The same with all that the clients have seen.
+    pub async fn testify(&mut self) -> Result<(ServiceStatus, Testimony)> {
         let after = self.service.wait_until_healthy().await?;
         let witness = self.witness.take().context("the witness has spoken")?;
         witness.members_are(&after);
         let testimony = witness.finish().await?;
         println!("{}", testimony.summary());
         testimony.check()?;
-        Ok((after, testimony.longest_gap()))
+        Ok((after, testimony))
     }
 }
 

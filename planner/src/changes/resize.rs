@@ -71,8 +71,7 @@ fn room(draft: &Draft<'_>, seat: &Seat, lacking: &Bundle) -> Room {
 /// A member that is down is restarted first, with the resources that it has.
 fn restarts_before_resize(draft: &Draft<'_>, index: PodIndex) -> bool {
     let seat = draft.seat(index);
-    let has_recipe =
-        seat.wish.recipe.as_ref() == Some(&draft.model.target.recipe_for(seat));
+    let has_recipe = draft.model.target.is_recipe_of(seat);
     !has_recipe && !quorum::is_healthy_voter_seen(draft.model, index)
 }
 

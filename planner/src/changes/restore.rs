@@ -106,7 +106,7 @@ pub(crate) fn ask_member(
     by: String,
     now: Timestamp,
 ) {
-    if let Some(identity) = record.superseded_identity_of(pod) {
+    if let Some(identity) = record.ids_of(pod) {
         let stage = RestoreStage::Restoring {
             replaces: Some(identity.cluster_id),
             from: RestoreSource::Member { pod, identity },
@@ -496,9 +496,13 @@ fn why_no_room(model: &Model, restore: &Restore) -> Option<String> {
     }
 }
 
-/// Voters that answer, the one with the newest data first. Of several, the first pod comes last: it
+/// Voters with data, the one with the newest data first. Of several, the first pod comes last: it
 /// begins the new cluster, and deletes its old data.
 fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
+    let is_reseed = matches!(
+        draft.record.restore_source(),
+        Some(RestoreSource::Member { .. })
+    );
     // Pods that leave the service are forgotten when their members have stopped.
     let stays =
         |index: &PodIndex| !index.is_leaving() && draft.model.target.wants(*index);
@@ -507,10 +511,15 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
     });
     let mut found: Vec<_> = pods
         .filter_map(|(pod, _)| {
-            let answer = quorum::fresh_answer(draft.model, pod);
-            let answer = answer.filter(|answer| !alarms::is_corrupt(answer))?;
-            let identity = draft.record.superseded_identity_of(pod)?;
-            Some((answer.raft_applied_index, pod, identity))
+            let position = match quorum::fresh_answer(draft.model, pod) {
+                Some(answer) if alarms::is_corrupt(answer) => return None,
+                Some(answer) => answer.raft_applied_index,
+                // An etcd that was started without a quorum never answers.
+                None if is_reseed => draft.model.seen(pod).disk_room?.log_end?.index,
+                None => return None,
+            };
+            let identity = draft.record.ids_of(pod)?;
+            Some((position, pod, identity))
         })
         .collect();
     found.sort_by_key(|(applied, pod, _)| std::cmp::Reverse((*applied, *pod)));

@@ -21,6 +21,9 @@ use crate::procedure::{Next, Procedure, rolling};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
+/// So long after its start, a scheduler knows which members are healthy.
+const LOOKS_FOR: Duration = Duration::from_secs(30);
+
 pub(crate) struct Plan;
 
 impl Procedure for Plan {
@@ -93,7 +96,7 @@ impl Procedure for Plan {
             return None;
         }
         let is_done = |seat: &Seat| {
-            let has_recipe = seat.wish.recipe.as_ref() == Some(&target.recipe_for(seat));
+            let has_recipe = target.is_recipe_of(seat);
             seat.launch.is_some() && has_recipe && !differs(model, seat)
         };
         let is_next = |(index, seat): (PodIndex, &Seat)| {
@@ -153,7 +156,7 @@ pub(crate) fn is_spared(model: &Model, index: PodIndex) -> bool {
 /// Whether the pod must be updated: its recipe, place or amounts differ from the target.
 pub(crate) fn differs(model: &Model, seat: &Seat) -> bool {
     let was_launched = seat.votes() && seat.launch.is_some();
-    let is_other = seat.wish.recipe.as_ref() != Some(&model.target.recipe_for(seat));
+    let is_other = !model.target.is_recipe_of(seat);
     was_launched
         && (is_other
             || is_misplaced(model, seat)
@@ -237,13 +240,16 @@ pub(crate) fn watch(draft: &mut Draft<'_>) {
             draft.seat_mut(index).wish.updating = None;
             continue;
         }
-        let took = draft.now().since(updating.since);
+        // A scheduler that was away has not seen the member fail.
+        let session = draft.model.session().map(|it| it.since);
+        let has_looked = session.is_some_and(|it| draft.now().since(it) >= LOOKS_FOR);
+        let is_late = draft.now().since(updating.since) >= limit && has_looked;
         let why = recipe::failing(draft, index).or_else(|| {
             let seconds = limit.as_secs();
-            (took >= limit)
-                .then(|| cause!("the member was not healthy within {seconds} s"))
+            is_late.then(|| cause!("the member was not healthy within {seconds} s"))
         });
-        draft.wake_at(updating.since.plus(limit));
+        let soon = draft.now().plus(Duration::from_secs(1));
+        draft.wake_at(updating.since.plus(limit).max(soon));
         if let (true, Some(why)) = (is_new, why) {
             give_up(draft, index, updating, why.into());
         }

@@ -69,7 +69,7 @@ pub fn fresh_answer(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
 /// Whether a pod's member is a healthy voter by its newest answer. It has the recorded
 /// ids, follows a leader, answers reads that need a quorum, and has no corruption alarm.
 pub fn is_healthy_voter_seen(model: &Model, index: PodIndex) -> bool {
-    let Some(identity) = model.record.identity_of(index) else {
+    let Some(identity) = model.record.ids_of(index) else {
         return false;
     };
     fresh_answer(model, index).is_some_and(|answer| {

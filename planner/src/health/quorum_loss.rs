@@ -10,7 +10,7 @@ use etcd_launch::{LogPosition, PodIndex};
 use crate::health::quorum;
 use crate::health::serving::{self, Serving, Witness};
 use crate::model::Model;
-use crate::model::record::Restore;
+use crate::model::record::{Record, Restore};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -93,8 +93,14 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
     Some(WaitingReason::NoQuorum { what })
 }
 
-/// Whether enough members run for a quorum, and all of them have moved. One that is where it was would
-/// bring the others together.
+/// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one
+/// of them is where it was, and those may have the oldest logs.
+pub(crate) fn are_scattered(record: &Record, running: &[&PodIndex]) -> bool {
+    let found = running.iter().filter(|it| !record.seats[***it].has_moved());
+    found.count() + 1 < quorum::majority(quorum::voters(record).len())
+}
+
+/// Whether enough members run for a quorum, and do not find each other.
 fn do_not_meet(draft: &Draft<'_>, voters: &[PodIndex]) -> bool {
     let runs = |voter: &&PodIndex| {
         let task = draft.model.task(**voter);
@@ -102,10 +108,15 @@ fn do_not_meet(draft: &Draft<'_>, voters: &[PodIndex]) -> bool {
         is_seen && draft.seat(**voter).runs()
     };
     let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
-    let has_moved = |index: &PodIndex| draft.seat(*index).has_moved();
-    voters.len() > 1
-        && running.len() >= quorum::majority(voters.len())
-        && running.into_iter().all(has_moved)
+    if let ([only], [_]) = (voters, running.as_slice()) {
+        // Its learner may have become a voter unseen.
+        let mut seats = draft.record.seats.values();
+        return draft.seat(*only).has_moved()
+            && seats.any(|it| it.membership.is_learner() && it.has_moved())
+            && quorum::is_silent(draft, *only, quorum::SILENT_IS_REPLACED_AFTER);
+    }
+    running.len() >= quorum::majority(voters.len())
+        && are_scattered(&draft.record, &running)
 }
 
 fn bring_back(missing: usize, down: &[String], left: &[PodIndex]) -> String {

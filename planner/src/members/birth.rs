@@ -6,6 +6,7 @@ use etcd_launch::{ClusterToken, Founder, Phase, PodIndex, SupersededIdentity};
 
 use crate::floor::{plan_order, stopping};
 use crate::health::quorum;
+use crate::health::quorum_loss;
 use crate::members::giving_up;
 use crate::model::overrides::PlanName;
 use crate::model::record::{
@@ -197,6 +198,29 @@ fn note_formed(draft: &mut Draft<'_>, incarnation: Incarnation) {
             let why = why_lost(draft, index);
             giving_up::lose_member(draft, index, &why);
         }
+    }
+}
+
+/// Founders whose hosts have moved may never meet. If one was launched, the
+/// cluster may have formed unseen. Then it is treated like any other after such a move.
+pub(crate) fn settle_moved_founders(draft: &mut Draft<'_>) {
+    let Cluster::Forming(incarnation) = draft.record.cluster.clone() else {
+        return;
+    };
+    let (record, mut founders) = (&draft.record, quorum::voters(&draft.record));
+    if !record.seats.values().any(Seat::has_moved) {
+        return;
+    }
+    founders.retain(|founder| !is_lost_founder(&record.seats[*founder]));
+    let mut enrolled = record
+        .seats
+        .values()
+        .filter_map(|it| it.membership.enrolled());
+    if !enrolled.any(|it| it.launched) {
+        let why = cause!("a host has another address than before").into();
+        draft.record.cluster = Cluster::Abandoning { incarnation, why };
+    } else if quorum_loss::are_scattered(record, &founders.iter().collect::<Vec<_>>()) {
+        note_formed(draft, incarnation);
     }
 }
 

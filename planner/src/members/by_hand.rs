@@ -15,21 +15,24 @@ use crate::turn::draft::Draft;
 /// Updates a pod's record from a member list that is newer than the scheduler's last
 /// change.
 pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[MemberSeen]) {
+    let own = draft
+        .seat(index)
+        .membership
+        .enrolled()
+        .map(|it| it.member_id);
+    if members.iter().any(|member| Some(member.member_id) == own) {
+        return;
+    }
     let peer_url = draft.peer_url(index);
     let successor = peer_url
         .as_ref()
         .and_then(|url| joining::new_member_at(draft, index, members, url));
-    let seat = draft.seat(index);
-    match seat
-        .membership
-        .enrolled()
-        .map(|enrolled| enrolled.member_id)
-    {
-        Some(old) if members.iter().any(|member| member.member_id == old) => return,
-        None if seat.membership != Membership::Absent || successor.is_none() => return,
-        _ => {}
+    let was_added =
+        draft.seat(index).membership == Membership::Absent && successor.is_some();
+    if own.is_none() && !was_added {
+        return;
     }
-    let superseded = draft.record.superseded_identity_of(index);
+    let superseded = draft.record.ids_of(index);
     let seat = draft.seat_mut(index);
     seat.superseded.extend(superseded);
     seat.duty.serve();

@@ -52,7 +52,7 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
 /// it may have the newest copy of the data.
 pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     let now = draft.now();
-    let present = draft.record.superseded_identity_of(index);
+    let present = draft.record.ids_of(index);
     let seat = draft.seat_mut(index);
     let superseded = seat.superseded.iter().copied().chain(present).collect();
     let has_voted = match &seat.membership {

@@ -208,7 +208,7 @@ fn take_note_of_member_list(
         }
         Membership::Lost { member_id, .. } => {
             let removed = members.iter().all(|member| member.member_id != member_id);
-            let identity = draft.record.superseded_identity_of(index);
+            let identity = draft.record.ids_of(index);
             let is_adopted = draft.record.adopted.is_some();
             if let Some(identity) = identity.filter(|_| removed) {
                 // Offers of its agent were declined while the member was being removed,
@@ -227,13 +227,15 @@ fn take_note_of_member_list(
         Membership::Founder(_) | Membership::Voter(_) | Membership::Absent => {}
     }
     // The URL of a member changes with TLS, and with the address of its host.
-    let own = draft.peer_url(index);
-    if let Some(enrolled) = draft.seat_mut(index).membership.enrolled_mut()
+    if let Some(enrolled) = draft.seat(index).membership.enrolled()
         && let Some(seen) = members
             .iter()
             .find(|seen| seen.member_id == enrolled.member_id)
         && let [url] = seen.peer_urls.as_slice()
-        && (is_same_address(url, &enrolled.peer_url) || own.as_ref() == Some(url))
+        && *url != enrolled.peer_url
+        && (is_same_address(url, &enrolled.peer_url)
+            || draft.peer_url(index).as_ref() == Some(url))
+        && let Some(enrolled) = draft.seat_mut(index).membership.enrolled_mut()
     {
         enrolled.peer_url.clone_from(url);
     }

@@ -60,13 +60,18 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                         Some(agent) if agent.is_drained => {
                             waits!(
                                 agent_drained,
-                                "Mesos has drained agent {hostname}. The member starts there \
-                                 again when the agent is active again"
+                                "Mesos has drained agent {hostname}. The member \
+                                 starts there again when the agent is active again"
                             )
                         }
                         Some(agent) if agent.is_deactivated => {
                             WaitingReason::AgentDeactivated { hostname }
                         }
+                        None if agents.is_some() => waits!(
+                            own_resources_not_offered,
+                            "Mesos does not list agent {hostname}, which has the pod's \
+                             place. Bring back the agent, or see `agent list`"
+                        ),
                         _ => WaitingReason::OwnResourcesNotOffered { hostname },
                     };
                     draft.wait(index, reason);

@@ -1,13 +1,12 @@
 //! Finds out from offers whether pods still have their places.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
 use crate::members::giving_up;
 use crate::model::observed::{OfferStream, VolumeSeen};
-use crate::model::offer::{AgentId, Offer};
+use crate::model::offer::Offer;
 use crate::model::record::{Membership, PlacementStage, Record, RestoreSource, Seat};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -31,23 +30,17 @@ const SILENT_AGENT_IS_LEFT_AFTER: Duration = Duration::from_secs(60);
 /// Compares offers with the recorded places. Confirms what offers show, and finally gives
 /// up what they never show.
 pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
-    let mut pods_by_agent: BTreeMap<AgentId, Vec<PodIndex>> = BTreeMap::new();
-    for (index, seat) in draft.record.seats.iter() {
-        if let Some(placement) = &seat.placement {
-            let pods = pods_by_agent.entry(placement.agent_id.clone()).or_default();
-            pods.push(index);
-        }
-    }
+    let names = draft.seat_names();
     for offer in draft.untaken_offers() {
         note_unknown_reservations(draft, offer);
-        for index in pods_by_agent.get(&offer.agent_id).into_iter().flatten() {
+        for index in &names {
             let placement = draft.seat(*index).placement.as_ref();
             if placement.is_some_and(|placement| placement.would_be_in(offer)) {
                 look_for_volume(draft, offer, *index);
             }
         }
     }
-    for index in draft.seat_names() {
+    for index in names {
         if let Some(why) = why_place_is_gone(draft, index) {
             giving_up::placement_vanished(draft, index, &why);
         }

@@ -35,9 +35,7 @@ impl Draft<'_> {
 
 /// Whether two URLs differ in nothing but their scheme.
 pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
-    let address =
-        |url: &str| url.split_once("://").map(|(_, address)| address.to_owned());
-    address(one) == address(other)
+    one.split("://").nth(1) == other.split("://").nth(1)
 }
 
 /// The new peer URL of a member, if etcd's member list must be changed for it.

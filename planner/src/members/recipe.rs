@@ -82,16 +82,12 @@ pub(crate) fn choose_recipe(draft: &mut Draft<'_>, index: PodIndex) {
 /// Records of older releases have no recipes. A member that was launched from the present
 /// target has its recipe.
 pub(crate) fn adopt_recipes(draft: &mut Draft<'_>) {
-    let recipe = draft.model.target.recipe(draft.model.target.tls);
-    let target_id = draft.model.target_id.clone();
-    for index in draft.seat_names() {
-        let seat = draft.seat(index);
-        let same = seat
-            .launch
-            .as_ref()
-            .is_some_and(|of| of.target == target_id);
-        if seat.wish.recipe.is_none() && same {
-            draft.seat_mut(index).wish.recipe = Some(recipe.clone());
+    let (target, id) = (&draft.model.target, &draft.model.target_id);
+    for seat in draft.record.seats.values_mut() {
+        if seat.wish.recipe.is_none()
+            && seat.launch.as_ref().is_some_and(|it| it.target == *id)
+        {
+            seat.wish.recipe = Some(target.recipe(target.tls));
         }
     }
 }
@@ -103,7 +99,7 @@ pub(crate) fn forget_failures(draft: &mut Draft<'_>) {
         let (model, seat) = (draft.model, draft.seat(index));
         let kept = seat.wish.kept_back.as_ref();
         if kept.is_some_and(|kept| kept.target != model.target_id)
-            && seat.wish.recipe.as_ref() == Some(&model.target.recipe_for(seat))
+            && model.target.is_recipe_of(seat)
         {
             draft.seat_mut(index).wish.kept_back = None;
         }

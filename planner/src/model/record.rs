@@ -236,15 +236,11 @@ impl Record {
         }
     }
 
-    /// The ids of a pod's present member, to be remembered when the member is gone.
-    pub(crate) fn superseded_identity_of(
-        &self,
-        pod: PodIndex,
-    ) -> Option<SupersededIdentity> {
-        let identity = self.identity_of(pod)?;
+    /// The ids of a pod's present member, without the cluster's token.
+    pub(crate) fn ids_of(&self, pod: PodIndex) -> Option<SupersededIdentity> {
         Some(SupersededIdentity {
-            cluster_id: identity.cluster_id,
-            member_id: identity.member_id,
+            cluster_id: self.cluster.incarnation()?.cluster_id,
+            member_id: self.seats.get(pod)?.membership.member_id()?,
         })
     }
 

@@ -155,6 +155,20 @@ impl Target {
         self.recipe(seat.wish.recipe.as_ref().map_or(self.tls, |own| own.tls))
     }
 
+    /// Whether a seat has that recipe already.
+    pub fn is_recipe_of(&self, seat: &Seat) -> bool {
+        seat.wish.recipe.as_ref().is_some_and(|own| {
+            let Recipe {
+                tuning,
+                program,
+                tls: _,
+                stop_grace_ms,
+            } = own;
+            (tuning, program, stop_grace_ms)
+                == (&self.tuning, &self.program, &self.stop_grace_ms)
+        })
+    }
+
     /// Whether the target has this pod. For a leaving member, its successor's pod counts.
     pub fn wants(&self, pod: PodIndex) -> bool {
         pod.successor().0 < self.members

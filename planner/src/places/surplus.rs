@@ -22,7 +22,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
         let Some(since) = runs_as_recorded_since(draft, index) else {
             continue;
         };
-        let Some(placement) = draft.seat(index).placement.clone() else {
+        let Some(placement) = &draft.seat(index).placement else {
             continue;
         };
         let offers = draft.untaken_offers();
@@ -33,7 +33,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
         could_show.retain(|offer| {
             let reserved = offer.reserved.get(&placement.reservation_id);
             reserved.is_none_or(|reserved| {
-                reserved.volumes.is_empty() && !has_ended(&placement, &reserved.resources)
+                reserved.volumes.is_empty() && !has_ended(placement, &reserved.resources)
             })
         });
         let over = could_show.iter().find_map(|offer| {
@@ -44,7 +44,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
         if let Some((offer, amount)) = over {
             let less = Operation::UnreserveSurplus {
                 id: placement.shrink_operation(now),
-                placement: Box::new(placement),
+                placement: Box::new(placement.clone()),
                 amount,
             };
             draft.accept(index, offer, vec![less]);

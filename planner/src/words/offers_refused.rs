@@ -151,6 +151,20 @@ impl fmt::Display for OffersRefused {
 }
 
 impl OffersRefused {
+    /// Whether an agent may soon do: a port is in use there, or a start has failed there.
+    pub(crate) fn may_pass(&self) -> bool {
+        let passes = |cause: &PortCause| {
+            matches!(
+                cause,
+                PortCause::InUse { .. }
+                    | PortCause::Kept {
+                        awaits_approval: false,
+                        ..
+                    }
+            )
+        };
+        !self.failed.is_empty() || self.ports.keys().any(|(_, cause)| passes(cause))
+    }
     /// The same behind these words. Empty if no agent was refused.
     pub(crate) fn after(&self, before: &str) -> String {
         let text = self.to_string();

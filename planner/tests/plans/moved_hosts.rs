@@ -4,7 +4,7 @@ use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::observed::{TaskSeen, TaskState};
-use etcd_planner::offer::AgentFacts;
+use etcd_planner::offer::{AgentFacts, Domain};
 
 use super::lost_hosts::facts;
 use super::*;
@@ -137,8 +137,53 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let judge = |model: &Model| restore::judge_member(model, PodIndex(1), &[]);
     assert_eq!(judge(&model), Ok(()));
 
+    // If its volume fails meanwhile, `plan stop restore` goes on with one of the others.
+    let mut reseeded = model.clone();
+    reseeded.see(PodIndex(0), |seen| seen.probe = None);
+    let (pod, fenced, by) = (PodIndex(1), Vec::new(), String::new());
+    reseeded.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
+    let restore = plan(&reseeded, &turn_at(NOW)).record.restore;
+    assert_eq!(restore.unwrap().before.len(), 3);
+
     // One that is where it was brings the others together.
     model.apply(Event::Agents(vec![moved(0), moved(1), stays(2)]), NOW);
     assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
     assert_eq!(plan(&model, &turn_at(NOW)).service_waiting, None);
+}
+
+#[test]
+fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
+    let zone = |number| {
+        Some(Domain {
+            region: "north".into(),
+            zone: format!("z{number}"),
+        })
+    };
+    let said = |rule: &str, zones: &[u16]| {
+        let mut model = service(Parallel, 3);
+        model.target.placement = rule.parse().unwrap();
+        for seat in model.record.seats.values_mut() {
+            seat.placement.as_mut().unwrap().domain = zone(seat.pod.0);
+        }
+        fail(&mut model, 2);
+        let agents = [0, 1, 3].into_iter().zip(zones);
+        let agents = agents.map(|(agent, of)| AgentFacts {
+            domain: zone(*of),
+            ..facts(agent)
+        });
+        model.apply(Event::Agents(agents.collect()), NOW);
+        etcd_planner::view::notes::notes(&model).concat()
+    };
+    assert_eq!(said("@zone:UNIQUE", &[0, 1, 2]), "");
+    assert_eq!(
+        said("@zone:UNIQUE", &[0, 1, 1]),
+        "Zone z2 is lost: Mesos lists no agent there. node.placement_constraint \
+         [[\"@zone\", \"UNIQUE\"]] allows \
+         etcd-2 on no other agent. Bring back the zone, add an agent, or change that option"
+    );
+    let free = said("hostname:UNIQUE", &[0, 1, 1]);
+    assert!(
+        free.contains("service.replace_after") && free.contains("`pod replace etcd-2`"),
+        "{free}"
+    );
 }

@@ -1,7 +1,9 @@
 //! Members whose agents have no room, and that may move: they begin only when there is
 //! somewhere to move to.
 
+use etcd_planner::changes::replace;
 use etcd_planner::offer::{Bundle, Offer, OfferId};
+use etcd_planner::record::{HowToReplace, NewPlace};
 
 use super::resizing::{Run, bundle, more_memory, whole};
 use super::*;
@@ -140,4 +142,41 @@ fn a_place_that_only_the_member_itself_stands_against() {
     check("rack-7", true);
     check("rack-1", false);
     check("rack-2", false);
+}
+
+/// The task of another framework may end soon. Nothing else is in the way.
+#[test]
+fn a_request_outlasts_a_port_that_is_taken() {
+    let mut run = Run::new(|_| {});
+    let mut agents: Vec<_> = (0..4).map(super::lost_hosts::facts).collect();
+    let (mut of, mut ports) = agents[3].reservations.pop_first().unwrap();
+    (of.service, of.id, ports.in_use) = (None, None, ports.all.clone());
+    agents[3].reservations.insert(of, ports);
+    run.model.apply(Event::Agents(agents), run.now);
+    let (pod, how) = (
+        PodIndex(1),
+        HowToReplace {
+            place: NewPlace::Elsewhere,
+            force: false,
+        },
+    );
+    replace::judge(&run.model, pod, how).unwrap();
+    run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
+    let free = room(&run, 4096);
+    for seconds in [1, 500] {
+        run.wait(seconds);
+        offers_elsewhere(
+            &mut run,
+            3,
+            "a",
+            Bundle {
+                ports: Vec::new(),
+                ..free.clone()
+            },
+        );
+        run.turn(1, "etcd-1: waiting up to 600 s for an agent with room for the new member: port 2379 is in \
+             use in role etcd-role on 10.0.0.3");
+    }
+    offers_elsewhere(&mut run, 3, "a", free);
+    run.turn(1, JOINS_FIRST);
 }

@@ -812,3 +812,26 @@ fn an_agent_must_know_another_user_before_its_member_leaves() {
     run.turn(1, "");
     assert!(is_replaced(&run));
 }
+
+/// The time limit has passed while no scheduler ran.
+#[test]
+fn an_update_does_not_fail_before_the_member_was_asked() {
+    let mut run = Run::new(|target| target.needs.mem = Megabytes(512));
+    super::lost_hosts::take_turn(&mut run);
+    run.ends(1);
+    run.offers(1, bundle(0), whole(&needs()), true);
+    super::lost_hosts::take_turn(&mut run);
+    run.wait(3600);
+    let MesosLink::Connected(session) = &mut run.model.observed.mesos else {
+        unreachable!()
+    };
+    session.since = run.now;
+    for (seconds, has_failed) in [(1, false), (30, true)] {
+        run.wait(seconds);
+        super::lost_hosts::take_turn(&mut run);
+        assert_eq!(
+            run.model.record.seats[PodIndex(1)].wish.kept_back.is_some(),
+            has_failed
+        );
+    }
+}

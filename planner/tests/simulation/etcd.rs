@@ -37,6 +37,8 @@ pub(crate) struct Wal {
 pub(crate) struct Member {
     pub(crate) peer_url: String,
     pub(crate) name: String,
+    /// Where it listens, as in a URL: `//10.0.0.1:`.
+    listens_at: String,
     pub(crate) is_learner: bool,
     /// Ever had a log under this id.
     pub(crate) had_log: bool,
@@ -61,6 +63,7 @@ impl Member {
         Member {
             peer_url: peer_url.to_owned(),
             name: name.to_owned(),
+            listens_at: String::new(),
             is_learner,
             had_log: false,
             running: None,
@@ -75,6 +78,11 @@ impl Member {
 
     pub(crate) fn is_busy(&self, tick: u64) -> bool {
         self.running.is_some() && self.busy_until > tick
+    }
+
+    /// Whether others call it where it is. Two members talk if one of them is found.
+    fn is_found(&self) -> bool {
+        self.peer_url.contains(&self.listens_at)
     }
 
     fn takes_part(&self, tick: u64) -> bool {
@@ -156,11 +164,12 @@ impl Etcd {
     }
 
     /// A member publishes its name once it has started.
-    pub(crate) fn name(&mut self, identity: &Identity, name: &str) {
+    pub(crate) fn name(&mut self, identity: &Identity, name: &str, address: &str) {
         let cluster = self.clusters.get_mut(&identity.cluster_id);
         let member = cluster.and_then(|it| it.members.get_mut(&identity.member_id));
         if let Some(member) = member {
             name.clone_into(&mut member.name);
+            member.listens_at = format!("//{address}:");
         }
     }
 
@@ -184,18 +193,21 @@ impl Etcd {
                 .values()
                 .filter(|member| !member.is_learner)
                 .count();
-            let longest = cluster
-                .members
-                .iter()
-                .filter(|(_, member)| !member.is_learner && member.takes_part(tick))
-                .filter_map(|(id, member)| Some((member.running?, *id)))
-                .max();
             let running = cluster
                 .members
-                .values()
-                .filter(|member| !member.is_learner && member.takes_part(tick))
-                .count();
-            let Some((log, longest_id)) = longest.filter(|_| running > voters / 2) else {
+                .iter()
+                .filter(|(_, it)| !it.is_learner && it.takes_part(tick));
+            let running: Vec<_> = running
+                .filter_map(|(id, it)| Some((it.running?, *id, it.is_found())))
+                .collect();
+            let wins = |&&(log, id, is_found): &&(u64, MemberId, bool)| {
+                let votes = running
+                    .iter()
+                    .filter(|it| it.0 <= log && (is_found || it.2 || it.1 == id));
+                votes.count() > voters / 2
+            };
+            let Some(&(log, longest_id, is_found)) = running.iter().filter(wins).max()
+            else {
                 cluster.leader = None;
                 continue;
             };
@@ -216,11 +228,11 @@ impl Etcd {
                 cluster.leader = Some(longest_id);
             }
             cluster.committed = log + 1;
-            for member in cluster
-                .members
-                .values_mut()
-                .filter(|member| member.takes_part(tick))
-            {
+            for (id, member) in &mut cluster.members {
+                let is_reached = is_found || *id == longest_id || member.is_found();
+                if !member.takes_part(tick) || !is_reached {
+                    continue;
+                }
                 member.running = Some(log + 1);
                 member.serving = true;
             }

@@ -37,13 +37,16 @@ use etcd_planner::{
 };
 
 mod checks;
+mod earlier_release;
 mod executors;
 mod faults;
 mod lost_record;
 mod mesos;
 mod new_images;
 mod operator;
+mod power_cuts;
 mod shut_out;
+mod year;
 
 use crate::chance::Chance;
 use crate::etcd::{Disk, Etcd, Tls, Wal};
@@ -60,6 +63,7 @@ const UNREACHABLE_AFTER_TICKS: u64 = 5;
 pub(crate) struct Agent {
     pub(crate) id: AgentId,
     pub(crate) host: String,
+    address: String,
     /// Down until this tick; the task goes on running.
     down_until: u64,
     gone: bool,
@@ -133,6 +137,8 @@ pub(crate) struct Faults {
     pub(crate) losses: u64,
     /// At most so many hosts die for good. For each, another agent is added.
     pub(crate) deaths: u64,
+    /// At most so many times one host or all lose their power.
+    pub(crate) power_cuts: u64,
     /// At most so many times the state store is lost, whatever is under way.
     pub(crate) lost_records: u64,
     /// Whether the framework is torn down with it.
@@ -178,6 +184,7 @@ impl Faults {
         breakage: 1,
         losses: 0,
         deaths: 0,
+        power_cuts: 0,
         lost_records: 0,
         teardowns: false,
         reseeds: false,
@@ -219,6 +226,7 @@ pub(crate) struct World {
     tasks: BTreeMap<TaskId, Task>,
     pub(crate) etcd: Etcd,
     connected: bool,
+    masters_off_until: u64,
     /// Mesos has removed the framework.
     torn_down: bool,
     /// How many frameworks the service had before.
@@ -245,6 +253,8 @@ pub(crate) struct World {
     shut_out: shut_out::ShutOut,
     /// Whether the scheduler may be shut out, and an operator does what the status says.
     obeys: bool,
+    /// Whether the operator does nothing else.
+    only_obeys: bool,
     pub(crate) calls: u64,
     pub(crate) trace: Vec<String>,
     pub(crate) tracing: bool,
@@ -361,7 +371,9 @@ impl Shell for World {
         let command = self.taken_command.take();
         self.check_paused(&decision.record, command.as_ref())?;
         self.may_crash()?;
-        self.stored = decision.record.clone();
+        if self.stored != decision.record {
+            self.stored = decision.record.clone();
+        }
         self.check_stored()?;
         if let Some(command) = command {
             self.note_taken(&command);
@@ -410,11 +422,14 @@ impl World {
         let target_id = TargetId("t1".into());
         let stored = Record::new(target_id.clone());
         let mut chance = Chance::new(seed);
-        let obeys = faults.shut_outs > 0;
+        let obeys = faults.shut_outs > 0 || faults.power_cuts > 0;
+        let mut shut_out = shut_out::ShutOut::default();
+        shut_out.panics = faults.shut_outs > 0;
         let agents = (0..service.agents)
             .map(|number| Agent {
                 id: AgentId(format!("agent-{number}")),
                 host: format!("10.0.0.{number}"),
+                address: format!("10.0.0.{number}"),
                 // Some agents appear late.
                 down_until: if chance.once_in(4) {
                     chance.below(30)
@@ -448,6 +463,7 @@ impl World {
             tasks: BTreeMap::new(),
             etcd: Etcd::default(),
             connected: false,
+            masters_off_until: 0,
             torn_down: false,
             frameworks: 0,
             suppressed: false,
@@ -462,8 +478,9 @@ impl World {
             broken: None,
             later: Vec::new(),
             operator: operator::Operator::default(),
-            shut_out: shut_out::ShutOut::default(),
+            shut_out,
             obeys,
+            only_obeys: false,
             calls: 0,
             trace: Vec::new(),
             tracing: false,
@@ -485,6 +502,10 @@ impl World {
     pub(crate) fn step(&mut self) -> Result<(), String> {
         self.tick += 1;
         self.now = self.now.plus(TICK);
+        if self.obeys && self.model.record.restore.is_some() {
+            // A cluster that begins anew with one member has one copy for a while.
+            self.faults.losses = 0;
+        }
         if self.faulty() && self.chance.once_in(self.faults.breakage) {
             self.break_something();
         }
@@ -506,16 +527,24 @@ impl World {
         {
             self.shut_the_scheduler_out();
         }
+        if self.faulty()
+            && self.faults.power_cuts > 0
+            && self.chance.once_in(power_cuts::CUT_ONCE_IN)
+        {
+            self.cut_the_power();
+        }
         self.agents_step();
         self.executors_step()?;
         self.etcd.step(self.tick)?;
         self.save_logs();
         self.copy_volumes();
-        self.connect();
-        if self.tick.is_multiple_of(10) {
-            self.list_agents();
+        if self.masters_off_until <= self.tick {
+            self.connect();
+            if self.tick.is_multiple_of(10) {
+                self.list_agents();
+            }
+            self.offer();
         }
-        self.offer();
         self.probe();
         self.tell_room();
         self.see_certificates();

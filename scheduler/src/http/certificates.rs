@@ -6,7 +6,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
 use etcd_launch::PodIndex;
+use etcd_planner::WaitingReason;
 use etcd_planner::observed::CertificateSeen;
+use etcd_planner::record::Authority;
 use etcd_planner::record::Seat;
 use tracing::info;
 
@@ -58,9 +60,19 @@ pub(super) async fn status(State(state): State<ApiState>) -> Response {
     })
 }
 
+/// The authorities of the members. Those of an earlier service have others than this scheduler has made.
+fn in_use(published: &Published) -> Result<Authority, Refusal> {
+    match &published.service_waiting {
+        Some(why @ WaitingReason::NotAdopted { .. }) => {
+            Err(Refusal::NoCertificate(why.to_string()))
+        }
+        _ => Ok(published.record.authority.clone()),
+    }
+}
+
 /// What clients need to trust the members.
 pub(super) async fn authority(State(state): State<ApiState>) -> Answer {
-    let numbers = &state.published().record.authority;
+    let numbers = &in_use(&state.published())?;
     let certificates = state.certificates.for_clients(numbers)?;
     Ok(answer::text(StatusCode::OK, certificates))
 }
@@ -80,7 +92,7 @@ pub(super) async fn issue(
     let request = serde_json::from_slice(&body);
     let request: ClientRequest =
         request.map_err(|error| Refusal::BadBody(error.to_string()))?;
-    let numbers = &state.published().record.authority;
+    let numbers = &in_use(&state.published())?;
     let certificate = state.certificates.issue(numbers, &request).await?;
     let authority = state.certificates.for_clients(numbers)?;
     info!(%by, name = request.name, "issued a certificate for a client");

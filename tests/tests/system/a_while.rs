@@ -5,4 +5,5 @@ mod dcos;
 pub(super) mod etcd_versions;
 mod journeys;
 mod packages;
+mod slow_copy;
 mod update_faults;

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::neighbours::beside;
 
 /// Everything that the scheduler had on its host is gone.
-fn lose_state(service: &mut Service) {
+pub(crate) fn lose_state(service: &mut Service) {
     service.kill_scheduler().unwrap();
     std::fs::remove_dir_all(service.root().join("scheduler")).unwrap();
     service.start_scheduler(None).unwrap();

@@ -19,6 +19,8 @@ use fastrand::Rng;
 use rustix::process::Pid;
 use serde_json::json;
 
+use crate::zookeeper::STORE;
+
 const AGENTS: u8 = 4;
 /// The host with the scheduler's state, beside those of the agents.
 const ZOOKEEPER_HOST: u8 = AGENTS + 4;
@@ -96,7 +98,18 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         for fault in broken {
             mend(&mut service, fault).unwrap();
         }
-        status = service.wait_for("all is done", is_done).await.unwrap();
+        let mut done = service.wait_for("all is done", is_done).await;
+        if !service.scheduler_runs() {
+            // It cannot know what became of a write without an answer. systemd or Marathon start it again.
+            let ended = service.wait_until_scheduler_ends().await.unwrap();
+            assert_eq!(ended.code(), Some(STORE), "{}", service.end_of_log());
+            report.note(
+                "the scheduler has ended for a write to ZooKeeper, and is started again",
+            );
+            service.start_scheduler(None).unwrap();
+            done = service.wait_for("all is done", is_done).await;
+        }
+        status = done.unwrap();
         witness.members_are(&status);
         let testimony = witness.finish().await.unwrap();
         report.note(&testimony.summary());

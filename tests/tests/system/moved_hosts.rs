@@ -1,6 +1,8 @@
-//! Hosts return with other addresses, as after a move to another network. Their names and disks stay.
+//! Hosts return with other addresses, as after a move to another network. Or their agents have other ids.
 
-use etcd_tests::service::{is_healthy, member_ids};
+use etcd_api::ServiceStatus;
+use etcd_local::Signal;
+use etcd_tests::service::{PATIENCE, is_healthy, member_ids, task_ids};
 use etcd_tests::{Service, UnderClients, etcd};
 
 /// The host returns with this address in the range of its cluster.
@@ -19,7 +21,7 @@ async fn one_host_then_all() {
     let before = service.before.clone();
     etcd::put(&before, "before", "the move").await.unwrap();
     let address = move_host(&mut service, 1, 101).await;
-    let has_moved = |status: &etcd_api::ServiceStatus| {
+    let has_moved = |status: &ServiceStatus| {
         let mut pods = status.pods.iter();
         is_healthy(status) && pods.any(|pod| pod.address.as_ref() == Some(&address))
     };
@@ -45,4 +47,36 @@ async fn one_host_then_all() {
         let found = etcd::get(&last, key).await.unwrap();
         assert_eq!(found.as_deref(), Some(value));
     }
+}
+
+/// The scheduler lives on, and wants no offers when the power fails.
+#[tokio::test]
+async fn all_return_from_a_power_cut_with_new_ids() {
+    let mut service = Service::start().await.unwrap();
+    let rests = |status: &ServiceStatus| {
+        is_healthy(status) && status.mesos.offers_suppressed == Some(true)
+    };
+    let before = service.wait_for("it is at rest", rests).await.unwrap();
+    etcd::put(&before, "before", "the power cut").await.unwrap();
+    service.cluster.master().kill(Signal::KILL).unwrap();
+    for agent in service.cluster.agents() {
+        agent.host_reboot().unwrap();
+        std::fs::remove_file(agent.work_dir().join("meta/slaves/latest")).unwrap();
+    }
+    let master = service.cluster.master();
+    master.wait_until_ended(PATIENCE).await.unwrap();
+    master.start_again().unwrap();
+    for agent in service.cluster.agents() {
+        agent.start_again().unwrap();
+    }
+    let is_back = |status: &ServiceStatus| {
+        is_healthy(status)
+            && task_ids(status)
+                .iter()
+                .all(|it| !task_ids(&before).contains(it))
+    };
+    let after = service.wait_for("all are back", is_back).await.unwrap();
+    assert_eq!(member_ids(&after), member_ids(&before));
+    let value = etcd::get(&after, "before").await.unwrap();
+    assert_eq!(value.as_deref(), Some("the power cut"));
 }

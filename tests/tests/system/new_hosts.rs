@@ -18,13 +18,31 @@ fn old_hosts(service: &mut UnderClients) -> Vec<(usize, String)> {
     pods.collect()
 }
 
-/// The loop of the documents.
+/// The loop of the documents, for six hosts. Before each, a new one is added.
 #[tokio::test]
 async fn each_host_is_empty_when_it_is_deleted() {
-    let mut service = UnderClients::on_agents(6).await.unwrap();
+    let mut service = UnderClients::on_agents(3).await.unwrap();
     let before = service.before.clone();
-    let old = old_hosts(&mut service);
+    let hosts = (0..6).map(|agent| {
+        (
+            usize::from(agent),
+            service.cluster.lease().ip(agent + 2).to_string(),
+        )
+    });
+    let old: Vec<(usize, String)> = hosts.collect();
     for (agent, host) in &old {
+        let new = service
+            .cluster
+            .add_agent()
+            .unwrap()
+            .config()
+            .hostname
+            .clone();
+        let ask = format!("agent may-delete {new}");
+        service
+            .wait_until_said(&ask, "may be deleted")
+            .await
+            .unwrap();
         let ask = format!("agent may-delete {host}");
         let refused = service.refused(&ask).await.unwrap();
         assert!(refused.contains("has its member there"), "{refused}");
@@ -41,8 +59,8 @@ async fn each_host_is_empty_when_it_is_deleted() {
         service.members_are(&status);
         service.cluster.agents()[*agent].host_reboot().unwrap();
     }
-    let (after, longest_gap) = service.wait_until_well().await.unwrap();
-    println!("longest gap {} ms", longest_gap.as_millis());
+    let (after, testimony) = service.testify().await.unwrap();
+    assert_eq!(testimony.failed_twice(), 0, "{}", testimony.summary());
     for pod in &after.pods {
         let host = pod.host.clone().unwrap();
         assert!(old.iter().all(|(_, old)| *old != host), "{host}");

@@ -16,6 +16,7 @@ use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE, TOKEN};
 use etcd_tests::service::{has_its_task_of, is_healthy, member_ids};
 use etcd_tests::witness::{PREFIX, Witness, client_urls};
 use etcd_tests::{Service, programs};
+use mesos_v1::{Access, OperatorClient, v1};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -377,4 +378,46 @@ async fn assert_no_secrets(service: &Service) {
         let is_found = known.iter().any(|file| is_named(file, name));
         assert!(is_found, "{name} is not in {known:?}");
     }
+}
+
+/// The authorities are lost with the state store. `status` names the way out.
+#[tokio::test]
+async fn members_come_back_without_the_state_store() {
+    let mut service = Service::on_agents(3).await.unwrap();
+    service.set_option("etcd", "tls_enabled", json!(true));
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_until_healthy().await.unwrap();
+    let operator = service.command_line().unwrap();
+    let client = Client::new(&operator, service.root(), "before").await;
+    assert!(
+        client
+            .put(&client_urls(&before), "kept")
+            .await
+            .status
+            .success()
+    );
+
+    crate::adoption::lose_state(&mut service);
+    let value = before.framework_id.clone().unwrap();
+    let names_it = |status: &ServiceStatus| {
+        status
+            .waiting
+            .as_ref()
+            .is_some_and(|it| it.text.contains(&format!("frameworkId={value}")))
+    };
+    service
+        .wait_for("the teardown is named", names_it)
+        .await
+        .unwrap();
+    let wrong = operator.run("tls authority").await.unwrap();
+    assert_ne!(wrong.code, 0, "no member has this authority: {wrong:?}");
+    let master = service.cluster.master_address().to_string();
+    let mesos = OperatorClient::new(master.parse().unwrap(), &Access::default()).unwrap();
+    mesos.teardown(v1::FrameworkId { value }).await.unwrap();
+
+    let after = service.wait_until_healthy().await.unwrap();
+    assert_eq!(member_ids(&after), member_ids(&before));
+    let client = Client::new(&operator, service.root(), "after").await;
+    let read = etcdctl(&client_urls(&after), &client.flags(), &["get", "a"]).await;
+    assert_eq!(String::from_utf8_lossy(&read.stdout), "a\nkept\n");
 }

@@ -103,7 +103,23 @@ async fn one_member_becomes_three_and_an_old_file_does_not_undo_it() {
     assert_eq!(given["node"]["count"], json!(3));
     let diff = cli.succeed(&format!("config diff {before}")).await.unwrap();
     assert!(diff.contains("node.count"), "{diff}");
-    println!("{diff}");
+
+    // A file that changes something else takes nothing back, either.
+    service.kill_scheduler().unwrap();
+    service.set_option("service", "replace_after", json!(3600));
+    service.start_scheduler(None).unwrap();
+    let differs = |status: &ServiceStatus| {
+        has_members(status, 3)
+            && status
+                .warnings
+                .iter()
+                .any(|it| it.contains("node.count") && it.contains("has set stays"))
+    };
+    service
+        .wait_for("the difference is named", differs)
+        .await
+        .unwrap();
+    assert_ne!(target_id(&service).await.unwrap(), after);
 }
 
 /// What is foreseen begins like this, on whatever output.

@@ -20,7 +20,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 
 /// As documented: the store cannot be used.
-const STORE: i32 = 74;
+pub(crate) const STORE: i32 = 74;
 
 /// ZooKeeper forgets a session after 10 s.
 const LONGER_THAN_A_SESSION: Duration = Duration::from_secs(15);

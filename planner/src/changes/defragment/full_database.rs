@@ -114,8 +114,11 @@ pub(super) fn finish(draft: &mut Draft<'_>) {
         }
     }
     if let (Some(fullness), false) = (large, raised.is_empty()) {
-        end(draft, Some(cause!("{fullness}. All of it is live data: delete keys or raise etcd.quota, \
-             then try again").into()));
+        let why = cause!(
+            "{fullness}. All of it is live data: delete keys or raise etcd.quota, \
+             then try again"
+        );
+        end(draft, Some(why.into()));
     } else if raised.is_empty() {
         end(draft, None);
     } else {

@@ -15,6 +15,9 @@ use crate::places::{offers_refused, placing};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
+/// How long a request that has no other way waits for a port that is taken.
+const WAITS_FOR_A_PORT: Duration = Duration::from_secs(600);
+
 enum Choice {
     Go(Exchange),
     Wait(WaitingReason),
@@ -83,9 +86,12 @@ fn best(draft: &Draft<'_>, index: PodIndex, asked: Replace, is_healthy: bool) ->
     };
 
     let refusals = offers_refused::explained(draft, &refusals);
-    if patience.is_some_and(|it| draft.now().since(asked.since) < it) {
-        let until = asked.since.plus(LOOKS_ELSEWHERE_FOR);
-        Choice::Wait(WaitingReason::LookingElsewhere { until, refusals })
+    if on_own_agent.is_none() && refusals.may_pass() {
+        patience = Some(WAITS_FOR_A_PORT);
+    }
+    if let Some(patience) = patience.filter(|it| draft.now().since(asked.since) < *it) {
+        let seconds = patience.as_secs();
+        Choice::Wait(WaitingReason::LookingElsewhere { seconds, refusals })
     } else if !is_healthy && !is_there(draft, index) {
         let hostname = seat.hostname();
         Choice::Wait(WaitingReason::NoAgentLeft { hostname })

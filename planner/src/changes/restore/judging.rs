@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex};
 
-use crate::health::quorum;
 use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
+use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::record::{Cluster, RestoreStage, Seat};
 
@@ -166,8 +166,7 @@ pub fn judge_member(
     };
     let running: Vec<&PodIndex> = voters.iter().filter(may_serve).collect();
     if voters.len() > 1 && running.len() >= quorum::majority(voters.len()) {
-        let has_moved = |it: &PodIndex| model.record.seats[*it].has_moved();
-        if !running.into_iter().all(has_moved) {
+        if !quorum_loss::are_scattered(&model.record, &running) {
             return Err(RestoreRefusal::MostRun);
         }
         // After a move of all hosts the members do not find each other.

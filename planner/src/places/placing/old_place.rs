@@ -73,7 +73,7 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     true
 }
 
-/// Offers with an old place of the pod whose volume is not what the target wants. They
+/// Offers with an old place of the pod whose volume is gone, or not what the target wants. They
 /// count everything except that volume as free, together with the operation that frees
 /// it. The new place is reserved in the same ACCEPT, so that no other framework can take
 /// the freed resources.
@@ -82,18 +82,15 @@ pub(super) fn freed(
     index: PodIndex,
 ) -> BTreeMap<OfferId, (Offer, Operation)> {
     let old = draft.record.abandoned.iter();
-    let old = old.filter(|old| {
-        old.pod == index
-            && old.fate != Fate::GiveBack
-            && !draft.model.suits_place(&old.placement)
-    });
+    let old = old.filter(|old| old.pod == index && old.fate != Fate::GiveBack);
     let offers = draft.untaken_offers();
     let shown = old.filter_map(|old| {
         let placement = &old.placement;
         offers.iter().find_map(|offer| {
             let seen = RoomSeen::of(offer, placement)?;
             let is_whole = seen.reserved.covers(&placement.amounts());
-            (seen.has_volume && is_whole).then(|| {
+            let is_of_use = seen.has_volume && draft.model.suits_place(placement);
+            (is_whole && !is_of_use).then(|| {
                 let free = offer.free.with(&seen.reserved);
                 let operation = Operation::UnreserveSurplus {
                     id: placement.shrink_operation(draft.now()),

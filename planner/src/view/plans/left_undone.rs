@@ -31,9 +31,7 @@ fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<String> {
     let is_undone = match plan {
         PlanName::Deploy => !seat.is_some_and(|seat| seat.deployed),
         PlanName::Recovery => needs_recovery(model, index),
-        PlanName::Update => seat.is_some_and(|seat| {
-            seat.wish.recipe.as_ref() != Some(&model.target.recipe_for(seat))
-        }),
+        PlanName::Update => seat.is_some_and(|seat| !model.target.is_recipe_of(seat)),
         PlanName::RollingRestart => {
             let runs_since = seat.and_then(|seat| Some(seat.running()?.issued));
             let asked = record.rolling_restart.as_ref().map(|it| it.since);

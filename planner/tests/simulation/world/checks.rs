@@ -73,12 +73,17 @@ impl World {
         Ok(())
     }
 
-    /// The record stays small. Looked at now and then, since writing it out
+    /// The record stays small, and is read as it was written.
+    /// Looked at now and then, since writing it out
     /// costs more than planning.
     pub(super) fn check_record_size(&self) -> Result<(), String> {
-        let bytes = serde_json::to_vec(&self.stored)
-            .map_err(|error| error.to_string())?
-            .len();
+        let json = serde_json::to_vec(&self.stored).unwrap();
+        if self.tick == 100
+            && serde_json::from_slice::<Record>(&json).unwrap() != self.stored
+        {
+            return Err("the record is not read as it was written".into());
+        }
+        let bytes = json.len();
         if bytes > etcd_planner::record::RECORD_LIMIT_BYTES {
             return Err(format!("the record has {bytes} bytes"));
         }

@@ -74,6 +74,14 @@ impl World {
         let (spec, placement, agent) =
             (task.spec.clone(), task.placement.clone(), task.agent);
         let seen_log = task.seen_log;
+        if spec.advertise_host != self.agents[agent].address {
+            let refusal = Refusal::AddressUnusable {
+                address: spec.advertise_host,
+                why: "not here".into(),
+            };
+            self.end_task(id, TaskEnd::Failed, Some(Phase::Refused(refusal)));
+            return Ok(());
+        }
         let Some(disk) = self.agents[agent]
             .reserved
             .get_mut(&placement.reservation_id)
@@ -189,7 +197,8 @@ impl World {
         };
         self.etcd
             .start(&identity, &mut copy, founders, (version, tls), self.tick)?;
-        self.etcd.name(&identity, &spec.pod.task_name());
+        self.etcd
+            .name(&identity, &spec.pod.task_name(), &spec.advertise_host);
         copy.guard = Some((identity, true));
         if let Some(disk) = self.agents[agent]
             .reserved
@@ -323,37 +332,25 @@ impl World {
         })
     }
 
+    /// The scheduler asks where its record has a task.
     pub(super) fn probe(&mut self) {
-        let mut probes = Vec::new();
-        for (id, task) in &self.tasks {
-            // Whoever asks knows members by the pods that are recorded.
-            let mut pods = self.model.record.seats.iter();
-            let launched = |pod: &etcd_planner::record::Seat| {
-                let launch = pod.launch.as_ref();
-                launch.is_some_and(|launch| launch.task_id == *id && launch.end.is_none())
-            };
-            let Some((index, _)) = pods.find(|(_, pod)| launched(pod)) else {
+        for (pod, seat) in self.model.record.seats.iter() {
+            let Some(launch) = seat.running() else {
                 continue;
             };
-            let answer = self.answer_of(&task.spec.identity);
-            let answer = answer.ok_or("connection refused".into());
+            let task = self.tasks.get(&launch.task_id);
+            let answer = task.and_then(|task| self.answer_of(&task.spec.identity));
             // Without a quorum, etcd does not come to ask for a user.
-            let unheard = self.why_unheard(task.agent).filter(|unheard| {
-                let serves = answer
-                    .as_ref()
-                    .is_ok_and(|it: &MemberAnswer| it.linearizable);
-                serves || !unheard.wants_user
-            });
-            let answer = unheard.map_or(answer, Err);
-            probes.push((
-                index,
-                Probe {
-                    at: self.now,
-                    answer,
-                },
-            ));
-        }
-        for (pod, probe) in probes {
+            let serves = answer.as_ref().is_some_and(|it| it.linearizable);
+            let unheard = task.and_then(|task| self.why_unheard(task.agent));
+            let answer = match unheard.filter(|unheard| serves || !unheard.wants_user) {
+                Some(unheard) => Err(unheard),
+                None => answer.ok_or_else(|| "connection refused".into()),
+            };
+            let probe = Probe {
+                at: self.now,
+                answer,
+            };
             self.inbox.push(Event::Probed { pod, probe });
         }
     }

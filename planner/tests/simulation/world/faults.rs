@@ -36,6 +36,7 @@ impl World {
         self.agents.push(Agent {
             id: AgentId(format!("agent-{next}")),
             host: format!("10.0.0.{next}"),
+            address: format!("10.0.0.{next}"),
             down_until: self.tick + self.chance.below(100),
             gone: false,
             is_dead: false,
@@ -108,8 +109,8 @@ impl World {
                 self.later.clear();
                 self.connected = false;
             }
-            // An operator gives the agent up.
-            7 if self.faults.losses > 0 => {
+            // An operator gives the agent up. After a power cut, Mesos may know it by another id.
+            7 if self.faults.losses > 0 && !self.obeys => {
                 self.faults.losses -= 1;
                 self.agents[number].gone = true;
                 tasks

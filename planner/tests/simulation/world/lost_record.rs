@@ -174,7 +174,7 @@ impl World {
         let placement = Placement {
             agent_id: agent.id.clone(),
             hostname: Hostname(agent.host.clone()),
-            address: agent.host.clone(),
+            address: agent.address.clone(),
             volume_id: volume.cloned().unwrap_or(VolumeId(String::new())),
             needs: volume.map_or(*wanted, |_| needs),
             user: used.map_or(Some(USER.into()), |used| used.user.clone()),

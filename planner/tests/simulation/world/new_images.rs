@@ -13,7 +13,7 @@ impl World {
     pub(super) fn replace_hosts(&mut self) {
         let mut old = 0..self.faults.old_hosts;
         let old = old.find(|number| !self.agents[*number].is_dead);
-        let works = self.tick >= BEGINS_AT && self.faulty();
+        let works = self.tick >= BEGINS_AT && self.faulty() || self.only_obeys;
         let Some(number) = old.filter(|_| works) else {
             return;
         };
@@ -41,5 +41,6 @@ impl World {
         }
         self.kill_host(number);
         self.add_an_agent();
+        self.agents.last_mut().unwrap().domain = self.agents[number].domain.clone();
     }
 }

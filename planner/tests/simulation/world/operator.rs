@@ -49,7 +49,7 @@ impl World {
             return;
         }
         if self.obeys && self.tick.is_multiple_of(GOES_ON_EVERY) {
-            match self.faulty() && self.chance.once_in(4) {
+            match self.faulty() && self.shut_out.panics && self.chance.once_in(4) {
                 true => self.panic(),
                 false => self.obey(),
             }
@@ -87,7 +87,7 @@ impl World {
             if replaces > 0 && self.chance.once_in(replaces) {
                 self.replace_a_pod();
             }
-        } else if self.tick.is_multiple_of(GOES_ON_EVERY) {
+        } else if self.tick.is_multiple_of(GOES_ON_EVERY) && !self.only_obeys {
             for plan in PlanName::ALL {
                 self.tell_plan(PlanVerb::Continue, PlanPart::plan(plan));
             }
@@ -109,6 +109,7 @@ impl World {
                 host: Hostname(agent.host.clone()),
             });
             self.inbox.extend(gone);
+            self.give_up_unknown_agents();
             self.remove_what_is_no_pods();
             self.reset_older_copies();
             self.begin_anew();
@@ -122,6 +123,19 @@ impl World {
                 self.set_target(self.model.target.members, 100);
             } else {
                 self.want_an_etcd_that_works();
+            }
+        }
+    }
+
+    /// An agent has returned as another one, without the pod's reservation.
+    fn give_up_unknown_agents(&mut self) {
+        for place in self.stored.seats.values().flat_map(|seat| &seat.placement) {
+            let has_it = |it: &Agent| {
+                it.id == place.agent_id || it.reserved.contains_key(&place.reservation_id)
+            };
+            if self.obeys && !self.agents.iter().any(has_it) {
+                let host = place.hostname.clone();
+                self.inbox.push(Event::AgentGone { host });
             }
         }
     }
@@ -199,7 +213,7 @@ impl World {
         self.inbox.extend(resets.collect::<Vec<_>>());
     }
 
-    fn pick(&mut self, of: u64) -> usize {
+    pub(super) fn pick(&mut self, of: u64) -> usize {
         usize::try_from(self.chance.below(of)).unwrap()
     }
 

@@ -16,6 +16,8 @@ pub(super) struct ShutOut {
     deaf_until: u64,
     /// Somebody has switched on etcd's users.
     users_are_on: bool,
+    /// Whether the operator believes the worst at times.
+    pub(super) panics: bool,
     /// Whether etcd serves, as each executor last saw.
     pub(super) told: BTreeMap<TaskId, bool>,
 }

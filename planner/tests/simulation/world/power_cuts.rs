@@ -1,0 +1,77 @@
+//! Hosts lose their power, and come back with any mix of another address, name, id and disk.
+
+use super::*;
+
+/// In a tick, as long as the power may fail.
+pub(super) const CUT_ONCE_IN: u64 = 60;
+
+impl World {
+    /// One host, or all of them together with the masters.
+    pub(super) fn cut_the_power(&mut self) {
+        self.faults.power_cuts -= 1;
+        let one = self.pick(self.agents.len() as u64);
+        if self.chance.once_in(2) {
+            let all_move = self.chance.once_in(3);
+            self.power_off_all(|chance| all_move || chance.once_in(3));
+        } else {
+            let moves = self.chance.once_in(2);
+            self.power_off(one, moves);
+        }
+        if self.faults.losses > 0 && self.chance.once_in(3) {
+            self.faults.losses -= 1;
+            self.note(|| format!("agent-{one} has a new disk for its volumes"));
+            let reserved = self.agents[one].reserved.values_mut();
+            reserved
+                .flat_map(|held| held.volumes.values_mut())
+                .for_each(|disk| *disk = Disk::default());
+        }
+    }
+
+    /// The scheduler may be elsewhere, and live on.
+    pub(super) fn power_off_all(&mut self, moves: impl Fn(&mut Chance) -> bool) {
+        for number in 0..self.agents.len() {
+            let moves = moves(&mut self.chance);
+            self.power_off(number, moves);
+        }
+        self.masters_off_until = self.tick + 5 + self.chance.below(40);
+        self.connected = false;
+        self.inbox.push(Event::Disconnected {
+            why: "no power".into(),
+        });
+        if self.chance.once_in(2) {
+            self.crash();
+        }
+    }
+
+    pub(super) fn power_off(&mut self, number: usize, moves: bool) {
+        let (tick, until) = (self.tick, self.tick + 10 + self.chance.below(40));
+        let agent = &mut self.agents[number];
+        if agent.is_dead {
+            return;
+        }
+        (agent.down_until, agent.offered) = (until, None);
+        if moves {
+            agent.address = format!("10.{tick}.0.{number}");
+        }
+        if self.chance.once_in(3) {
+            agent.host = format!("host-{number}-since-{tick}");
+        }
+        let has_new_id = self.chance.once_in(2);
+        let mut tasks: Vec<TaskId> = self.tasks.keys().cloned().collect();
+        tasks.retain(|id| self.tasks[id].agent == number);
+        for id in tasks {
+            self.etcd.stop(&self.tasks[&id].spec.identity);
+            self.tasks.get_mut(&id).unwrap().phase = TaskPhase::HostOff(until);
+            if has_new_id {
+                // The old agent never says what became of its tasks.
+                self.tell(&id, TaskVerdict::Alive(TaskState::Unreachable), None);
+                self.unacknowledged.retain(|it| it.task_id != id);
+                self.tasks.remove(&id);
+            }
+        }
+        if has_new_id {
+            self.agents[number].id = AgentId(format!("agent-{number}-since-{tick}"));
+        }
+        self.note(|| format!("agent-{number} is off until {until}, moves: {moves}, new id: {has_new_id}"));
+    }
+}

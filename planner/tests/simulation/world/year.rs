@@ -1,0 +1,96 @@
+//! A year in a data centre with three zones. The operator types only what `status` names. Between two
+//! events the clock jumps.
+
+use etcd_planner::view::notes::notes;
+
+use super::*;
+
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// In ticks, from the return of the last host. Three slow starts fit in, each with a minute to spare.
+const WELL_WITHIN: u64 = 240;
+
+impl World {
+    pub(crate) fn live_a_year(&mut self) -> Result<(), String> {
+        (self.obeys, self.only_obeys) = (true, true);
+        self.model.target.placement = "@zone:MAX_PER:2".parse().unwrap();
+        self.become_well("the installation")?;
+        for month in 1..=12 {
+            self.new_hosts()?;
+            self.now = self.now.plus(WEEK * 2);
+            self.become_well("two quiet weeks")?;
+            match month {
+                1 | 5 | 10 => self.power_off_all(|_| false),
+                2 | 8 => self.power_off_all(|_| true),
+                3 => self.lose_a_zone()?,
+                4 | 9 => self.set_target(self.model.target.members, 100 + month),
+                6 | 11 => self.start_with_another_file(month),
+                _ => {}
+            }
+            self.become_well(&format!("the event of month {month}"))?;
+            self.now = self.now.plus(WEEK * 2);
+        }
+        self.check_end_state()
+    }
+
+    /// The script deletes the oldest host, and adds one in its zone.
+    fn new_hosts(&mut self) -> Result<(), String> {
+        let oldest = self.faults.old_hosts;
+        self.faults.old_hosts += 1;
+        self.wait_for("an empty host", |world| world.agents[oldest].is_dead)
+    }
+
+    fn lose_a_zone(&mut self) -> Result<(), String> {
+        let placement = self.stored.seats[PodIndex(0)].placement.clone().unwrap();
+        let is_there = |it: &Agent| it.domain == placement.domain && !it.is_dead;
+        let mut zone: Vec<usize> = (0..self.agents.len()).collect();
+        zone.retain(|number| is_there(&self.agents[*number]));
+        zone.iter().for_each(|number| self.kill_host(*number));
+        let named = format!("Zone {} is lost", placement.domain.unwrap().zone);
+        self.wait_for(&named, |world| {
+            notes(&world.model).iter().any(|it| it.starts_with(&named))
+        })?;
+        for number in zone {
+            self.agents[number].is_dead = false;
+            self.power_off(number, false);
+        }
+        Ok(())
+    }
+
+    fn start_with_another_file(&mut self, month: u64) {
+        self.model.target.needs.mem = Megabytes(1024 + month);
+        self.model.target_id = TargetId(format!("file-{month}"));
+        self.stored.target = self.model.target_id.clone();
+        self.crash();
+    }
+
+    fn become_well(&mut self, after: &str) -> Result<(), String> {
+        let is_up = |task: &Task| matches!(task.phase, TaskPhase::Up { .. });
+        self.wait_for(&format!("health after {after}"), |world| {
+            let mut seats = world.stored.seats.values();
+            let members = usize::from(world.model.target.members);
+            world.tasks.values().filter(|it| is_up(it)).count() == members
+                && world.is_well()
+                && seats.all(|seat| seat.wish.updating.is_none())
+        })
+    }
+
+    fn wait_for(
+        &mut self,
+        what: &str,
+        is_so: impl Fn(&World) -> bool,
+    ) -> Result<(), String> {
+        let alive = self.agents.iter().filter(|agent| !agent.is_dead);
+        let back = alive
+            .map(|agent| agent.down_until)
+            .max()
+            .unwrap_or_default();
+        for _ in self.tick..self.tick.max(back) + WELL_WITHIN {
+            self.step()?;
+            if is_so(self) {
+                return Ok(());
+            }
+        }
+        Err(format!("waited too long for {what}"))
+    }
+}

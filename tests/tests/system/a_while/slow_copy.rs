@@ -1,0 +1,70 @@
+//! A copy of the database that takes longer than a learner may stand still.
+
+use std::time::{Duration, Instant};
+
+use etcd_api::ServiceStatus;
+use etcd_api::status::Role;
+use etcd_local::cluster::{ClusterOptions, Isolation};
+use etcd_tests::service::is_healthy;
+use etcd_tests::{Service, etcd};
+use serde_json::json;
+use tokio::task::JoinSet;
+
+/// A learner without progress is replaced after 300 s.
+const SLOW_FOR: Duration = Duration::from_secs(315);
+
+#[tokio::test]
+#[ignore = "needs root and control groups of version 1; make test runs it where they are"]
+async fn it_is_not_begun_anew() {
+    Isolation::Linux.check().unwrap();
+    let options = ClusterOptions::with_agents(2).isolation(Isolation::Linux);
+    let mut service = Service::on(options).await.unwrap();
+    service.set_option("node", "count", json!(1));
+    service.set_option("node", "mem", json!(256));
+    service.set_option("node", "disk", json!(1_200));
+    service.set_option("etcd", "quota", json!(256));
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_until_healthy().await.unwrap();
+    // 80 MB, in more entries than etcd keeps for others.
+    let mut clients = JoinSet::new();
+    for number in 0..10 {
+        let mut client = etcd::client(&before).await.unwrap();
+        clients.spawn(async move {
+            for key in 0..200 {
+                client
+                    .put(format!("{number}/{key}"), vec![b'x'; 40_000], None)
+                    .await
+                    .unwrap();
+            }
+        });
+    }
+    clients.join_all().await;
+
+    let (network, root) = (
+        service.cluster.lease().network().unwrap(),
+        service.root().to_owned(),
+    );
+    let host = before.pods[0].address.as_ref().unwrap().parse().unwrap();
+    network.limit_peers(host, Some(200_000), &root).unwrap();
+    service
+        .command_line()
+        .unwrap()
+        .succeed("pod replace etcd-0")
+        .await
+        .unwrap();
+    let learns = |status: &ServiceStatus| status.pods[0].role == Role::Learner;
+    let copying = service.wait_for("the copy begins", learns).await.unwrap();
+    let (learner, begun) = (&copying.pods[0].member_id, Instant::now());
+    // In two halves, since one wait ends after 300 s.
+    for until in [SLOW_FOR / 2, SLOW_FOR] {
+        let is_over = |status: &ServiceStatus| !learns(status) || begun.elapsed() > until;
+        let status = service.wait_for("time has passed", is_over).await.unwrap();
+        assert!(learns(&status), "after {:?}: {status:#?}", begun.elapsed());
+    }
+
+    network.limit_peers(host, None, &root).unwrap();
+    let is_done = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 1;
+    let after = service.wait_for("it is replaced", is_done).await.unwrap();
+    assert_eq!(after.pods[0].member_id, *learner);
+    assert!(etcd::get(&after, "9/199").await.unwrap().is_some());
+}
