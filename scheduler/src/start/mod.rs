@@ -2,14 +2,13 @@
 
 pub mod command_line;
 mod doors;
+mod error;
 pub mod logging;
 pub mod masters;
 pub mod plan_update;
 mod subscribing;
 
-use std::io;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,22 +16,18 @@ use etcd_config::{Options, Signer};
 use etcd_launch::Sha256;
 use etcd_planner::programs::{Archive, Programs};
 use etcd_planner::{Event, Model};
-use mesos_v1::ClientSetupError;
-use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 
-use crate::artifacts::{
-    ArtifactError, Artifacts, EXECUTOR_FILE, EtcdSource, ExecutorSource,
-};
+use crate::artifacts::{Artifacts, EXECUTOR_FILE, EtcdSource, ExecutorSource};
 use crate::backups::Backups;
 use crate::certificates::{self, Certificates};
 use crate::cycle::clock;
 use crate::cycle::commands::{Order, QUEUE_LENGTH};
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
-use crate::cycle::event_loop::{EventLoop, LoopError, RESULTS_AT_MOST, Wiring};
+use crate::cycle::event_loop::{EventLoop, RESULTS_AT_MOST, Wiring};
 use crate::cycle::published::Published;
 use crate::http::ApiState;
-use crate::http::access::{Access, TokenFileError};
+use crate::http::access::Access;
 use crate::http::admin_router::AdminRouter;
 use crate::members::hashing;
 use crate::members::probing;
@@ -43,7 +38,7 @@ use crate::mesos::service_account::{ServiceAccount, ServiceAccountError};
 use crate::options::brought;
 use crate::options::etcd_choice::Served;
 use crate::options::marathon::Marathon;
-use crate::options::options_in_use::{self, BeginError, Beginning, Started};
+use crate::options::options_in_use::{self, Beginning, Started};
 use crate::options::secrets::{self, Unusable};
 use crate::start::doors::Doors;
 use crate::start::subscribing::subscribe;
@@ -53,103 +48,7 @@ use crate::told::metrics::Metrics;
 use crate::told::past::{Keeper, Past};
 use crate::told::statsd;
 
-/// Why the scheduler does not run, or does not run on.
-#[derive(Debug, Error)]
-pub enum StartError {
-    /// The state directory or what is in it cannot be used.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// What agents are to fetch is not there.
-    #[error(transparent)]
-    Artifacts(#[from] ArtifactError),
-    /// The service cannot be begun with these options.
-    #[error(transparent)]
-    Begin(#[from] BeginError),
-    /// The token file cannot be used.
-    #[error(transparent)]
-    Tokens(#[from] TokenFileError),
-    /// The DC/OS service account cannot be used.
-    #[error(transparent)]
-    ServiceAccount(#[from] ServiceAccountError),
-    /// The HTTP client cannot be made.
-    #[error(transparent)]
-    Client(#[from] ClientSetupError),
-    /// The API cannot listen.
-    #[error("the API cannot listen on {address} (option scheduler.listen)")]
-    Listen {
-        /// Where.
-        address: SocketAddr,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// What an option names cannot be used.
-    #[error(transparent)]
-    Unusable(#[from] Unusable),
-    /// The Marathon app has another name than the service.
-    #[error(
-        "the app is {app}, and the service is {service}. Set service.name to the name of the \
-         app, and do not use --app-id"
-    )]
-    OtherApp {
-        /// The app.
-        app: String,
-        /// The service.
-        service: String,
-    },
-    /// The event loop ended.
-    #[error(transparent)]
-    Loop(#[from] LoopError),
-}
-
-impl StartError {
-    /// The exit code tells a supervisor whether a restart can help.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            StartError::Store(StoreError::Credentials { .. }) => EXIT_OPTIONS,
-            // Nothing will be mounted there.
-            StartError::Artifacts(ArtifactError::Unreadable { path, .. })
-                if !path.parent().is_some_and(Path::is_dir) =>
-            {
-                EXIT_OPTIONS
-            }
-            // A disk may be full, or not mounted yet.
-            StartError::Artifacts(_)
-            | StartError::Tokens(_)
-            | StartError::Unusable(_)
-                if is_of_the_system(self) =>
-            {
-                EXIT_SYSTEM
-            }
-            StartError::Store(_)
-            | StartError::Begin(BeginError::Store(_))
-            | StartError::Loop(LoopError::Store(_)) => EXIT_STORE,
-            StartError::Artifacts(_)
-            | StartError::Begin(BeginError::Refused(_))
-            | StartError::Tokens(_)
-            | StartError::ServiceAccount(_)
-            | StartError::OtherApp { .. }
-            | StartError::Unusable(_) => EXIT_OPTIONS,
-            StartError::Client(_) | StartError::Listen { .. } => EXIT_SYSTEM,
-            StartError::Loop(LoopError::Mesos(_)) => EXIT_MESOS,
-        }
-    }
-}
-
-/// Whether the system could not read or write something.
-fn is_of_the_system(error: &(dyn std::error::Error + 'static)) -> bool {
-    let io = error.downcast_ref::<io::Error>();
-    let is_io = io.is_some_and(|error| error.kind() != io::ErrorKind::InvalidData);
-    is_io || error.source().is_some_and(is_of_the_system)
-}
-
-/// Options, or files that they name, are wrong. A restart will not help.
-pub const EXIT_OPTIONS: u8 = 64;
-/// Mesos refuses the framework for good. A restart will not help.
-pub const EXIT_MESOS: u8 = 69;
-/// The system refused something, such as a port. A restart may help.
-pub const EXIT_SYSTEM: u8 = 71;
-/// The store cannot be read or written. A restart may help if it was full.
-pub const EXIT_STORE: u8 = 74;
+pub use error::{EXIT_MESOS, EXIT_OPTIONS, EXIT_STORE, EXIT_SYSTEM, StartError};
 
 /// A disk that hangs keeps no scheduler from ending.
 const PAST_WRITTEN_WITHIN: Duration = Duration::from_secs(3);
