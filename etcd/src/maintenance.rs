@@ -16,6 +16,13 @@ use crate::member::MemberClient;
 /// The message of etcd 3.5 when there is no downgrade to cancel.
 const NOT_ON_ITS_WAY: &str = "no inflight downgrade job";
 
+/// Whether a member can hash its database without harm. It answers no client meanwhile. That takes about
+/// a second for each gigabyte in memory, and half a minute for each that it reads from its disk. Most of
+/// a member's memory may be in use for other things.
+pub fn is_hashed_quickly(database_bytes: u64, memory_bytes: u64) -> bool {
+    database_bytes <= memory_bytes / 4
+}
+
 impl MemberClient {
     /// Returns the free room in the member's database file to its disk. The member does
     /// not serve meanwhile. Its disk needs free room for a copy of the live data.

@@ -124,6 +124,15 @@ pub fn bytes_per_entry(data_dir: &Path) -> Result<Option<u64>, EtcdError> {
     Ok(sizes.max())
 }
 
+/// About how many bytes the log has ever had, with the files that etcd has deleted. 0 if the
+/// directory cannot be read.
+pub fn bytes_ever_written(data_dir: &Path) -> u64 {
+    /// etcd begins another file after so many bytes.
+    const FILE: u64 = 64_000_000;
+    let files = wal_files(data_dir).unwrap_or_default();
+    files.last().map_or(0, |newest| newest.name.sequence * FILE)
+}
+
 /// The size of the entries since the last snapshot, which etcd reads into memory when it starts.
 /// `None` if they have at most `harmless` bytes. Usually the sizes of the files show that.
 ///

@@ -29,22 +29,14 @@ pub struct ContainerLimits {
 impl ContainerLimits {
     /// Those of the container in which this process is.
     pub fn read() -> Self {
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        ContainerLimits::of(&groups, Path::new(CONTROL_GROUPS))
+        ContainerLimits::of(&own_groups(), Path::new(CONTROL_GROUPS))
     }
 
     /// `groups` is the content of `/proc/self/cgroup`.
     fn of(groups: &str, mounted: &Path) -> Self {
         let number = |controller: &str, file: &str| -> Option<u64> {
-            let path = groups.lines().find_map(|line| {
-                let (_, line) = line.split_once(':')?;
-                let (names, path) = line.split_once(':')?;
-                let is_it = names.split(',').any(|name| name == controller);
-                is_it.then(|| path.trim_start_matches('/'))
-            })?;
-            let file = mounted.join(controller).join(path).join(file);
             // Without a limit of time there is -1.
-            fs::read_to_string(file).ok()?.trim().parse().ok()
+            read(groups, mounted, controller, file)?.trim().parse().ok()
         };
         let memory = number("memory", "memory.limit_in_bytes");
         let time = number("cpu", "cpu.cfs_quota_us");
@@ -64,6 +56,31 @@ impl ContainerLimits {
         let known = |(name, value): (_, Option<u64>)| Some((name, value?.to_string()));
         variables.into_iter().filter_map(known)
     }
+}
+
+/// The bytes that this container uses and that the kernel cannot take back, as it can cached files.
+pub fn memory_in_use() -> Option<u64> {
+    memory_used_by(&own_groups(), Path::new(CONTROL_GROUPS))
+}
+
+fn memory_used_by(groups: &str, mounted: &Path) -> Option<u64> {
+    let numbers = read(groups, mounted, "memory", "memory.stat")?;
+    let mut lines = numbers.lines();
+    lines.find_map(|line| line.strip_prefix("total_rss ")?.parse().ok())
+}
+
+fn own_groups() -> String {
+    fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
+}
+
+fn read(groups: &str, mounted: &Path, controller: &str, file: &str) -> Option<String> {
+    let path = groups.lines().find_map(|line| {
+        let (_, line) = line.split_once(':')?;
+        let (names, path) = line.split_once(':')?;
+        let is_it = names.split(',').any(|name| name == controller);
+        is_it.then(|| path.trim_start_matches('/'))
+    })?;
+    fs::read_to_string(mounted.join(controller).join(path).join(file)).ok()
 }
 
 #[cfg(test)]
@@ -98,5 +115,10 @@ mod tests {
         // With version 2, or where they cannot be seen.
         assert_eq!(variables("0::/user.slice\n"), "");
         assert_eq!(variables("4:memory:/elsewhere\n"), "");
+
+        let numbers = "rss 1\ntotal_cache 900\ntotal_rss 70\ntotal_rss_huge 0\n";
+        write("memory/mesos/a/memory.stat", numbers);
+        let used = memory_used_by("4:memory:/mesos/a\n", mounted.path());
+        assert_eq!(used, Some(70));
     }
 }

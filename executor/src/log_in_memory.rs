@@ -7,18 +7,21 @@
 //! * Snapshots are so frequent that etcd can start again after any load.
 //! * For other members, it keeps as many as fit by the size of entries in the log. If clients begin to
 //!   write larger ones, etcd is started again.
+//!
+//! `docs/design/memory.md` says what these numbers cannot prevent.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use etcd_launch::{EtcdVersion, Refusal};
+use etcd_admin::wal;
+use etcd_launch::{EtcdVersion, Refusal, Tuning};
 
-use crate::container_limits::ContainerLimits;
+use crate::container_limits::{ContainerLimits, memory_in_use};
 
 /// The log may have this part of the container's memory.
 const SHARE: u64 = 4;
 
-/// The largest request that etcd accepts.
+/// The largest request that etcd accepts by itself.
 const LARGEST: u64 = 3 << 19;
 
 /// Larger entries are rare. Where all are smaller, there could be more of them. But then a client that
@@ -34,6 +37,12 @@ const FEWEST: u64 = 50;
 /// Time between two looks at the log.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// Go stays below this part of the memory for as long as it finds garbage.
+const RUNS_OUT_AT_PERCENT: u64 = 90;
+
+/// Clients can fill the rest within a second or two.
+const LOOK_AT_MEMORY_EVERY: Duration = Duration::from_millis(100);
+
 /// Members take turns of this length in starting etcd again.
 const TURN: Duration = Duration::from_secs(4);
 
@@ -48,12 +57,50 @@ pub fn check_start(data: &Path) -> Result<(), Refusal> {
     };
     let fits = memory.saturating_sub(BESIDE_THE_LOG).max(memory / 2);
     // etcd says best what is wrong with a log that cannot be read.
-    let Ok(Some(bytes)) = etcd_admin::wal::bytes_read_at_start(data, fits) else {
+    let Ok(Some(bytes)) = wal::bytes_read_at_start(data, fits) else {
         return Ok(());
     };
     // While etcd applies an entry, it has a second copy.
     let needed_mb = ((2 * bytes + BESIDE_THE_LOG) >> 20).next_multiple_of(128);
     Err(Refusal::TooLittleMemory { needed_mb })
+}
+
+/// Waits until the container's memory is nearly used up, and new entries of the log can be the reason.
+/// Any other reason would be there again after a start.
+pub async fn fills_the_memory(data: &Path) {
+    let Some(memory) = ContainerLimits::read().memory else {
+        return std::future::pending().await;
+    };
+    let at_first = wal::bytes_ever_written(data);
+    loop {
+        let written = wal::bytes_ever_written(data).saturating_sub(at_first);
+        let used = memory_in_use().unwrap_or_default();
+        match Pressure::of(memory, used, written) {
+            Pressure::Low => tokio::time::sleep(LOOK_EVERY).await,
+            Pressure::High => tokio::time::sleep(LOOK_AT_MEMORY_EVERY).await,
+            Pressure::RunsOut => return,
+        }
+    }
+}
+
+/// How near the log has brought the container to its limit.
+#[derive(Debug, PartialEq, Eq)]
+enum Pressure {
+    Low,
+    High,
+    RunsOut,
+}
+
+impl Pressure {
+    fn of(memory: u64, used: u64, written: u64) -> Self {
+        if used < memory / 2 || written < memory / SHARE {
+            Pressure::Low
+        } else if used < memory / 100 * RUNS_OUT_AT_PERCENT {
+            Pressure::High
+        } else {
+            Pressure::RunsOut
+        }
+    }
 }
 
 /// How many entries etcd may keep.
@@ -66,24 +113,26 @@ pub struct KeptEntries {
 }
 
 impl KeptEntries {
-    /// For the log that is there now. `most` is the operator's choice.
-    pub fn of(data: &Path, version: Option<EtcdVersion>, most: u64) -> Self {
-        let bytes = etcd_admin::wal::bytes_per_entry(data).ok().flatten();
+    /// For the log that is there now.
+    pub fn of(data: &Path, version: Option<EtcdVersion>, tuning: &Tuning) -> Self {
+        let bytes = wal::bytes_per_entry(data).ok().flatten();
         let memory = ContainerLimits::read().memory;
-        KeptEntries::choose(memory, bytes.unwrap_or_default(), version, most)
+        KeptEntries::choose(memory, bytes.unwrap_or_default(), version, tuning)
     }
 
     fn choose(
         memory: Option<u64>,
         bytes_per_entry: u64,
         version: Option<EtcdVersion>,
-        most: u64,
+        tuning: &Tuning,
     ) -> Self {
+        let largest = tuning.max_request_bytes.unwrap_or(LARGEST).max(LARGEST);
+        let most = tuning.snapshot_count;
         let fit = |size: u64| memory.map(|memory| (memory / SHARE / size).max(FEWEST));
         let can_be_told = version.and_then(EtcdVersion::catch_up_flag).is_some();
         let for_others = fit(bytes_per_entry.max(USUAL)).filter(|_| can_be_told);
         KeptEntries {
-            until_snapshot: fit(LARGEST).map_or(most, |fit| fit.min(most)),
+            until_snapshot: fit(largest).map_or(most, |fit| fit.min(most)),
             for_others: for_others.map(|fit| fit.min(USUAL_FOR_OTHERS)),
         }
     }
@@ -97,10 +146,15 @@ impl KeptEntries {
     }
 
     /// Waits until entries are so large that clearly fewer may be kept for others.
-    pub async fn are_too_many(self, data: &Path, version: Option<EtcdVersion>) {
+    pub async fn are_too_many(
+        self,
+        data: &Path,
+        version: Option<EtcdVersion>,
+        tuning: &Tuning,
+    ) {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let now = KeptEntries::of(data, version, self.until_snapshot);
+            let now = KeptEntries::of(data, version, tuning);
             if now.for_others < self.for_others.map(|count| count / 3 * 2) {
                 return;
             }
@@ -135,7 +189,8 @@ mod tests {
         let kept = |megabytes: u64, kilobytes: u64, version: &str| {
             let version = EtcdVersion::parse(version);
             let memory = (megabytes > 0).then_some(megabytes << 20);
-            let kept = KeptEntries::choose(memory, kilobytes << 10, version, 10_000);
+            let kept =
+                KeptEntries::choose(memory, kilobytes << 10, version, &Tuning::default());
             let flags: Vec<String> = kept.flags(version).collect();
             format!("{} {}", kept.until_snapshot, flags.join(" "))
         };
@@ -157,5 +212,23 @@ mod tests {
         assert_eq!(kept(1056, 1024, "3.5.14"), experimental);
         assert_eq!(kept(1056, 1024, "3.5.13"), "176 ");
         assert_eq!(kept(64, 1536, "3.7.4"), "50 --snapshot-catchup-entries=50");
+    }
+
+    #[test]
+    fn larger_requests_bring_snapshots_sooner() {
+        let tuning = Tuning {
+            max_request_bytes: Some(8 << 20),
+            ..Tuning::default()
+        };
+        let kept = KeptEntries::choose(Some(4096 << 20), 1024, None, &tuning);
+        assert_eq!(kept.until_snapshot, 128);
+    }
+
+    #[test]
+    fn only_a_log_that_has_grown_is_taken_for_the_reason() {
+        assert_eq!(Pressure::of(1000, 400, 900), Pressure::Low);
+        assert_eq!(Pressure::of(1000, 860, 900), Pressure::High);
+        assert_eq!(Pressure::of(1000, 900, 250), Pressure::RunsOut);
+        assert_eq!(Pressure::of(1000, 990, 249), Pressure::Low);
     }
 }

@@ -241,8 +241,7 @@ impl<R: Reporter> Member<'_, R> {
     /// How etcd is called now, and how many entries of its log that lets it keep.
     fn arguments(&self) -> (KeptEntries, Vec<String>) {
         let mut spec = self.spec.clone();
-        let most = spec.tuning.snapshot_count;
-        let kept = KeptEntries::of(&self.data, self.version, most);
+        let kept = KeptEntries::of(&self.data, self.version, &spec.tuning);
         spec.tuning.snapshot_count = kept.until_snapshot;
         let mut arguments =
             etcd_arguments(&spec, self.version, DATA_DIRECTORY, self.compares);
@@ -297,8 +296,8 @@ impl<R: Reporter> Member<'_, R> {
         let end = tokio::select! {
             never = follow_log => match never {},
             never = tidy_up => match never {},
-            () = Box::pin(self.has_too_many_entries(kept, &client)) => {
-                self.end_etcd(&mut etcd, self.default_grace()).await;
+            grace = Box::pin(self.has_too_many_entries(kept, &client)) => {
+                self.end_etcd(&mut etcd, grace).await;
                 LifeEnd::Renewed
             }
             end = etcd.ended() => LifeEnd::Crashed { end, served: answering_since.elapsed() },

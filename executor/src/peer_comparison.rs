@@ -7,13 +7,17 @@
 //! compared nothing. So the executor first checks all peers in parallel.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
+use etcd_admin::maintenance::is_hashed_quickly;
 use etcd_launch::LaunchSpec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+use crate::container_limits::ContainerLimits;
 
 /// The time limit for the connection, and again for the answer, which etcd has in memory.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
@@ -35,8 +39,14 @@ enum Peer {
 /// The states of the peers, by name.
 type Peers = BTreeMap<String, Peer>;
 
-/// Whether data can be compared with a peer, without waiting for another one.
-pub async fn is_possible(spec: &LaunchSpec) -> bool {
+/// Whether data can be compared with a peer, without waiting for another one or holding up its clients.
+pub async fn is_possible(spec: &LaunchSpec, data: &Path) -> bool {
+    // The peers have about the same database and the same limit.
+    let database = data.join("member/snap/db").metadata().map(|it| it.len());
+    let sizes = database.ok().zip(ContainerLimits::read().memory);
+    if sizes.is_some_and(|(database, memory)| !is_hashed_quickly(database, memory)) {
+        return false;
+    }
     // With TLS, a peer accepts connections and does the handshake before it serves.
     if spec
         .peers

@@ -4,38 +4,47 @@ use std::time::Duration;
 
 use etcd_admin::EtcdError;
 use etcd_admin::member::{Member as Listed, MemberClient};
-use tokio::time::Instant;
 
 use super::{LIMITS, Member};
-use crate::log_in_memory::{KeptEntries, turn_of};
+use crate::log_in_memory::{KeptEntries, fills_the_memory, turn_of};
 use crate::reporter::Reporter;
 
-/// For so long, a member waits until all others serve. Then its memory is more urgent.
-const WAITS_FOR_OTHERS: Duration = Duration::from_secs(30);
+/// Enough to hand over the leadership. Entries keep coming while etcd stops.
+const GRACE_WITHOUT_MEMORY: Duration = Duration::from_secs(1);
 
 impl<R: Reporter> Member<'_, R> {
-    /// Returns when etcd has to be started again to keep fewer entries, and may: others of the cluster
-    /// are in the same need, and one starts after the other.
+    /// Returns when etcd has to be started again to keep fewer entries, with the time that it has to stop.
+    ///
+    /// The other members are in the same need, and one starts after the other. A member goes out of turn
+    /// only where the kernel would kill it next.
     pub(super) async fn has_too_many_entries(
         &self,
         kept: KeptEntries,
         client: &MemberClient,
-    ) {
-        kept.are_too_many(&self.data, self.version).await;
-        let since = Instant::now();
-        loop {
-            let members = client.members().await.unwrap_or_default();
-            let before = |it: &&Listed| it.id < self.spec.identity.member_id.0;
-            turn_of(members.iter().filter(before).count(), members.len()).await;
-            if since.elapsed() > WAITS_FOR_OTHERS
-                || self.all_serve(&members).await.is_ok()
-            {
-                break;
+    ) -> Duration {
+        let in_turn = async {
+            kept.are_too_many(&self.data, self.version, &self.spec.tuning)
+                .await;
+            while !self.may_stop_in_its_turn(client).await {}
+        };
+        tokio::select! {
+            () = in_turn => {
+                tracing::warn!("clients write large values; starting etcd again with fewer entries in memory");
+                self.default_grace()
+            }
+            () = fills_the_memory(&self.data) => {
+                tracing::warn!("the log fills the memory; starting etcd again before the kernel kills it");
+                GRACE_WITHOUT_MEMORY
             }
         }
-        tracing::warn!(
-            "clients write large values; starting etcd again with fewer entries in memory"
-        );
+    }
+
+    /// Waits for the member's next turn, and tells whether all members serve then.
+    async fn may_stop_in_its_turn(&self, client: &MemberClient) -> bool {
+        let members = client.members().await.unwrap_or_default();
+        let before = |it: &&Listed| it.id < self.spec.identity.member_id.0;
+        turn_of(members.iter().filter(before).count(), members.len()).await;
+        !members.is_empty() && self.all_serve(&members).await.is_ok()
     }
 
     async fn all_serve(&self, members: &[Listed]) -> Result<(), EtcdError> {

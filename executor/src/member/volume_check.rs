@@ -75,7 +75,7 @@ impl<R: Reporter> Member<'_, R> {
             return self.start_fresh(history).await;
         };
         self.reached = Some(reached);
-        let compares = peer_comparison::is_possible(self.spec);
+        let compares = peer_comparison::is_possible(self.spec, &self.data);
         let Some(compares) = self.unless_stopped(compares).await else {
             return Ok(false);
         };

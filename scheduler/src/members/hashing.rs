@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_admin::maintenance::is_hashed_quickly;
 use etcd_admin::member::MemberClient;
 use etcd_launch::MemberId;
 use etcd_planner::Event;
@@ -20,8 +21,7 @@ use crate::cycle::clock;
 use crate::cycle::published::Published;
 use crate::members::probing;
 
-/// Pause between two comparisons while all members are healthy. A comparison reads all
-/// data of a member: about a second for each gigabyte.
+/// Pause between two comparisons while all members are healthy.
 const PAUSE_AT_REST: Duration = Duration::from_secs(600);
 
 /// The same while a member has a CORRUPT alarm, because clients cannot write then.
@@ -74,8 +74,10 @@ impl Schedule {
         self.launches.extend(launches);
         let pause = if is_corrupt(published) {
             PAUSE_WHILE_CORRUPT
-        } else {
+        } else if fit_in_memory(published) {
             PAUSE_AT_REST
+        } else {
+            return false;
         };
         let since = |then: Instant| now.saturating_duration_since(then);
         let is_due = self.last.is_none_or(|last| since(last) >= pause)
@@ -96,6 +98,13 @@ fn launches_in_good_health(published: &Published) -> BTreeSet<TaskId> {
     let launches =
         pods.filter_map(|pod| published.record.seats.get(*pod)?.launch.as_ref());
     launches.map(|launch| launch.task_id.clone()).collect()
+}
+
+/// Larger databases are compared by etcd alone, at each compaction.
+fn fit_in_memory(published: &Published) -> bool {
+    let memory = published.target.needs.mem.0 << 20;
+    let mut answers = published.probes.values().flat_map(|probe| &probe.answer);
+    answers.all(|answer| is_hashed_quickly(answer.db_size_in_use_bytes, memory))
 }
 
 fn is_corrupt(published: &Published) -> bool {
@@ -180,6 +189,20 @@ mod tests {
         check(&model, 731, false);
         check(&model, 1329, false);
         check(&model, 1330, true);
+    }
+
+    #[test]
+    fn clients_do_not_wait_for_a_database_to_be_read_from_the_disk() {
+        let is_due = |megabytes: u64| {
+            let mut published = samples::published(&samples::healthy_model());
+            published.healthy = (0..3).map(PodIndex).collect();
+            published.target.needs.mem.0 = 1024;
+            for answer in published.probes.values_mut().flat_map(|it| &mut it.answer) {
+                answer.db_size_in_use_bytes = megabytes << 20;
+            }
+            Schedule::default().is_due(&published, Instant::now())
+        };
+        assert_eq!([256, 257].map(is_due), [true, false]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Members on agents that enforce limits of memory, processors and disk.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use etcd_api::ServiceStatus;
@@ -88,9 +89,13 @@ async fn fill(
             Err(error) => {
                 assert!(written.elapsed() < WRITTEN_WITHIN, "{}: {error}", key(0));
                 tokio::time::sleep(Duration::from_millis(100)).await;
+                // An etcd that starts accepts connections, and lets them wait.
+                let mut serving = service.status().await.unwrap();
+                serving.pods.retain(|pod| pod.healthy);
+                client = etcd::client(&serving).await.unwrap_or(client);
             }
         }
-        if number % 100 == 0 {
+        if number % 20 == 0 {
             for (etcd, _) in service.processes("etcd").unwrap() {
                 most = most.max(memory_kb(etcd, "RssAnon:").unwrap_or(0) >> 10);
             }
@@ -102,7 +107,7 @@ async fn fill(
     most
 }
 
-/// A third of the quota for each size. `ETCD_VALUE=1000` fills all of it with values of so many bytes.
+/// A part of the quota for each size. `ETCD_VALUE=1000` fills all of it with values of so many bytes.
 #[tokio::test]
 #[ignore = "needs root and control groups of version 1; make test runs it where they are"]
 async fn a_full_database_kills_no_member() {
@@ -110,20 +115,21 @@ async fn a_full_database_kills_no_member() {
     service.start_scheduler(None).unwrap();
     let command_line = service.command_line().unwrap();
     let chosen = std::env::var("ETCD_VALUE").map(|it| it.parse().unwrap());
-    let thirds = [
-        (1_000, 700 << 20),
-        (100_000, 1_400 << 20),
-        (1_500_000, 4_096 << 20),
+    let parts = [
+        (1_500_000, 1_000 << 20),
+        (100_000, 1_700 << 20),
+        (1_000, 4_096 << 20),
     ];
     let all_serve = |status: &ServiceStatus| status.pods.iter().all(|pod| pod.healthy);
     let mut before = service.wait_until_healthy().await.unwrap();
-    for (pod, (value, up_to)) in thirds.into_iter().enumerate() {
+    for (pod, (value, up_to)) in parts.into_iter().enumerate() {
         let value = chosen.clone().unwrap_or(value);
         let most = fill(&service, &before, value, up_to).await;
         println!("at most {most} MB of memory with values of {value} bytes");
         let after = service.wait_for("all serve", all_serve).await.unwrap();
         assert_eq!(task_ids(&after), task_ids(&before), "{after:#?}");
 
+        let restarted = Instant::now();
         command_line
             .succeed(&format!("pod restart etcd-{pod}"))
             .await
@@ -131,10 +137,16 @@ async fn a_full_database_kills_no_member() {
         let is_back =
             |it: &ServiceStatus| all_serve(it) && task_ids(it) != task_ids(&after);
         before = service.wait_for("it is back", is_back).await.unwrap();
+        println!("etcd-{pod} is back after {:?}", restarted.elapsed());
     }
     assert_eq!(before.waiting.unwrap().code, "no_space");
     let events = command_line.succeed("events --json").await.unwrap();
     assert!(!events.contains("memory limit"), "{events}");
+    // The others would have hashed their databases, and answered no client meanwhile.
+    for (etcd, _) in service.processes("etcd").unwrap() {
+        let line = fs::read_to_string(format!("/proc/{}/cmdline", etcd.as_raw_nonzero()));
+        assert!(line.unwrap().contains("InitialCorruptCheck=false"));
+    }
 }
 
 /// The log was written with more memory, which allows more entries between two snapshots.
