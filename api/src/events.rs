@@ -50,6 +50,9 @@ pub struct Event {
     /// Who asked for it: the name of a token, `anonymous` where the API asks
     /// for none, or null if nobody did.
     pub asked_by: Option<String>,
+    /// The sequence of the request, or of the start of the scheduler, that has led to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<u64>,
 }
 
 /// What can happen.

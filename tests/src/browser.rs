@@ -175,6 +175,11 @@ impl Browser {
         Ok(())
     }
 
+    /// What is wider than the window or than the part around it, with all folded parts open.
+    pub async fn sticking_out(&self) -> Result<Vec<String>> {
+        Ok(serde_json::from_value(self.run(STICKING_OUT).await?)?)
+    }
+
     /// A picture of the window, as PNG.
     pub async fn picture(&self) -> Result<Vec<u8>> {
         let picture = self.ask(Method::GET, "/screenshot", &Value::Null).await?;
@@ -187,6 +192,19 @@ impl Browser {
         Ok(())
     }
 }
+
+const STICKING_OUT: &str = "
+    const folded = [...document.querySelectorAll('details:not([open])')];
+    folded.forEach((part) => { part.open = true; });
+    const found = [...document.querySelectorAll('body, body :not(.skip, option, svg *)')].filter((part) => {
+        const own = part.getBoundingClientRect();
+        const around = part.parentElement.getBoundingClientRect();
+        const spills = part.scrollWidth > part.clientWidth + 1 && part.clientWidth > 0;
+        return own.width > 0 && (own.left < 0 || own.right > Math.min(innerWidth, around.right + 1)
+            || (spills && !part.matches('input, select')));
+    });
+    folded.forEach((part) => { part.open = false; });
+    return found.map((part) => part.outerHTML.slice(0, 200));";
 
 const ARGUMENTS: [&str; 8] = [
     "--headless",

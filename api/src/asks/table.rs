@@ -382,6 +382,9 @@ pub static ASKS: &[Ask] = {
         &[answer("200", "The metrics.", &[Content::Other("application/openmetrics-text")])]),
     api("The members, for Prometheus.")
         .reads("/v1/metrics/targets", &[gives::<Vec<ScrapeTarget>>("200", "One entry for each voter.")]),
+    api("The metrics of a pod's etcd, for those who have no certificate for it.")
+        .reads("/v1/pod/{pod}/metrics", &[answer("200", "The metrics.", &[Content::Other("text/plain")]),
+            POD_NOT_FOUND, says("503", "The member does not answer.")]).with(&[POD]),
     api("This document.").reads("/v1/openapi.json", &[gives::<Value>("200", "The document.")]),
     api("Programs that agents fetch for a launch.").at(Get, "/artifacts/{path}/{file}", Anyone)
         .with(&[parameter("path", Text, "The secret that a launch was given."), FILE_NAME])
@@ -393,6 +396,8 @@ pub static ASKS: &[Ask] = {
         &[answer("200", "Events, as they happen.", &[Content::Other("text/event-stream")]),
             says("429", "Too many pages follow. This one has to look by itself.")]),
     api("A pod in a browser.").reads("/page/pod", HTML).with(&[parameter("name", Text, "The name of the pod.")]),
+    api("Older events in a browser.").reads("/page/events", HTML)
+        .with(&[parameter("before", Count, "Events before this sequence."), parameter("pod", Text, "Only those of this pod.")]),
     api("The backups in a browser.").reads("/page/backups", HTML),
     api("A form with the options.").reads("/page/options", HTML),
     api("Shows what a change of options means. The form in the answer starts it.")

@@ -1,14 +1,43 @@
 //! `/v1/metrics`: for Prometheus, and as the SDK's Codahale JSON.
 
-use axum::extract::State;
+use std::time::Duration;
+
+use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 
+use super::pods::known_pod;
+use super::refusal::{Answer, Refused};
 use super::{ApiState, answer};
+use crate::members::metrics_page;
+use crate::members::probing::running_members;
 use crate::told::metrics::{is_suppressed, plan_status_number};
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Prometheus waits for 10 seconds.
+const MEMBER_ANSWERS_WITHIN: Duration = Duration::from_secs(8);
+
+/// What a member's etcd measures. Without its own users, etcd lets each certificate read and write all
+/// keys. So only this way leads to metrics and to nothing else.
+pub(super) async fn of_member(
+    State(state): State<ApiState>,
+    Path(pod): Path<String>,
+) -> Answer {
+    let published = state.published();
+    let pod = known_pod(&published, &pod)?;
+    let mut members = running_members(&published).into_iter();
+    let page = match members.find(|(index, _)| *index == pod) {
+        Some((_, url)) => metrics_page::read(&url, MEMBER_ANSWERS_WITHIN).await,
+        None => None,
+    };
+    let silent = || {
+        let why = format!("The etcd of {pod} does not answer. `status` says why.");
+        Refused::in_words(StatusCode::SERVICE_UNAVAILABLE, why)
+    };
+    Ok(answer::text(StatusCode::OK, page.ok_or_else(silent)?))
+}
 
 pub(super) async fn openmetrics(State(state): State<ApiState>) -> Response {
     match state.metrics.openmetrics(&state.published()) {

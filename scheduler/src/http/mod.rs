@@ -170,6 +170,7 @@ fn routes() -> Routes {
         .get("/v1/events", events::events)
         .get("/v1/openapi.json", openapi::document)
         .get("/v1/snapshot", snapshot::take)
+        .get("/v1/pod/{pod}/metrics", metrics::of_member)
         .get("/v1/metrics", metrics::codahale)
         .get("/v1/metrics/prometheus", metrics::openmetrics);
     orders::beside(own)

@@ -13,6 +13,7 @@
 pub(crate) mod narrator;
 #[cfg(test)]
 mod narrator_tests;
+mod requests;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,6 +26,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::cycle::commands::{Actor, Taken};
 use crate::cycle::published::Published;
 use narrator::Narrator;
+use requests::Requests;
 
 /// Days of a quiet service, an hour of a restless one. With [`LONGEST_TEXT`] it
 /// also bounds the memory: about 0.4 MB as a rule, 3 MB at worst.
@@ -76,6 +78,8 @@ pub(crate) struct NewEvent {
     pub(crate) why: Option<String>,
     /// Who asked for it, as far as known.
     pub(crate) asked_by: Option<Actor>,
+    /// The sequence of the request that has led to it.
+    pub(crate) follows: Option<u64>,
 }
 
 /// Events from some place in the list on.
@@ -129,9 +133,13 @@ impl EventLog {
 
     /// Numbers and keeps what happened, and wakes those who follow.
     pub(crate) fn add(&self, told: Vec<NewEvent>, at: Timestamp) {
-        if told.is_empty() {
-            return;
+        if !told.is_empty() {
+            self.number(told, at);
         }
+    }
+
+    /// The same. Returns the sequence of the newest event.
+    fn number(&self, told: Vec<NewEvent>, at: Timestamp) -> u64 {
         let mut kept = self.kept();
         for told in told {
             if kept.knows(&told) {
@@ -146,6 +154,7 @@ impl EventLog {
             kept.events.push_back(Arc::new(event));
         }
         self.newest.send_replace(kept.next);
+        kept.next - 1
     }
 
     /// The events after a sequence, or all without one; at most `limit`.
@@ -297,24 +306,33 @@ impl Follower {
 pub struct Journal {
     log: Arc<EventLog>,
     narrator: Narrator,
+    requests: Requests,
 }
 
 impl Journal {
-    /// Writes to this log.
+    /// Writes to this log, whose newest event is the start of the scheduler.
     pub fn new(log: Arc<EventLog>) -> Self {
+        // A start asks for its options. On DC/OS, each update comes so.
+        let mut requests = Requests::default();
+        if let Some(start) = log.after(None, 0).newest {
+            requests.begin(start, None);
+        }
         Journal {
             log,
             narrator: Narrator::default(),
+            requests,
         }
     }
 
     /// Takes in what differs between the pictures before and after a turn.
     pub fn note_turn(&mut self, before: &Published, after: &Published) {
-        let told = self.narrator.tell(before, after);
+        let mut told = self.narrator.tell(before, after);
+        self.requests.assign(&mut told, after);
         self.log.add(told, after.at);
     }
 
-    /// Takes in that somebody asked for something, and what was answered.
+    /// Takes in that somebody asked for something, and what was answered. Returns the sequence of
+    /// that event.
     pub fn note_request(
         &mut self,
         by: &Actor,
@@ -322,7 +340,7 @@ impl Journal {
         pod: Option<PodIndex>,
         answer: &Taken,
         at: Timestamp,
-    ) {
+    ) -> u64 {
         if let (Some(pod), Ok(_)) = (pod, answer) {
             self.narrator.note_asker(pod, by.clone());
         }
@@ -334,8 +352,14 @@ impl Journal {
             },
             why: answer.as_ref().err().map(ToString::to_string),
             asked_by: Some(by.clone()),
+            follows: None,
         };
-        self.log.add(vec![told], at);
+        self.log.number(vec![told], at)
+    }
+
+    /// Takes in that the request with this sequence is carried out from now on.
+    pub fn note_begun(&mut self, request: u64, pod: Option<PodIndex>) {
+        self.requests.begin(request, pod);
     }
 }
 
@@ -346,6 +370,7 @@ impl NewEvent {
             what,
             why: None,
             asked_by: None,
+            follows: None,
         }
     }
 
@@ -375,6 +400,7 @@ impl NewEvent {
             what: self.what,
             why: self.why.map(shortened),
             asked_by: self.asked_by.map(|by| by.to_string()),
+            follows: self.follows,
         }
     }
 }

@@ -200,6 +200,7 @@ mod tests {
             text: format!("etcd-{}: TASK_RUNNING, started", number % 5),
             why: Some(why),
             asked_by: Some("alice".into()),
+            follows: None,
         }
     }
 

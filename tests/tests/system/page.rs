@@ -1,6 +1,8 @@
 //! The page for operators, in a real browser: three members on real Mesos, and somebody who reads and
 //! clicks. Once at the scheduler's own address, and once below `/service/etcd/`, where DC/OS has it.
 
+mod in_trouble;
+
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -106,6 +108,20 @@ async fn replace_a_member(browser: &Browser, service: &mut Service) {
         .await
         .unwrap();
     browser.wait_for(AT_REST).await.unwrap();
+    // The whole replacement is one line, which stays open while newer events come.
+    let (asked, last) = ("request accepted: replace etcd-2", "left the cluster");
+    assert!(!browser.text().await.unwrap().contains(last));
+    let open = format!(
+        "[...document.querySelectorAll('summary')].find((it) => it.innerText.includes('{asked}')).click()"
+    );
+    browser.run(&open).await.unwrap();
+    service
+        .post("/v1/pod/etcd-0/replace?dry_run=true")
+        .await
+        .unwrap();
+    browser.wait_for("dry run: replace etcd-0").await.unwrap();
+    let text = browser.text().await.unwrap();
+    assert!(text.contains(last), "{text}");
 }
 
 async fn change_an_option(browser: &Browser, service: &mut Service, value: &str) {
@@ -224,7 +240,6 @@ async fn at_the_address_of_the_scheduler() {
     go_back_to_the_previous_options(&browser, &mut service).await;
     back_up(&browser).await;
     picture(&browser, "page", "light", 1180, 1250).await;
-    picture(&browser, "page-dark", "dark", 420, 900).await;
     a_lost_scheduler_is_noticed(&browser, &mut service).await;
     browser.click("Options").await.unwrap();
     browser.wait_for("Show what would change").await.unwrap();

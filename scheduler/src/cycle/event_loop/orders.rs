@@ -15,6 +15,7 @@ pub(super) struct Answer {
     by: Actor,
     request: String,
     about: Option<PodIndex>,
+    is_dry_run: bool,
     said: Taken,
     reply: Reply,
 }
@@ -44,12 +45,14 @@ impl EventLoop {
         }
         let (request, about) = (command.to_string(), command.pod());
         let is_of_plan = matches!(command, Command::TellPlan { .. });
+        let is_dry_run = command.is_dry_run();
         let said = self.note_wish(command, &by);
         self.answers.push(Answer {
             said,
             by,
             request,
             about,
+            is_dry_run,
             reply,
         });
         is_of_plan
@@ -62,11 +65,15 @@ impl EventLoop {
                 by,
                 request,
                 about,
+                is_dry_run,
                 said,
                 reply,
             } = answer;
             let journal = &mut self.wiring.journal;
-            journal.note_request(&by, &request, about, &said, clock::now());
+            let noted = journal.note_request(&by, &request, about, &said, clock::now());
+            if said.is_ok() && !is_dry_run {
+                journal.note_begun(noted, about);
+            }
             let _ = reply.send(said);
         }
     }

@@ -7,20 +7,24 @@
 //! | question | file |
 //! |---|---|
 //! | how safe is the cluster, and what is under way? | `overview.rs` |
+//! | what should an operator do first? | `next_step.rs` |
 //! | which member is where? | `members.rs` |
-//! | what is known of one pod? | `pod.rs` |
+//! | what is known of one pod? | `pod.rs`, `log.rs` |
 //! | how far are plans, and what happened? | `plans.rs`, `events.rs` |
 //! | how was the service in the last hours? | `plots.rs` |
-//! | what can operators do, and what would come of it? | `actions.rs`, `options.rs`, `backups.rs` |
+//! | what can operators do, and what would come of it? | `actions.rs`, `options.rs`, `option_form.rs`, `backups.rs` |
 //! | who looks, and does this page send the request? | `session.rs` |
-//! | how are times and sizes written? | `quantities.rs` |
+//! | how are times, sizes and commands written? | `quantities.rs` |
 //! | what does a browser get? | `document.rs`, `files/` |
 
 mod actions;
 mod backups;
 mod document;
 mod events;
+mod log;
 mod members;
+mod next_step;
+mod option_form;
 mod options;
 mod overview;
 mod plans;
@@ -51,6 +55,7 @@ pub(super) fn routes() -> Routes {
         .get(PATH, overview::show)
         .get("/page/news", super::events::news)
         .get("/page/pod", pod::show)
+        .get("/page/events", events::older)
         .get("/page/backups", backups::show)
         .get("/page/options", options::show)
         .post("/page/options", options::change)

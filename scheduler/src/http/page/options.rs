@@ -1,17 +1,18 @@
-//! The options of the service as a form. What a change means is shown before it begins.
+//! Changes of options. What a change means, or all that is wrong with it, is shown before it begins.
 
+use axum::body::to_bytes;
 use axum::extract::{Extension, Form, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::configurations::TargetChange;
+use etcd_api::Problem;
+use etcd_api::configurations::{ChangeReason, ChangeRefused, TargetChange};
 use etcd_api::routes::Who;
-use etcd_config::{
-    ChangeClass, Kind, OptionRow, Options, Value, hide_url_passwords, option_table,
-};
+use etcd_config::{Kind, Options};
 use maud::{Markup, html};
 use serde_json::json;
 
 use super::document::Frame;
+use super::option_form::{self, Entered, changeable, written};
 use crate::cycle::commands::Actor;
 use crate::http::ApiState;
 use crate::http::configurations::changing::{self, Sent, Wanted};
@@ -23,24 +24,6 @@ const TARGET: &str = "target";
 /// In place of changes. Its value says whether the operator has seen what the step back means.
 const PREVIOUS: &str = "previous";
 const SHOW: &str = "show";
-
-/// Options that a running service can change.
-fn rows() -> impl Iterator<Item = &'static OptionRow> {
-    option_table().filter(|row| {
-        let is_refused = matches!(row.change.class, ChangeClass::Refused { .. });
-        !is_refused && !row.change.only_at_start
-    })
-}
-
-/// A value as a field holds it.
-fn written(value: &Value) -> String {
-    match value {
-        Value::Text(text) => hide_url_passwords(text),
-        Value::List(items) => hide_url_passwords(&items.join(",")),
-        Value::Unset => String::new(),
-        value => value.to_string(),
-    }
-}
 
 /// A field as an options file holds it. What is no number is refused there.
 fn read(kind: Kind, text: &str) -> serde_json::Value {
@@ -57,7 +40,7 @@ fn read(kind: Kind, text: &str) -> serde_json::Value {
 /// What differs from the present options, as an options file.
 fn changed(present: &Options, fields: &[(String, String)]) -> serde_json::Value {
     let mut changes = json!({});
-    for row in rows() {
+    for row in changeable() {
         let sent = fields.iter().find(|(name, _)| name == row.name);
         let sent = sent.filter(|(_, text)| *text != written(&(row.value)(present)));
         if let (Some((_, text)), Some((section, key))) = (sent, row.name.split_once('.'))
@@ -73,14 +56,24 @@ pub(super) async fn show(
     Extension(scope): Extension<Who>,
     asked: HeaderMap,
 ) -> Response {
-    let present = match changing::present_options(&state).await {
-        Ok(present) => present,
+    form(&state, scope, &asked, &Entered::default()).await
+}
+
+/// The form, with what was typed into it and what is wrong there.
+async fn form(
+    state: &ApiState,
+    scope: Who,
+    asked: &HeaderMap,
+    entered: &Entered<'_>,
+) -> Response {
+    let present = match changing::present_options(state).await {
+        Ok(present) => present.in_process_of(&state.started.options),
         Err(refused) => return explained(refused).await,
     };
     let is_kept_elsewhere = state.started.marathon.app.is_some();
     let may_change = scope >= Who::Writers && !is_kept_elsewhere;
     let target_id = state.published().target_id.clone();
-    let before = changing::options_before(&state, &target_id).await;
+    let before = changing::options_before(state, &target_id).await;
     let can_go_back = may_change && before.is_ok_and(|options| options.is_some());
     let content = html! {
         h1 { "Options" }
@@ -90,24 +83,18 @@ pub(super) async fn show(
                 code { "dcos etcd update start --options=FILE" } ". To go back to the previous ones, \
                 type " code { "dcos etcd update cancel" } "."
             }
+        } @else if !may_change {
+            p.panel { "You can only read here. Sign in with a " code { "write:" } " token to change options." }
         }
         @if can_go_back {
-            form method="post" action="options" {
+            form.action method="post" action="options" {
                 input type="hidden" name=(PREVIOUS) value=(SHOW);
                 button.plain { "Back to the previous options" }
             }
         }
-        form method="post" action="options" {
-            fieldset disabled[!may_change] {
-                legend.skip { "Options" }
-                @for section in ["service", "node", "etcd", "backup"] {
-                    (fields(section, &present))
-                }
-            }
-            @if may_change { button { "Show what would change" } }
-        }
+        (option_form::all(&present, entered, may_change))
     };
-    framed(&state, scope, &asked, &content)
+    framed(state, scope, asked, &content)
 }
 
 fn framed(state: &ApiState, scope: Who, asked: &HeaderMap, content: &Markup) -> Response {
@@ -118,48 +105,6 @@ fn framed(state: &ApiState, scope: Who, asked: &HeaderMap, content: &Markup) -> 
         seen_ms: None,
     };
     frame.around(asked, content)
-}
-
-fn fields(section: &str, present: &Options) -> Markup {
-    let rows = rows().filter(|row| row.name.split('.').next() == Some(section));
-    html! {
-        details.panel open[section == "node"] {
-            summary { (etcd_config::section_title(section)) }
-            @for row in rows {
-                @let meaning = row.doc.split_whitespace().collect::<Vec<_>>().join(" ");
-                @let meaning = meaning.split_once(". ").map_or(&*meaning, |(first, _)| first);
-                div.option {
-                    label for=(row.name) { (row.name) }
-                    (field(row, &written(&(row.value)(present))))
-                    p.faint { (meaning.trim_end_matches('.')) }
-                }
-            }
-        }
-    }
-}
-
-fn field(row: &OptionRow, value: &str) -> Markup {
-    let choice = |words: Vec<String>| {
-        html! {
-            select id=(row.name) name=(row.name) {
-                @for word in &words {
-                    option value=(word) selected[*word == value] { (word) }
-                }
-            }
-        }
-    };
-    match row.kind {
-        Kind::Switch => choice(vec!["true".to_owned(), "false".to_owned()]),
-        Kind::Word(words) => choice(words.iter().map(ToString::to_string).collect()),
-        Kind::OneOf(numbers) => choice(numbers.iter().map(ToString::to_string).collect()),
-        Kind::Whole { unit, min, max } => html! {
-            span {
-                input id=(row.name) name=(row.name) type="number" min=(min) max=(max) value=(value);
-                " " (unit)
-            }
-        },
-        _ => html! { input id=(row.name) name=(row.name) value=(value); },
-    }
 }
 
 /// First shows what a change means. The second form starts it.
@@ -200,8 +145,66 @@ pub(super) async fn change(
             framed(&state, scope, &asked, &preview(&change, again))
         }
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
+        Err(refused) if dry_run && field(PREVIOUS).is_none() => {
+            let entered = Entered {
+                fields: &fields,
+                mistakes: all_mistakes(&state, &by, &changes, refused).await,
+            };
+            let form = form(&state, scope, &asked, &entered).await;
+            (StatusCode::BAD_REQUEST, form).into_response()
+        }
         Err(refused) => explained(refused).await,
     }
+}
+
+/// A change is judged in stages, and the first one with a mistake ends it. So the rest is judged again
+/// without the wrong options, until nothing more is found.
+async fn all_mistakes(
+    state: &ApiState,
+    by: &Actor,
+    changes: &str,
+    mut refused: Refused,
+) -> Vec<ChangeReason> {
+    let mut rest: serde_json::Value = serde_json::from_str(changes).unwrap_or_default();
+    let mut mistakes: Vec<ChangeReason> = Vec::new();
+    loop {
+        let mut is_less = false;
+        let mut found = reasons(refused).await;
+        found.retain(|new| mistakes.iter().all(|known| known.option != new.option));
+        for option in found.iter().filter_map(|it| it.option.as_deref()) {
+            let (section, key) = option.split_once('.').unwrap_or_default();
+            let section = rest.get_mut(section).and_then(|it| it.as_object_mut());
+            is_less |= section.and_then(|it| it.remove(key)).is_some();
+        }
+        mistakes.extend(found);
+        if !is_less {
+            return mistakes;
+        }
+        let rest = rest.to_string();
+        let sent = Sent {
+            wanted: Wanted::Merged(rest.as_bytes()),
+            dry_run: true,
+            headers: &HeaderMap::new(),
+        };
+        match changing::change(state, by, &sent).await {
+            Ok(_) => return mistakes,
+            Err(again) => refused = again,
+        }
+    }
+}
+
+async fn reasons(refused: Refused) -> Vec<ChangeReason> {
+    let body = to_bytes(refused.into_response().into_body(), usize::MAX).await;
+    let body = body.unwrap_or_default();
+    if let Ok(ChangeRefused { reasons, .. }) = serde_json::from_slice(&body) {
+        return reasons;
+    }
+    let reason = match serde_json::from_slice(&body) {
+        Ok(Problem { message, .. }) => message,
+        Err(_) => String::from_utf8_lossy(&body).into_owned(),
+    };
+    let option = None;
+    vec![ChangeReason { option, reason }]
 }
 
 /// `again` is the field by which the second form repeats the request.
@@ -241,7 +244,7 @@ mod tests {
     #[test]
     fn only_changed_fields_are_sent() {
         let present = Options::default();
-        let fields = rows().map(|row| {
+        let fields = changeable().map(|row| {
             let text = written(&(row.value)(&present));
             (row.name.to_owned(), text)
         });

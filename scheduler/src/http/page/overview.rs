@@ -14,15 +14,12 @@ use maud::{Markup, html};
 
 use super::actions::button;
 use super::document::Frame;
-use super::quantities::{moment, since};
-use super::{events, members, plans, plots};
+use super::quantities::{moment, since, with_code};
+use super::{events, members, next_step, plans, plots};
 use crate::backups::Backups;
 use crate::cycle::published::Published;
 use crate::http::{ApiState, status};
-use crate::told::events::EVENTS_KEPT;
 
-/// Events on this page. The page of a pod has more.
-const NEWEST: usize = 20;
 /// The event loop looks at everything every five seconds.
 const LOOKS_WITHIN: Duration = Duration::from_secs(20);
 
@@ -34,11 +31,11 @@ pub(super) async fn show(
     let published = state.published();
     let status = status::whole(&state);
     let summary = status.summary();
-    let events = events::newest(&state.events, None, EVENTS_KEPT);
+    let events = events::newest(&state.events);
     let (span, plots) =
         plots::all(&state.history.up_to(&published), &events, status.at_ms);
     let content = html! {
-        (safety(&summary, &status, &state.backups))
+        (safety(&summary, &status, &state.backups, scope))
         (hangs(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
@@ -63,7 +60,7 @@ pub(super) async fn show(
         }
         section aria-labelledby="events" {
             h2 #events { "Events" }
-            (events::list(&events[..events.len().min(NEWEST)], status.at_ms))
+            (events::list(&events, &events::Wanted::default(), events::MANY, status.at_ms))
         }
     };
     let frame = Frame {
@@ -75,8 +72,13 @@ pub(super) async fn show(
     frame.around(&asked, &content)
 }
 
-/// The sentence on top.
-fn safety(summary: &Summary, status: &ServiceStatus, backups: &Backups) -> Markup {
+/// The sentence on top, and what to do about it.
+fn safety(
+    summary: &Summary,
+    status: &ServiceStatus,
+    backups: &Backups,
+    scope: Who,
+) -> Markup {
     let (tone, word) = match summary.safety {
         Safety::Safe => ("good", "Safe"),
         Safety::AtRisk => ("busy", "At risk"),
@@ -97,6 +99,7 @@ fn safety(summary: &Summary, status: &ServiceStatus, backups: &Backups) -> Marku
         header class={ "safety " (tone) } {
             p.mark { (word) }
             h1 role="status" { (summary.health) "; " (backup) }
+            @if let Some(step) = status.next_step() { (next_step::shown(&step, scope)) }
         }
     }
 }
@@ -132,7 +135,7 @@ fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -
                     @if let Some(pod) = pod {
                         a href={ "pod?name=" (pod) } { (pod) } ": "
                     }
-                    (reason.text)
+                    (with_code(&reason.text))
                     @if let Some(at) = events::waits_since(events, pod, &reason.code) {
                         span.faint {
                             " since " (moment(at, status.at_ms))
@@ -145,7 +148,7 @@ fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -
         @if !warnings.is_empty() {
             details open {
                 summary { "Warnings" }
-                ul { @for warning in &warnings { li { (warning) } } }
+                ul.warnings { @for warning in &warnings { li { (with_code(warning)) } } }
             }
         }
     }

@@ -5,6 +5,7 @@ use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
 use maud::{Markup, html};
 
 use super::actions::button;
+use super::quantities::with_code;
 use crate::cycle::published::Published;
 
 /// Those that have something to do, and below them the others in short.
@@ -31,7 +32,7 @@ pub(super) fn all(published: &Published, scope: Who) -> Markup {
 
 fn reason(plan: &PlanView) -> Markup {
     html! {
-        @if let Some(reason) = &plan.waiting { span.faint { (reason) } }
+        @if let Some(reason) = &plan.waiting { span.faint { (with_code(&reason.to_string())) } }
     }
 }
 
@@ -70,7 +71,7 @@ fn phase_of(phase: &PhaseView) -> Markup {
     html! {
         div.phase {
             @if phase.steps.len() > 1 { h4 { (phase.name) } }
-            @if let Some(reason) = &phase.waiting { p { (reason) } }
+            @if let Some(reason) = &phase.waiting { p { (with_code(&reason.to_string())) } }
             ol.steps { @for step in &phase.steps { (step_of(step)) } }
         }
     }
@@ -80,7 +81,7 @@ fn step_of(step: &StepView) -> Markup {
     html! {
         li {
             (mark(step.status)) " " (step.pod)
-            @if let Some(reason) = &step.waiting { ": " (reason) }
+            @if let Some(reason) = &step.waiting { ": " (with_code(&reason.to_string())) }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One pod: what it waits for, what it has, and what happened to it.
+//! One pod: what it waits for, what happened to it, and what it has.
 
 use axum::extract::{Extension, Query, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -11,12 +11,13 @@ use serde::Deserialize;
 
 use super::actions::button;
 use super::document::Frame;
-use super::quantities::{bytes, moment};
-use super::{events, members};
+use super::quantities::{bytes, moment, with_code};
+use super::{events, log, members};
 use crate::cycle::published::Published;
 use crate::http::{ApiState, logs, status};
 
-const NEWEST: usize = 100;
+/// Lines with events. Few enough that the facts and the log are near.
+const NEWEST: usize = 12;
 
 #[derive(Deserialize)]
 pub(super) struct Wanted {
@@ -30,29 +31,30 @@ pub(super) async fn show(
     asked: HeaderMap,
 ) -> Response {
     // First, since all else has to be of now.
-    let log = logs::newest(&state, &name).await;
+    let lines = logs::newest(&state, &name).await;
     let published = state.published();
     let status = status::whole(&state);
     let Some(pod) = status.pods.iter().find(|pod| pod.name == name) else {
         return no_such_pod(&name);
     };
-    let events = events::newest(&state.events, Some(&name), NEWEST);
+    let events = events::newest(&state.events);
+    let of_pod = events::Wanted::of_pod(&name);
     let content = html! {
         h1 { (pod.name) }
         p { (members::role(pod)) " " (members::health(pod)) }
-        @if let Some(waiting) = &pod.waiting { p.why { (waiting.text) } }
+        @if let Some(waiting) = &pod.waiting { p.why { (with_code(&waiting.text)) } }
         (actions(&published, pod, scope))
+        section aria-labelledby="events" {
+            h2 #events { "Events" }
+            (events::list(&events, &of_pod, NEWEST, status.at_ms))
+        }
         section aria-labelledby="facts" {
             h2 #facts { "Facts" }
             (facts(&published, &status, pod))
         }
         section aria-labelledby="log" {
             h2 #log { "Last lines of etcd" }
-            (last_lines(&log))
-        }
-        section aria-labelledby="events" {
-            h2 #events { "Events" }
-            (events::list(&events, status.at_ms))
+            (log::last_lines(&lines))
         }
     };
     let frame = Frame {
@@ -87,16 +89,6 @@ fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
                 false => (does("pause", "Pause")),
             }
             (does("defragment", "Defragment"))
-        }
-    }
-}
-
-fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
-    html! {
-        @match log {
-            Err(why) => p.faint { (why) },
-            Ok(lines) if lines.is_empty() => p.faint { "etcd has written nothing yet." },
-            Ok(lines) => ol.log { @for line in lines { li { code { (line) } } } },
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Times and sizes, as operators read them.
+//! Times, sizes and commands, as operators read them.
 
 pub(super) use etcd_api::summary::bytes;
 use maud::{Markup, html};
@@ -31,6 +31,15 @@ pub(super) fn since(at_ms: u64, now_ms: u64) -> String {
         120..7200 => format!("{} min", seconds / 60),
         7200..172_800 => format!("{} h", seconds / 3600),
         _ => format!("{} days", seconds / SECONDS_A_DAY),
+    }
+}
+
+/// A sentence whose commands stand between backticks.
+pub(super) fn with_code(text: &str) -> Markup {
+    html! {
+        @for (place, part) in text.split('`').enumerate() {
+            @if place % 2 == 1 { code { (part) } } @else { (part) }
+        }
     }
 }
 

@@ -9,6 +9,8 @@ use crate::options::target::target;
 use crate::store::StoredTarget;
 use crate::told::events::NewEvent;
 
+mod parts;
+
 const HTML: &str = "<script>alert('x')</script>";
 
 /// A browser that has signed in, or not.

@@ -27,12 +27,16 @@ function update(old, fresh) {
   for (const { name } of [...old.attributes]) {
     if (name !== 'open' && !fresh.hasAttribute(name)) old.removeAttribute(name);
   }
-  const [before, after] = [[...old.childNodes], [...fresh.childNodes]];
+  // A part with an id stays the same part, also if others come before it.
+  const ids = (parent) => new Set([...parent.children].map((part) => part.id));
+  const [known, wanted, after] = [ids(old), ids(fresh), [...fresh.childNodes]];
+  [...old.children].forEach((part) => part.id && !wanted.has(part.id) && part.remove());
   after.forEach((part, place) => {
-    if (place < before.length) update(before[place], part);
-    else old.append(part);
+    const here = old.childNodes[place] ?? null;
+    if (here && (!part.id || known.has(part.id))) update(here, part);
+    else old.insertBefore(part, here);
   });
-  before.slice(after.length).forEach((part) => part.remove());
+  [...old.childNodes].slice(after.length).forEach((part) => part.remove());
 }
 
 // The scheduler tells only some pages, and browsers have few connections to one address. So a page

@@ -1,0 +1,77 @@
+//! The last lines of a member's log. etcd writes JSON, and people read the time and the message first.
+
+use maud::{Markup, html};
+use serde_json::{Map, Value};
+
+/// Fields that are shown apart, or that only help those who work on etcd.
+const NO_DETAILS: [&str; 6] = ["level", "ts", "msg", "caller", "logger", "stacktrace"];
+
+/// The newest first, as the events are.
+pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
+    html! {
+        @match log {
+            Err(why) => p.faint { (why) },
+            Ok(lines) if lines.is_empty() => p.faint { "etcd has written nothing yet." },
+            Ok(lines) => ol.log { @for line in lines.iter().rev() { li { (readable(line)) } } },
+        }
+    }
+}
+
+/// What is no JSON, such as the last words of a crash, stays as it is.
+fn readable(line: &str) -> Markup {
+    let fields: Map<String, Value> = serde_json::from_str(line).unwrap_or_default();
+    let text = |name| fields.get(name).and_then(Value::as_str);
+    let (Some(at), Some(message)) = (text("ts"), text("msg")) else {
+        return html! { code { (line) } };
+    };
+    // An agent may have another zone than UTC.
+    let clock = at.get(11..19).filter(|_| at.ends_with('Z')).unwrap_or(at);
+    let level = text("level").filter(|it| !["info", "debug"].contains(it));
+    let details = fields.iter();
+    let details = details.filter(|(name, _)| !NO_DETAILS.contains(&name.as_str()));
+    html! {
+        time title=(at) { (clock) }
+        span {
+            @if let Some(level) = level { span.mark.busy { (level) } " " }
+            (message)
+            span.faint.below {
+                @for (name, value) in details { (name) ": " b { (plain(value)) } " " }
+            }
+        }
+    }
+}
+
+fn plain(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(", "),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Without tags, and with one blank for each gap.
+    fn read(line: &str) -> String {
+        let shown = readable(line).into_string();
+        let parts = shown
+            .split('<')
+            .filter_map(|it| Some(it.split_once('>')?.1));
+        let words: Vec<&str> = parts.flat_map(str::split_whitespace).collect();
+        words.join(" ")
+    }
+
+    #[test]
+    fn lines_are_text() {
+        let slow = r#"{"level":"warn","ts":"2026-01-02T03:04:05.678Z","caller":"wal/wal.go:8",
+            "msg":"slow fdatasync","took":"1.2s","urls":["a","<b>"]}"#;
+        let expected = "03:04:05 warn slow fdatasync took: 1.2s urls: a, &lt;b&gt;";
+        assert_eq!(read(slow), expected);
+        let abroad = r#"{"level":"info","ts":"2026-01-02T03:04:05+0100","msg":"ready"}"#;
+        assert_eq!(read(abroad), "2026-01-02T03:04:05+0100 ready");
+        assert_eq!(read("panic: no space"), "panic: no space");
+        assert_eq!(read("{cut"), "{cut");
+    }
+}

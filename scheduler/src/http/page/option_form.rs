@@ -1,0 +1,185 @@
+//! The options of the service as a form, with each mistake beside its field.
+
+use etcd_api::configurations::ChangeReason;
+use etcd_config::{
+    ChangeClass, Kind, OptionRow, Options, Value, hide_url_passwords, option_table,
+};
+use maud::{Markup, html};
+
+use super::quantities::with_code;
+
+const SECTIONS: [&str; 4] = ["service", "node", "etcd", "backup"];
+const ONLY_AT_START: &str = "the scheduler reads this option only when it starts";
+
+/// What was sent with the form, and was refused.
+#[derive(Default)]
+pub(super) struct Entered<'a> {
+    pub(super) fields: &'a [(String, String)],
+    pub(super) mistakes: Vec<ChangeReason>,
+}
+
+impl Entered<'_> {
+    fn text(&self, row: &OptionRow) -> Option<String> {
+        let found = self.fields.iter().find(|(name, _)| name == row.name);
+        found.map(|(_, text)| text.clone())
+    }
+
+    fn wrong_with(&self, row: &OptionRow) -> Vec<&str> {
+        let all = self.mistakes.iter();
+        let own = all.filter(|it| it.option.as_deref() == Some(row.name));
+        own.map(|it| without_field(&it.reason)).collect()
+    }
+}
+
+/// Beside its field, a reason needs neither the name nor the value. The API has both in two forms.
+fn without_field(reason: &str) -> &str {
+    let of_sdk = reason.split_once("; Message: '");
+    let of_sdk = of_sdk.and_then(|(_, rest)| rest.strip_suffix("'; Fatal: false"));
+    let of_loader = reason.split_once(" is refused (request); ");
+    of_sdk.or(of_loader.map(|it| it.1)).unwrap_or(reason)
+}
+
+/// Why the form cannot change an option.
+fn why_fixed(row: &OptionRow) -> Option<&'static str> {
+    match row.change.class {
+        ChangeClass::Refused { reason } => Some(reason),
+        _ => row.change.only_at_start.then_some(ONLY_AT_START),
+    }
+}
+
+/// Options that a running service can change.
+pub(super) fn changeable() -> impl Iterator<Item = &'static OptionRow> {
+    option_table().filter(|row| why_fixed(row).is_none())
+}
+
+/// A value as a field holds it.
+pub(super) fn written(value: &Value) -> String {
+    match value {
+        Value::Text(text) => hide_url_passwords(text),
+        Value::List(items) => hide_url_passwords(&items.join(",")),
+        Value::Unset => String::new(),
+        value => value.to_string(),
+    }
+}
+
+/// Browsers would tell one mistake at a time, so the fields have no limits of their own.
+pub(super) fn all(present: &Options, entered: &Entered<'_>, may_change: bool) -> Markup {
+    html! {
+        (mistakes(&entered.mistakes))
+        form method="post" action="options" {
+            fieldset disabled[!may_change] {
+                legend.skip { "Options" }
+                @for name in SECTIONS { (section(name, present, entered)) }
+            }
+            @if may_change { button { "Show what would change" } }
+        }
+    }
+}
+
+fn mistakes(mistakes: &[ChangeReason]) -> Markup {
+    let has_field = |option: &&str| {
+        let (section, _) = option.split_once('.').unwrap_or_default();
+        SECTIONS.contains(&section)
+    };
+    html! {
+        @if !mistakes.is_empty() {
+            div.mistakes role="alert" {
+                strong { "Nothing was changed. Correct this first:" }
+                ul {
+                    @for mistake in mistakes {
+                        li {
+                            @match mistake.option.as_deref().filter(has_field) {
+                                Some(option) => a href={ "#" (option) } { (option) },
+                                None => (with_code(&mistake.reason)),
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Options that cannot be changed here come last. A section is open if something was typed into it.
+fn section(name: &str, present: &Options, entered: &Entered<'_>) -> Markup {
+    let rows = option_table().filter(|row| row.name.split('.').next() == Some(name));
+    let mut rows: Vec<&OptionRow> = rows.collect();
+    rows.sort_by_key(|row| why_fixed(row).is_some());
+    let is_touched = |row: &&OptionRow| {
+        let is_new = |text| text != written(&(row.value)(present));
+        entered.text(row).is_some_and(is_new) || !entered.wrong_with(row).is_empty()
+    };
+    let is_open = match entered.mistakes.is_empty() {
+        true => name == "node",
+        false => rows.iter().any(is_touched),
+    };
+    html! {
+        details.panel open[is_open] {
+            summary { (etcd_config::section_title(name)) }
+            @for row in rows { (option(row, present, entered)) }
+        }
+    }
+}
+
+fn option(row: &OptionRow, present: &Options, entered: &Entered<'_>) -> Markup {
+    let meaning = row.doc.split_whitespace().collect::<Vec<_>>().join(" ");
+    let meaning = meaning.split_once(". ").map_or(&*meaning, |it| it.0);
+    let value = match written(&(row.value)(present)) {
+        value if leads_to_a_secret(row, &value) => "not shown".to_owned(),
+        value => entered.text(row).unwrap_or(value),
+    };
+    let wrong = entered.wrong_with(row);
+    html! {
+        div.option {
+            label for=(row.name) { (row.name) }
+            div.field { (field(row, &value, !wrong.is_empty())) }
+            @if !wrong.is_empty() {
+                p.mistake id={ (row.name) "-mistake" } { (with_code(&wrong.join(". "))) }
+            }
+            p.faint { (with_code(meaning.trim_end_matches('.'))) }
+            @if let Some(why) = why_fixed(row) {
+                p.faint.fixed { span.mark.idle { "not here" } " " (why) }
+            }
+        }
+    }
+}
+
+/// Whoever knows such an address can fetch what is behind it.
+fn leads_to_a_secret(row: &OptionRow, value: &str) -> bool {
+    let is_secret = ["uri", "key", "credentials"]
+        .iter()
+        .any(|it| row.name.ends_with(it));
+    is_secret && why_fixed(row).is_some() && value.contains("://")
+}
+
+fn field(row: &OptionRow, value: &str, is_wrong: bool) -> Markup {
+    let (name, is_fixed) = (row.name, why_fixed(row).is_some());
+    let invalid = is_wrong.then_some("true");
+    let mistake = is_wrong.then(|| format!("{name}-mistake"));
+    let choice = |words: Vec<String>| {
+        html! {
+            select id=(name) name=(name) disabled[is_fixed]
+                aria-invalid=[invalid] aria-describedby=[&mistake] {
+                @for word in &words {
+                    option value=(word) selected[*word == value] { (word) }
+                }
+            }
+        }
+    };
+    let input = |keys: Option<&str>, unit: &str| {
+        html! {
+            input id=(name) name=(name) value=(value) inputmode=[keys] disabled[is_fixed]
+                autocapitalize="off" spellcheck="false"
+                aria-invalid=[invalid] aria-describedby=[&mistake];
+            (unit)
+        }
+    };
+    match row.kind {
+        Kind::Switch => choice(vec!["true".to_owned(), "false".to_owned()]),
+        Kind::Word(words) => choice(words.iter().map(ToString::to_string).collect()),
+        Kind::OneOf(numbers) => choice(numbers.iter().map(ToString::to_string).collect()),
+        Kind::Whole { unit, .. } => input(Some("numeric"), unit),
+        Kind::Cpus { .. } => input(Some("decimal"), "cpus"),
+        _ => input(None, ""),
+    }
+}

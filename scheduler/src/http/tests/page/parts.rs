@@ -1,0 +1,156 @@
+//! What the parts of the page say: the next step, events, a pod, and the form with options.
+
+use super::*;
+
+fn writer(service: &Service) -> Browser<'_> {
+    let token = Some("write-write-write");
+    Browser { service, token }
+}
+
+/// What is between two texts.
+#[track_caller]
+fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
+    let (_, rest) = text.split_once(from).expect(from);
+    rest.split_once(to).expect(to).0
+}
+
+#[tokio::test]
+async fn the_next_step_follows_the_headline() {
+    let body = writer(&healthy()).get("/page/").await.body;
+    assert!(!body.contains("Next step"), "{body}");
+    let what = "the database is full. Run `defragment --free-space`".to_owned();
+    let full = Some(WaitingReason::NoSpace { what });
+    let model = samples::healthy_model();
+    let service =
+        Service::showing(Published::of(&model, BTreeMap::new(), full, samples::NOW));
+    let body = writer(&service).get("/page/").await.body;
+    let banner = between(&body, "class=\"safety bad\"", "</header>");
+    let step = between(banner, "</h1>", "</p>");
+    let advice = "Next step: </strong>Run <code>defragment --free-space</code>";
+    assert!(step.ends_with(advice), "{step}");
+    assert!(banner.contains("value=\"free-space\""), "{banner}");
+}
+
+/// A request for a pod, and so many events that follow it.
+fn request(service: &Service, pod: u16, events: usize) -> u64 {
+    let log = &service.state.events;
+    let request = format!("restart etcd-{pod}");
+    let of_pod = |what, follows| NewEvent {
+        pod: Some(PodIndex(pod)),
+        follows,
+        ..NewEvent::of_service(what)
+    };
+    let taken = true;
+    let asked = of_pod(What::OperatorRequest { request, taken }, None);
+    log.add(vec![asked], samples::NOW);
+    let sequence = log.after(None, 1).newest;
+    let stops = (0..events).map(|number| {
+        let task_id = number.to_string();
+        of_pod(What::StopAsked { task_id }, sequence)
+    });
+    log.add(stops.collect(), samples::NOW);
+    sequence.unwrap()
+}
+
+#[tokio::test]
+async fn a_request_is_one_line_and_older_events_come_on_demand() {
+    let service = healthy();
+    let sequences: Vec<u64> = (0..30).map(|it| request(&service, it % 2, 9)).collect();
+    let count = |body: &str| {
+        let lines = body.matches("<summary class=\"event\"").count();
+        (lines, body.matches("class=\"event\"").count())
+    };
+    let body = reader(&service).get("/page/").await.body;
+    assert_eq!(count(&body), (20, 200));
+    assert!(body.contains("9 events in 0 s"), "{body}");
+    let before = between(&body, "name=\"before\" value=\"", "\"");
+    assert_eq!(before, sequences[10].to_string());
+    let older = format!("/page/events?before={before}");
+    let body = reader(&service).get(&older).await.body;
+    assert_eq!(count(&body), (10, 101), "with the start of the scheduler");
+    assert!(!body.contains("name=\"before\""), "{body}");
+    let body = reader(&service).get(&format!("{older}&pod=etcd-1")).await;
+    assert_eq!(count(&body.body), (5, 50));
+}
+
+#[tokio::test]
+async fn the_page_of_a_pod_begins_with_its_events() {
+    let service = healthy();
+    request(&service, 0, 1);
+    request(&service, 1, 1);
+    let body = reader(&service).get("/page/pod?name=etcd-1").await.body;
+    let first = between(&body, "<section", "</section>");
+    assert!(first.contains("etcd-1 is being stopped"), "{first}");
+    assert!(!first.contains("etcd-0"), "{first}");
+}
+
+#[tokio::test]
+async fn sizes_have_one_unit() {
+    let service = healthy();
+    note_a_change(&service);
+    for path in ["/page/", "/page/pod?name=etcd-1", "/page/options"] {
+        let body = reader(&service).get(path).await.body;
+        let words = body.split(|it: char| !it.is_ascii_alphabetic());
+        let is_unit = |word: &&str| word.len() <= 3 && word.ends_with('B');
+        let units: Vec<&str> = words.filter(is_unit).collect();
+        assert!(!units.is_empty(), "{path}");
+        assert!(units.iter().all(|it| *it == "MB"), "{path}: {units:?}");
+    }
+}
+
+#[tokio::test]
+async fn all_mistakes_are_beside_their_fields() {
+    let service = healthy();
+    note_a_change(&service);
+    // No number; below a limit; wrong only beside another option; right.
+    let form = "node.mem=much&etcd.quota=1&etcd.election_timeout=300&node.cpus=0.5";
+    let answer = writer(&service).post("/page/options", form).await;
+    assert_eq!(answer.status, 400);
+    let option = |name: &str| {
+        let label = format!("<label for=\"{name}\"");
+        between(&answer.body, &label, "<label")
+    };
+    for (name, value, why) in [
+        ("node.mem", "much", "a whole number of MB"),
+        ("etcd.quota", "1", "from 16 to"),
+        ("etcd.election_timeout", "300", "heartbeat_interval"),
+    ] {
+        let option = option(name);
+        assert!(option.contains(&format!("value=\"{value}\"")), "{option}");
+        let mistake = between(option, "class=\"mistake\"", "</p>");
+        assert!(mistake.contains(why), "{mistake}");
+        assert!(!mistake.contains("Field:") && !mistake.contains("(request)"));
+    }
+    assert_eq!(answer.body.matches("aria-invalid").count(), 3);
+    assert!(option("node.cpus").contains("value=\"0.5\""));
+}
+
+#[tokio::test]
+async fn what_cannot_be_changed_says_why() {
+    let mut service = healthy();
+    let started = Arc::make_mut(&mut service.state.started);
+    started.options.backup.credentials = Some("https://vault/hunter2".to_owned());
+    note_a_change(&service);
+    let body = writer(&service).get("/page/options").await.body;
+    for (name, why) in [
+        ("service.name", Some("Install a second service")),
+        ("service.role", Some("only when it starts")),
+        ("backup.credentials", Some("value=\"not shown\"")),
+        ("node.mem", None),
+    ] {
+        let option = between(&body, &format!("<label for=\"{name}\""), "<label");
+        assert_eq!(option.contains(" disabled"), why.is_some(), "{option}");
+        assert!(option.contains(why.unwrap_or_default()), "{option}");
+    }
+    let body = reader(&service).get("/page/options").await.body;
+    assert!(body.contains("<fieldset disabled>"), "{body}");
+    assert!(body.contains("You can only read here."), "{body}");
+}
+
+#[tokio::test]
+async fn a_member_that_is_down_has_no_metrics() {
+    let service = Service::of(&recovering());
+    let answer = service.get("/v1/pod/etcd-1/metrics").await;
+    assert_eq!(answer.status, 503, "{}", answer.body);
+    assert_eq!(service.get("/v1/pod/etcd-7/metrics").await.status, 404);
+}

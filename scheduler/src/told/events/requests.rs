@@ -1,0 +1,194 @@
+//! Which request has led to an event.
+//!
+//! The page folds such events away. So a trouble that only happens meanwhile belongs to no request.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_api::events::What;
+use etcd_launch::PodIndex;
+use etcd_planner::overrides::PlanName;
+use etcd_planner::record::{Seat, Stage};
+
+use super::NewEvent;
+use crate::cycle::published::Published;
+
+/// The size of a defragmented database is seen a little later.
+const MEASURED_WITHIN: Duration = Duration::from_secs(30);
+
+/// The requests that are being carried out, by the sequences of their events.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    /// The newest one that is about no single pod, until its work is done.
+    of_service: Option<u64>,
+    /// For which one a pod is at work, until the pod is at rest.
+    of_pods: BTreeMap<PodIndex, u64>,
+}
+
+impl Requests {
+    pub(super) fn begin(&mut self, request: u64, pod: Option<PodIndex>) {
+        match pod {
+            Some(pod) => drop(self.of_pods.insert(pod.successor(), request)),
+            None => self.of_service = Some(request),
+        }
+    }
+
+    /// Notes in the events of a turn which request they follow.
+    pub(super) fn assign(&mut self, events: &mut [NewEvent], after: &Published) {
+        for event in events {
+            event.follows = self.of(event, after);
+        }
+        self.of_pods.retain(|pod, _| !is_at_rest(*pod, after));
+        let pods = &self.of_pods;
+        let is_open =
+            |request: &u64| pods.values().any(|it| it == request) || has_work(after);
+        self.of_service = self.of_service.filter(is_open);
+    }
+
+    fn of(&mut self, event: &NewEvent, after: &Published) -> Option<u64> {
+        match (&event.what, event.pod) {
+            (What::CertificateExpires { .. }, _) => None,
+            (
+                What::StopAsked { .. }
+                | What::MemberLeaves { .. }
+                | What::PlacementChosen { .. },
+                Some(pod),
+            ) => {
+                let request = self.at_work(pod).or(self.of_service)?;
+                self.begin(request, Some(pod));
+                Some(request)
+            }
+            (what, Some(pod)) => {
+                let is_fine = after.healthy.contains(&pod)
+                    || matches!(what, What::Defragmented { .. });
+                self.at_work(pod).or(self.of_service.filter(|_| is_fine))
+            }
+            // A leader hands over before it stops. One that is down by itself was not asked to.
+            (What::LeaderMoved { from, .. }, None) => {
+                let name = from.as_deref()?.trim_end_matches("-leaving");
+                let pod = name.parse().ok()?;
+                let is_fine = after.healthy.contains(&pod);
+                self.at_work(pod).or(self.of_service.filter(|_| is_fine))
+            }
+            (What::UsersSwitched { .. } | What::ClusterForming { .. }, None)
+            | (What::ClusterFormed { .. }, None) => self.of_service,
+            _ => None,
+        }
+    }
+
+    fn at_work(&self, pod: PodIndex) -> Option<u64> {
+        self.of_pods.get(&pod.successor()).copied()
+    }
+}
+
+/// A pod that recovers by itself keeps no request open.
+fn has_work(now: &Published) -> bool {
+    let mut plans = now.plans.iter();
+    plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
+        || now.record.seats.values().any(Seat::is_to_be_replaced)
+        || now.pods().iter().any(|pod| is_defragmented(*pod, now))
+}
+
+fn is_at_rest(pod: PodIndex, now: &Published) -> bool {
+    let seats = &now.record.seats;
+    let is_done = seats.get(pod).is_none_or(|seat| {
+        let stops = seat.running().is_some_and(|it| it.stop_asked.is_some());
+        let wish = &seat.wish;
+        let is_asked = wish.restart_asked || wish.paused.is_some();
+        now.healthy.contains(&pod) && !stops && !is_asked && !seat.is_to_be_replaced()
+    });
+    is_done
+        && !seats.has(pod.leaving())
+        && !now.waiting.contains_key(&pod)
+        && !is_defragmented(pod, now)
+}
+
+/// Whether the pod's database waits for its defragmentation, or for its new size.
+fn is_defragmented(pod: PodIndex, now: &Published) -> bool {
+    let maintenance = &now.record.maintenance;
+    let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
+    steps.any(|(index, step)| {
+        *index == pod
+            && match step.stage {
+                Stage::Done { at, size_after, .. } => {
+                    size_after.is_none() && now.at < at.plus(MEASURED_WITHIN)
+                }
+                _ => maintenance.open().is_some(),
+            }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_planner::Model;
+
+    use super::*;
+    use crate::samples;
+
+    const REQUEST: u64 = 7;
+
+    fn without(pods: &[u16]) -> Model {
+        let mut model = samples::healthy_model();
+        for pod in pods {
+            model.see(PodIndex(*pod), |it| (it.task, it.probe) = (None, None));
+        }
+        model
+    }
+
+    /// One turn with one event, after which these pods are down.
+    fn follows(requests: &mut Requests, event: NewEvent, down: &[u16]) -> Option<u64> {
+        let mut events = [event];
+        requests.assign(&mut events, &samples::published(&without(down)));
+        events[0].follows
+    }
+
+    fn stops(pod: u16) -> NewEvent {
+        let task_id = "t".to_owned();
+        NewEvent::of_pod(PodIndex(pod), What::StopAsked { task_id })
+    }
+
+    fn waits(pod: u16) -> NewEvent {
+        NewEvent::of_pod(PodIndex(pod), What::WaitingChanged { code: None })
+    }
+
+    fn leads_no_more(pod: &str) -> NewEvent {
+        let (from, to) = (Some(pod.to_owned()), "etcd-2".to_owned());
+        NewEvent::of_service(What::LeaderMoved { from, to })
+    }
+
+    #[test]
+    fn a_request_for_a_pod_lasts_until_the_pod_is_at_rest() {
+        let mut requests = Requests::default();
+        requests.begin(REQUEST, Some(PodIndex(1)));
+        for (event, down, expected) in [
+            (stops(1), &[1][..], Some(REQUEST)),
+            (leads_no_more("etcd-1"), &[1], Some(REQUEST)),
+            (waits(2), &[1], None),
+            (leads_no_more("etcd-0"), &[1], None),
+            (waits(1), &[], Some(REQUEST)),
+            (stops(1), &[1], None),
+        ] {
+            let found = follows(&mut requests, event.clone(), down);
+            assert_eq!(found, expected, "{event:?}");
+        }
+    }
+
+    #[test]
+    fn troubles_during_a_plan_belong_to_no_request() {
+        let mut requests = Requests::default();
+        requests.begin(REQUEST, None);
+        let lost = NewEvent::of_service(What::SubscriptionLost);
+        for (event, down, expected) in [
+            (stops(1), &[1][..], Some(REQUEST)),
+            (waits(1), &[1], Some(REQUEST)),
+            (waits(2), &[1, 2], None),
+            (leads_no_more("etcd-0"), &[0, 1], None),
+            (lost, &[1], None),
+            (waits(1), &[], Some(REQUEST)),
+            (stops(2), &[2], None),
+        ] {
+            let found = follows(&mut requests, event.clone(), down);
+            assert_eq!(found, expected, "{event:?}");
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The page in a real browser while six things go wrong, one after the other: on a desk and on a phone,
+//! light and dark.
+
+use std::time::Instant;
+
+use etcd_local::cache_directory;
+use etcd_tests::browser::Browser;
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
+use etcd_tests::{Service, etcd};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::{is_for_everyone, picture, sign_in};
+
+const LOOKS: [(&str, u32, u32); 4] = [
+    ("dark", 390, 844),
+    ("light", 390, 844),
+    ("dark", 1280, 900),
+    ("light", 1280, 900),
+];
+
+/// The first line of text below the headline, by its place on the screen. And the banner around both.
+const BELOW_THE_HEADLINE: &str = "
+    const headline = document.querySelector('h1');
+    const top = (part) => part.getBoundingClientRect().top;
+    const below = [...document.querySelectorAll('main :is(p, li, h2)')]
+        .filter((part) => top(part) >= headline.getBoundingClientRect().bottom - 1);
+    const first = below.sort((one, other) => top(one) - top(other))[0];
+    const banner = headline.parentElement;
+    const [red, green] = getComputedStyle(banner).borderLeftColor.match(/\\d+/g);
+    return {
+        text: first.getBoundingClientRect().bottom + scrollY < innerHeight ? first.innerText : '',
+        is_red: red - green > 80,
+        buttons: [...banner.querySelectorAll('button')].map((it) => it.innerText),
+    };";
+
+async fn nothing_sticks_out(browser: &Browser) {
+    for (scheme, width, height) in LOOKS {
+        browser.show_as(scheme, width, height).await.unwrap();
+        let found = browser.sticking_out().await.unwrap();
+        assert_eq!(found, [""; 0], "{scheme}, {width} pixels");
+    }
+}
+
+/// Waits until `status` gives this advice, and the page has the same line below its headline.
+async fn shows(
+    browser: &Browser,
+    service: &Service,
+    advice: &str,
+    is_red: bool,
+    buttons: &[&str],
+) {
+    let operator = service.command_line().unwrap();
+    let started = Instant::now();
+    for (scheme, width, height) in LOOKS {
+        browser.show_as(scheme, width, height).await.unwrap();
+        loop {
+            let said = operator.run("status").await.unwrap().out.replace('`', "");
+            let line = said.lines().nth(1).unwrap_or_default();
+            let expected = json!({"text": line, "is_red": is_red, "buttons": buttons});
+            // Between two documents there is none.
+            let seen = browser.run(BELOW_THE_HEADLINE).await.unwrap_or(Value::Null);
+            if line.starts_with("Next step: ")
+                && line.contains(advice)
+                && seen == expected
+            {
+                break;
+            }
+            let is_in_time = started.elapsed() < PATIENCE;
+            assert!(is_in_time, "{advice}, {scheme}, {width}: {seen}\n{said}");
+            tokio::time::sleep(2 * LOOK_AGAIN).await;
+        }
+        let found = browser.sticking_out().await.unwrap();
+        assert_eq!(found, [""; 0], "{advice}, {scheme}, {width} pixels");
+    }
+}
+
+/// A paused member, then no quorum, then a lost host.
+async fn members_are_down(browser: &Browser, service: &mut Service) {
+    let before = service.status().await.unwrap();
+    let operator = service.command_line().unwrap();
+    operator.succeed("debug pod pause etcd-1").await.unwrap();
+    let resume = ["Resume etcd-1"];
+    shows(browser, service, "When your work", false, &resume).await;
+
+    let agent = service.agent_of(&before, "etcd-2").unwrap();
+    service.cluster.agents()[agent].host_reboot().unwrap();
+    shows(browser, service, "Run debug pod resume", true, &resume).await;
+    picture(browser, "page-trouble", "light", 1180, 720).await;
+    browser.click("Resume etcd-1").await.unwrap();
+    browser.wait_for("Start a paused pod's etcd").await.unwrap();
+    nothing_sticks_out(browser).await;
+    browser.click("Resume etcd-1").await.unwrap();
+
+    shows(browser, service, "pod replace etcd-2", false, &[]).await;
+    picture(browser, "page-dark", "dark", 390, 844).await;
+    service.cluster.agents()[agent].start_again().unwrap();
+}
+
+async fn the_database_is_full(browser: &Browser, service: &mut Service) {
+    let status = service.wait_until_healthy().await.unwrap();
+    let mut client = etcd::client(&status).await.unwrap();
+    let started = Instant::now();
+    loop {
+        match client.put("fill", vec![7; 1 << 20], None).await {
+            Err(why) if why.to_string().contains("space exceeded") => break,
+            other => assert!(started.elapsed() < PATIENCE, "not full: {other:?}"),
+        }
+    }
+    shows(browser, service, "--free-space", true, &["Free space"]).await;
+    browser.click("Free space").await.unwrap();
+    browser.tick().await.unwrap();
+    browser.click("Free space").await.unwrap();
+    browser.wait_for("healthy; 1 may fail").await.unwrap();
+}
+
+/// Three agents cannot have five members. The form first tells two other mistakes at once.
+async fn there_are_too_few_agents(browser: &Browser, service: &Service) {
+    browser.click("Options").await.unwrap();
+    for (memory, cpus) in [("much", "0"), ("256", "1")] {
+        browser.fill("node.mem", memory).await.unwrap();
+        browser.fill("node.cpus", cpus).await.unwrap();
+        browser
+            .run("document.getElementById('node.count').value = 5")
+            .await
+            .unwrap();
+        browser.click("Show what would change").await.unwrap();
+        if memory == "much" {
+            browser.wait_for("Correct this first").await.unwrap();
+            let wrong = "return document.querySelectorAll('.option .mistake').length";
+            assert_eq!(browser.run(wrong).await.unwrap(), 2);
+            nothing_sticks_out(browser).await;
+        }
+    }
+    browser.wait_for("have no place").await.unwrap();
+    nothing_sticks_out(browser).await;
+    browser.click("Change these options").await.unwrap();
+    shows(browser, service, "debug offers", false, &[]).await;
+}
+
+#[tokio::test]
+async fn the_next_step_is_first_and_nothing_sticks_out() {
+    let cache = cache_directory().unwrap();
+    let rules = etcd_local::setup::browser::ensure(&cache, &|step| println!("{step}"));
+    let mut service = Service::on_agents(3).await.unwrap();
+    service.set_option("etcd", "quota", json!(16));
+    service.start_scheduler(None).unwrap();
+    service.wait_until_healthy().await.unwrap();
+    let browser = Browser::start().await.unwrap();
+    sign_in(&browser, &format!("http://{}", service.address())).await;
+    for (link, sentence) in [("etcd-0", "Last lines of etcd"), ("Backups", "Back up now")]
+    {
+        browser.click(link).await.unwrap();
+        browser.wait_for(sentence).await.unwrap();
+        nothing_sticks_out(&browser).await;
+        assert!(!browser.text().await.unwrap().contains("\"level\""));
+    }
+    browser.click("Overview").await.unwrap();
+
+    members_are_down(&browser, &mut service).await;
+    the_database_is_full(&browser, &mut service).await;
+    there_are_too_few_agents(&browser, &service).await;
+    service.cluster.master().kill(Signal::KILL).unwrap();
+    shows(&browser, &service, "Check the Mesos masters", false, &[]).await;
+    browser.show_as("dark", 390, 844).await.unwrap();
+    is_for_everyone(&browser, &rules.unwrap()).await;
+    browser.close().await.unwrap();
+}
