@@ -25,6 +25,7 @@ mod maintenance;
 mod many_pages;
 mod memory;
 mod mesos_maintenance;
+mod monitoring;
 mod moved_hosts;
 mod neighbours;
 mod new_hosts;

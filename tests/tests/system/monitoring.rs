@@ -1,0 +1,163 @@
+//! What `docs/monitoring.md` promises, asked for as Prometheus does it: with TLS, etcd's users, and a
+//! member that is replaced.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::time::Instant;
+
+use etcd_api::ScrapeTarget;
+use etcd_api::status::ServiceStatus;
+use etcd_tests::Service;
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
+use etcd_tests::service::{is_healthy, member_ids};
+use etcd_tests::witness::client_urls;
+use reqwest::{Certificate, Client, Identity};
+use serde_json::{Value, json};
+
+use crate::tls::etcdctl;
+
+const DASHBOARD: &str = include_str!("../../../docs/monitoring/dashboard.json");
+const ALERTS: &str = include_str!("../../../docs/monitoring/alerts.yml");
+
+/// What the alerts and dashboards of others use, beside what ours do.
+const OF_OTHERS: &str = "etcd_server_leader_changes_seen_total etcd_server_slow_apply_total \
+    etcd_server_heartbeat_send_failures_total etcd_server_health_failures \
+    etcd_debugging_store_expires_total etcd_network_client_grpc_received_bytes_total \
+    grpc_server_handled_total";
+
+/// Is there only while something waits.
+const WAITING: &str = "etcd_scheduler_waiting";
+
+fn names(text: &str) -> BTreeSet<String> {
+    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    let begins = ["etcd_", "grpc_server_", "process_"];
+    let names = words.filter(|word| begins.iter().any(|it| word.starts_with(it)));
+    names.map(str::to_owned).collect()
+}
+
+/// The names that have a value on a page of metrics.
+fn measured(page: &str) -> BTreeSet<String> {
+    let first_words = page.lines().filter_map(|it| it.split(['{', ' ']).next());
+    first_words.map(str::to_owned).collect()
+}
+
+fn prometheus(directory: &Path) -> Client {
+    let read = |name: &str| fs::read(directory.join(name)).unwrap();
+    let identity = [read("metrics.crt"), read("metrics.key")].concat();
+    let client = Client::builder()
+        .tls_certs_only([Certificate::from_pem(&read("ca.crt")).unwrap()])
+        .identity(Identity::from_pem(&identity).unwrap());
+    client.no_proxy().timeout(PATIENCE).build().unwrap()
+}
+
+async fn targets(service: &Service) -> Vec<String> {
+    let (_, body) = service.get("/v1/metrics/targets").await.unwrap();
+    let targets: Vec<ScrapeTarget> = serde_json::from_str(&body).unwrap();
+    let url =
+        |it: &ScrapeTarget| format!("{}://{}", it.labels["__scheme__"], it.targets[0]);
+    targets.iter().map(url).collect()
+}
+
+/// Replaces etcd-1. Returns what the scheduler has measured meanwhile.
+async fn replace(service: &mut Service, before: &ServiceStatus) -> BTreeSet<String> {
+    let operator = service.command_line().unwrap();
+    operator
+        .succeed("pod replace etcd-1 --elsewhere")
+        .await
+        .unwrap();
+    let started = Instant::now();
+    let mut seen = BTreeSet::new();
+    loop {
+        let (_, page) = service.get("/v1/metrics/prometheus").await.unwrap();
+        seen.extend(measured(&page));
+        let now = service.status().await.unwrap();
+        let is_new = now.pods.len() == 3 && member_ids(&now) != member_ids(before);
+        if is_new && is_healthy(&now) && page.contains("healthy_voters 3\n") {
+            assert_eq!(targets(service).await, client_urls(&now));
+            assert!(seen.contains(WAITING), "{seen:?}");
+            return seen;
+        }
+        assert!(started.elapsed() < PATIENCE, "not replaced: {now:?}");
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// Waits until a page has these names. Members measure their round trips only now and then.
+async fn has_all(names: &BTreeSet<String>, page: impl AsyncFn() -> String) {
+    let started = Instant::now();
+    loop {
+        let measured = measured(&page().await);
+        let missing: Vec<_> = names.difference(&measured).collect();
+        if missing.is_empty() {
+            return;
+        }
+        assert!(started.elapsed() < PATIENCE, "not measured: {missing:?}");
+        tokio::time::sleep(4 * LOOK_AGAIN).await;
+    }
+}
+
+#[tokio::test]
+async fn dashboard_and_alerts_have_their_metrics() {
+    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+    let wanted = names(&format!("{} {ALERTS} {OF_OTHERS}", dashboard["panels"]));
+    let is_ours = |name: &String| name.starts_with("etcd_scheduler_");
+    let (of_scheduler, of_members): (BTreeSet<_>, _) =
+        wanted.into_iter().partition(is_ours);
+    assert!(of_scheduler.len() >= 6 && of_members.len() >= 20);
+
+    let mut service = Service::on_agents(4).await.unwrap();
+    for option in ["tls_enabled", "client_cert_auth", "auth_enabled"] {
+        service.set_option("etcd", option, json!(true));
+    }
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_until_healthy().await.unwrap();
+    let directory = service.root().join("prometheus");
+    let issue = format!("tls issue --cn=metrics --out={}", directory.display());
+    service
+        .command_line()
+        .unwrap()
+        .succeed(&issue)
+        .await
+        .unwrap();
+
+    let seen = replace(&mut service, &before).await;
+    assert!(of_scheduler.is_subset(&seen), "{of_scheduler:?}: {seen:?}");
+    let urls = targets(&service).await;
+    assert_ne!(urls, client_urls(&before));
+
+    let files = [
+        ("cacert", "ca.crt"),
+        ("cert", "metrics.crt"),
+        ("key", "metrics.key"),
+    ];
+    let flags =
+        files.map(|(flag, file)| format!("--{flag}={}", directory.join(file).display()));
+    for words in [&["get", "a"][..], &["put", "a", "1"]] {
+        // Users are switched on a little after the cluster has formed.
+        let started = Instant::now();
+        loop {
+            let said = etcdctl(&urls, &flags, words).await;
+            if String::from_utf8_lossy(&said.stderr).contains("permission denied") {
+                break;
+            }
+            assert!(started.elapsed() < PATIENCE, "not refused: {said:?}");
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    let prometheus = prometheus(&directory);
+    for url in &urls {
+        let page = async || {
+            let answer = prometheus.get(format!("{url}/metrics")).send().await;
+            answer.unwrap().text().await.unwrap()
+        };
+        has_all(&of_members, &page).await;
+        // 64 MB. Alerts divide by it.
+        let quota = "\netcd_server_quota_backend_bytes 6.7108864e+07\n";
+        assert!(page().await.contains(quota), "{url}");
+    }
+    let without_certificate =
+        async || service.get("/v1/pod/etcd-1/metrics").await.unwrap().1;
+    has_all(&of_members, without_certificate).await;
+}
