@@ -7,9 +7,11 @@ use std::time::Duration;
 use clap::builder::PossibleValuesParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Args, Command, FromArgMatches, value_parser};
+use clap_complete::Shell;
 use etcd_api::asks::{self, ASKS, Argument, Ask, Given, Kind, Typed};
 
 use crate::called_as::Call;
+use crate::failure::Failure;
 
 const WHERE_TO_FIND_IT: &str = "\
 Environment: ETCDFW_URL, ETCDFW_TOKEN, ETCDFW_CA_FILE and ETCDFW_CERT_FILE, or SCHEDULER_URL and SCHEDULER_TOKEN. The dcos \
@@ -60,6 +62,24 @@ pub(crate) fn grammar() -> Command {
         .about("Operates an etcd service on Mesos: plans, pods, members, events")
         .version(env!("CARGO_PKG_VERSION"))
         .after_help(WHERE_TO_FIND_IT)
+}
+
+/// The script with which a shell completes commands.
+///
+/// # Errors
+///
+/// When the shell is not known.
+pub(crate) fn completion(shell: &str) -> Result<String, Failure> {
+    let shell: Shell = shell.parse().map_err(Failure::Usage)?;
+    // With a hyphen in the name, the script for bash finds nothing after the first word.
+    let name = match shell {
+        Shell::Bash => "dcos_etcd",
+        _ => "dcos-etcd",
+    };
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut grammar(), name, &mut script);
+    let script = String::from_utf8_lossy(&script);
+    Ok(script.replace("-o default dcos_etcd", "-o default dcos-etcd"))
 }
 
 /// What was typed.

@@ -122,7 +122,7 @@ impl Client {
         identity: Option<&Path>,
         common: &Common,
     ) -> Result<Self, Failure> {
-        let builder = reqwest::Client::builder()
+        let builder = builder()
             .connect_timeout(CONNECT_WITHIN)
             // A redirect would send the token to another address.
             .redirect(redirect::Policy::none())
@@ -352,6 +352,11 @@ impl Client {
             return Err(self.refusal(request, response).await);
         }
         let url = response.url().to_string();
+        let kind = response.headers().get(CONTENT_TYPE);
+        if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html")) {
+            let why = format!("it is a web page.\n- {}", refusal::WRONG_ADDRESS);
+            return Err(Failure::NotUnderstood { url, why });
+        }
         let body = whole_body(response).await?;
         Ok(Answer { url, body })
     }
@@ -388,6 +393,14 @@ impl Client {
             why.push_str("; the scheduler may still carry out the command");
         }
         self.not_reached(url, why, false)
+    }
+}
+
+/// The beginning of each HTTP client: with the proxy of the environment, if there is one.
+pub(crate) fn builder() -> reqwest::ClientBuilder {
+    match proxy::is_switched_off() {
+        true => reqwest::Client::builder().no_proxy(),
+        false => reqwest::Client::builder(),
     }
 }
 

@@ -126,6 +126,11 @@ pub(crate) async fn update(
         }
     }
     if given.is("dry-run") {
+        if options.is_none() {
+            told = "Dry run: nothing was changed. `update package-versions` lists the versions \
+                    that DC/OS allows."
+                .to_owned();
+        }
         return output.print(&told).map(|()| false);
     }
     let body = json!({

@@ -16,7 +16,7 @@ pub(crate) mod exit {
     pub(crate) const OUTPUT: u8 = 74;
     /// The time to wait is over.
     pub(crate) const GAVE_UP: u8 = 75;
-    /// The answer has an unknown format.
+    /// The answer has an unknown format, or is not from a scheduler.
     pub(crate) const NOT_UNDERSTOOD: u8 = 76;
     /// The token is missing, wrong, or may only read.
     pub(crate) const NOT_PERMITTED: u8 = 77;
@@ -97,6 +97,8 @@ pub(crate) struct Refusal {
     pub(crate) code: Option<String>,
     /// For people.
     pub(crate) text: String,
+    /// Another server has answered, or DC/OS has no such service.
+    pub(crate) is_wrong_address: bool,
 }
 
 impl Refusal {
@@ -117,6 +119,7 @@ impl Failure {
             Failure::Refused(refusal) if matches!(refusal.status, 401 | 403) => {
                 exit::NOT_PERMITTED
             }
+            Failure::Refused(refusal) if refusal.is_wrong_address => exit::NOT_UNDERSTOOD,
             Failure::Refused(_)
             | Failure::NotHealthy
             | Failure::PlanHasErrors(_)
@@ -166,7 +169,11 @@ impl Failure {
         match self {
             Failure::Usage(_) | Failure::NoAddress => "usage",
             Failure::NotReached { .. } => "not_reached",
-            Failure::Refused(refusal) => refusal.code.as_deref().unwrap_or("refused"),
+            Failure::Refused(refusal) => match &refusal.code {
+                Some(code) => code,
+                None if refusal.is_wrong_address => "not_understood",
+                None => "refused",
+            },
             Failure::NotUnderstood { .. } => "not_understood",
             Failure::GaveUp(_) => "gave_up",
             Failure::NotHealthy => "not_healthy",

@@ -49,7 +49,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use etcd_api::asks::Given;
 use etcd_api::configurations::ConfigurationOptions;
 
-use crate::arguments::{Common, grammar, understand};
+use crate::arguments::{Common, completion, grammar, understand};
 use crate::called_as::Call;
 use crate::client::Client;
 use crate::failure::{Failure, exit};
@@ -221,13 +221,6 @@ async fn carry_out(
         }
         _ => plain::run(&client()?, given, &waiting, output).await,
     }
-}
-
-fn completion(shell: &str) -> Result<String, Failure> {
-    let shell: clap_complete::Shell = shell.parse().map_err(Failure::Usage)?;
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut grammar(), "dcos-etcd", &mut script);
-    Ok(String::from_utf8_lossy(&script).into_owned())
 }
 
 async fn show_status(

@@ -46,6 +46,10 @@ const NO_SERVICE: &str = "service not found";
 /// What Cosmos says then.
 const NO_APP: &str = "MarathonAppNotFound";
 
+/// What to do if another server has answered.
+pub(crate) const WRONG_ADDRESS: &str =
+    "Is this the address of the scheduler's API? It is in the option scheduler.listen.";
+
 /// An error of Cosmos.
 #[derive(Deserialize)]
 struct CosmosProblem {
@@ -91,10 +95,27 @@ fn said(body: &str) -> Said {
 /// The error message for an error answer.
 pub(crate) fn of(answered: &Answered<'_>, through: &Through) -> Refusal {
     let said = said(answered.body);
+    let is_of_another = is_of_another_server(answered, &said);
+    let mut text = text(answered, &said, through);
+    if is_of_another && *through == Through::Scheduler {
+        text = format!("{text}\n- {WRONG_ADDRESS}");
+    }
     Refusal {
         status: answered.status,
-        text: text(answered, &said, through),
+        text,
+        is_wrong_address: is_of_another || said.code.as_deref() == Some(NO_APP),
         code: said.code,
+    }
+}
+
+/// The scheduler does not redirect, says what it has not found, and always has a status.
+fn is_of_another_server(answered: &Answered<'_>, said: &Said) -> bool {
+    let says_nothing = said.text.as_ref().is_none_or(|it| it.starts_with("404"));
+    match answered.status {
+        301..=308 => true,
+        404 if says_nothing => true,
+        400 | 404 | 405 | 501 => answered.request.path == ["v1", "status"],
+        _ => false,
     }
 }
 
@@ -125,15 +146,15 @@ fn text(answered: &Answered<'_>, said: &Said, through: &Through) -> String {
             through.token_hint()
         ),
         403 => behind(&format!("Got 403 Forbidden response from {url}")),
-        404 if answered.request.is_about_a_plan() && !answered.may_be_of_a_proxy() => {
-            behind("Plan, phase, and/or step does not exist")
-        }
-        404 => match (words, through) {
-            (Some(words), _) => words.to_owned(),
-            (None, Through::Scheduler) => {
-                format!("Got 404 Not Found response from {url}")
+        404 if !is_of_another_server(answered, said) => {
+            match answered.request.is_about_a_plan() {
+                true => behind("Plan, phase, and/or step does not exist"),
+                false => words.unwrap_or_default().to_owned(),
             }
-            (None, Through::AdminRouter { service, .. }) => format!(
+        }
+        404 => match through {
+            Through::Scheduler => format!("Got 404 Not Found response from {url}"),
+            Through::AdminRouter { service, .. } => format!(
                 "Got 404 Not Found response from {url}:\n\
                  - The service scheduler may have been unable to find an item that was \
                  specified in your request.\n\
@@ -249,14 +270,11 @@ mod tests {
             "Plan x not found",
             "Plan, phase, and/or step does not exist: Plan x not found",
         );
-        check(plan, 404, "", "Plan, phase, and/or step does not exist");
+        let elsewhere =
+            format!("Got 404 Not Found response from http://h/x\n- {WRONG_ADDRESS}");
+        check(plan, 404, "", &elsewhere);
         check(pod, 404, "Pod p not found", "Pod p not found");
-        check(
-            pod,
-            404,
-            "<html>",
-            "Got 404 Not Found response from http://h/x",
-        );
+        check(pod, 404, "<html>", &elsewhere);
         check(
             pod,
             409,
@@ -285,7 +303,9 @@ mod tests {
             pod,
             301,
             "",
-            "http://h/x is not the API: it redirects to https://h/x",
+            &format!(
+                "http://h/x is not the API: it redirects to https://h/x\n- {WRONG_ADDRESS}"
+            ),
         );
         check(
             pod,

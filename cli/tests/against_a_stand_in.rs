@@ -10,6 +10,8 @@ mod logs;
 #[path = "against_a_stand_in/snapshot_save.rs"]
 mod snapshot_save;
 mod stand_in;
+#[path = "against_a_stand_in/typing.rs"]
+mod typing;
 
 use std::net::TcpListener;
 
@@ -319,13 +321,6 @@ fn refusals_end_with_a_sentence_and_a_code() {
         76,
         "unexpected answer from URL/v1/status: missing field `service` at line 1 column 2",
     );
-    check(
-        "plan list",
-        "HTTP/1.1 301 Moved Permanently\r\nlocation: https://else/\r\n\
-         content-length: 0\r\n\r\n",
-        1,
-        "URL/v1/plans is not the API: it redirects to https://else/",
-    );
     let (ended, _) =
         against("plan list", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n[");
     let broken = "cannot reach URL/v1/plans: the connection broke: ";
@@ -591,9 +586,7 @@ fn a_reader_that_goes_away_is_no_error() {
 }
 
 #[test]
-fn completion_and_manual() {
-    let completion = run("completion bash", &[]);
-    assert!(completion.out.contains("dcos-etcd"), "{}", completion.error);
+fn manual() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("share/man1");
     let written = run(&format!("{} {}", "manual", directory.display()), &[]);

@@ -16,12 +16,19 @@ pub(super) struct Proxy {
     host: String,
 }
 
+/// Whether `NO_PROXY` has `*`. For `reqwest` that means all names, and no addresses.
+pub(super) fn is_switched_off() -> bool {
+    let hosts = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
+    hosts.is_ok_and(|hosts| hosts.split(',').any(|host| host.trim() == "*"))
+}
+
 impl Proxy {
     /// The proxy before an address, by the variables of this process.
     pub(super) fn before(url: &Url) -> Option<Self> {
         // As `reqwest` finds it.
         let variables = |name: &str| std::env::var(name).ok();
         Proxy::found(url, &Matcher::from_system(), &variables)
+            .filter(|_| !is_switched_off())
     }
 
     fn found(

@@ -259,7 +259,7 @@ fn a_host_may_be_deleted_if_the_scheduler_says_so() {
         ),
         (refused("not_yet", "etcd-2 moves"), 1),
         (refused("not_now", "etcd-2 is there"), 1),
-        (response("404 Not Found", TEXT, ""), 1),
+        (response("404 Not Found", TEXT, ""), 76),
         (response("503 Service Unavailable", TEXT, ""), 69),
     ] {
         let stand_in = StandIn::answering(&[&answer]);

@@ -1,0 +1,134 @@
+//! What people type from habit, and what their shells have set.
+
+use std::process::Command;
+
+use crate::stand_in::{StandIn, response, run};
+use crate::{JSON, TEXT, against};
+
+#[test]
+fn bash_completes_each_word() {
+    let script = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&script, run("completion bash", &[]).out).unwrap();
+    // As bash does it at a tab: with the function that is registered for the program.
+    let tab = r#". "$0"; COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1))
+        registered=$(complete -p "$1"); registered=${registered#*-F }
+        ${registered%% *} "$1" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[@]}""#;
+    for (typed, expected) in [
+        ("backu", "backup"),
+        ("pod repl", "replace"),
+        ("pod replace etcd-1 --dry", "--dry-run"),
+        ("debug pod pau", "pause"),
+        ("agent may-delete --token-", "--token-file"),
+        ("status --output j", "json"),
+    ] {
+        let mut bash = Command::new("bash");
+        bash.args(["-c", tab]).arg(script.path()).arg("dcos-etcd");
+        let output = bash.args(typed.split(' ')).output().unwrap();
+        let offered = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(offered.trim(), expected, "{typed}: {output:?}");
+    }
+}
+
+#[test]
+fn a_star_in_no_proxy_counts_for_addresses_too() {
+    let answer = |who: &str| response("200 OK", JSON, &format!("[\"{who}\"]"));
+    let scheduler = StandIn::answering(&[answer("scheduler"), answer("scheduler")]);
+    let proxy = StandIn::answering(&[answer("proxy")]);
+    let (url, through) = (scheduler.url(), proxy.url());
+    for (without, expected) in [
+        (("NO_PROXY", "*"), "scheduler"),
+        (("no_proxy", "example.org, *"), "scheduler"),
+        (("NO_PROXY", "example.org"), "proxy"),
+    ] {
+        let variables = [("ETCDFW_URL", &*url), ("HTTP_PROXY", &through), without];
+        let ended = run("pod list", &variables);
+        assert!(ended.out.contains(expected), "{without:?}: {}", ended.error);
+    }
+}
+
+/// Exit code 1 would say "not healthy", and 0 that a member is being replaced.
+#[test]
+fn a_wrong_address_ends_with_76() {
+    let redirect =
+        "HTTP/1.1 302 Found\r\nlocation: https://else/\r\ncontent-length: 0\r\n\r\n";
+    for answer in [
+        // A member of etcd, a master of Mesos, and web servers.
+        &response("404 Not Found", TEXT, "404 page not found\n"),
+        &response("404 Not Found", TEXT, ""),
+        &response("404 Not Found", "text/html", "<html>"),
+        &response("200 OK", "text/html; charset=utf-8", "<html>"),
+        redirect,
+    ] {
+        for words in ["health", "plan show deploy", "pod replace etcd-1"] {
+            let (ended, _) = against(words, answer);
+            assert_eq!((ended.code, &*ended.out), (76, ""), "{words}: {answer}");
+            assert!(ended.error.contains("scheduler.listen"), "{}", ended.error);
+        }
+    }
+    let of_tls = response("400 Bad Request", TEXT, "this port wants HTTPS");
+    let (ended, _) = against("health -o json", &of_tls);
+    let error: serde_json::Value = serde_json::from_str(&ended.error).unwrap();
+    assert_eq!((ended.code, &error["code"]), (76, &"not_understood".into()));
+
+    let unknown = response("404 Not Found", TEXT, "404 Not Found: service not found.");
+    let router = StandIn::answering(&[unknown]);
+    let ended = run("health --name=other", &[("DCOS_URL", &router.url())]);
+    assert!(ended.error.contains("knows no service"), "{}", ended.error);
+    assert_eq!(ended.code, 76);
+}
+
+#[test]
+fn words_of_other_tools_lead_to_ours() {
+    for (words, expected) in [
+        ("member remove 8e9e05c52164694d", "`pod replace POD`"),
+        ("scale 5", "`update start --set node.count=5`"),
+    ] {
+        let ended = run(words, &[]);
+        assert!(ended.error.contains(expected), "{words}: {}", ended.error);
+        assert_eq!(ended.code, 64);
+    }
+    let (_, asked) = against("endpoint health", &response("200 OK", JSON, "{}"));
+    assert!(asked.starts_with("GET /v1/status "), "{asked}");
+    let agents = response("200 OK", JSON, "[]");
+    for words in ["agent list -o json", "--output json agent list"] {
+        assert_eq!(against(words, &agents).0.out, "[]\n", "{words}");
+    }
+}
+
+#[test]
+fn a_dry_run_of_another_version_starts_nothing() {
+    let words = "etcd update start --package-version=9 --dry-run";
+    let cluster = StandIn::answering(&[""; 0]);
+    let ended = run(words, &[("DCOS_URL", &cluster.url())]);
+    assert!(ended.out.starts_with("Dry run: nothing"), "{}", ended.out);
+}
+
+/// Nothing is sent, so no half import can stay.
+#[test]
+fn files_that_are_no_snapshots_are_refused_by_both_commands() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().display().to_string();
+    for part in ["member/snap", "member/wal"] {
+        std::fs::create_dir_all(directory.path().join(part)).unwrap();
+    }
+    std::fs::write(directory.path().join("member/snap/db"), "data").unwrap();
+    let scheduler = StandIn::answering(&[""; 0]);
+    let check = |words: &str, expected: &str| {
+        let ended = run(words, &[("ETCDFW_URL", &scheduler.url())]);
+        assert!(ended.error.contains(expected), "{words}: {}", ended.error);
+        assert_eq!(ended.code, 64);
+    };
+    for command in ["backup import", "restore --yes"] {
+        check(&format!("{command} {data}"), "--force-new-cluster");
+        check(
+            &format!("{command} v2/Incr-101-150-179"),
+            "`etcdbrctl compact`",
+        );
+        check(
+            &format!("{command} v2/Full-0-100-179.zlib"),
+            "zlib.decompress",
+        );
+    }
+    let copy = format!("backup import {data}/member/snap/db --plain-copy");
+    check(&copy, "log may have newer writes");
+}
