@@ -506,6 +506,53 @@ fn each_flag_of_a_real_etcd_leads_somewhere() {
 }
 
 #[test]
+fn names_of_etcd_lead_to_the_option_and_its_value() {
+    for (key, value, expected) in [
+        (
+            "auto_compaction_retention",
+            "8",
+            "etcd.auto_compaction_period = 28800,",
+        ),
+        (
+            "auto_compaction_retention",
+            "5m",
+            "etcd.auto_compaction_period = 300,",
+        ),
+        (
+            "auto_compaction_mode",
+            "periodic",
+            "etcd.auto_compaction_period for periodic",
+        ),
+        (
+            "quota_backend_bytes",
+            "8589934592",
+            "etcd.quota = 8192, in MB",
+        ),
+        ("quota", "8589934592", "did you mean 8192?"),
+        ("wal_dir", "/wal", "node.disk_type = MOUNT"),
+        ("data_dir", "/var/lib/etcd", "set node.disk,"),
+        (
+            "listen_metrics_urls",
+            "http://0.0.0.0:2381",
+            "/metrics of the port for clients",
+        ),
+        ("metrics", "extensive", "the basic metrics"),
+        ("cert_file", "/server.crt", "set etcd.tls_certificate"),
+        ("trusted_ca_file", "/ca.crt", "set etcd.tls_ca_certificate"),
+        (
+            "heartbeat-interval",
+            "250",
+            "did you mean etcd.heartbeat_interval?",
+        ),
+    ] {
+        let typed = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
+        let set = flag(&format!("etcd.{key}"), "--set", typed);
+        let said = Scene::new("{}").flags(vec![set]).errors();
+        assert!(said.contains(expected), "{key} = {value}: {said}");
+    }
+}
+
+#[test]
 fn larger_requests_have_limits() {
     let said =
         Scene::new(r#"{"etcd": {"max_request_bytes": 10485761, "max_txn_ops": 10241}}"#)

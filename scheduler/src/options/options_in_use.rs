@@ -34,6 +34,7 @@ mod stored;
 use found::{Found, Verdict};
 pub use preview::{Preview, affected, preview};
 pub use proposal::{NotProposed, Proposal, judge_quota, propose};
+pub use stored::in_full;
 use stored::{PERMISSION, is_about_the_service, options_of, store_target};
 
 /// How this scheduler was started.

@@ -165,6 +165,26 @@ mod tests {
     }
 
     #[test]
+    fn larger_requests_become_flags_of_etcd() {
+        let limits = |target: Target| -> Vec<String> {
+            let flags = target.tuning.flags().into_iter();
+            let limits = flags.filter(|(name, _)| name.starts_with("max-"));
+            limits
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect()
+        };
+        assert_eq!(limits(target_of(|_| {})), [""; 0]);
+        let larger = target_of(|options| {
+            options.etcd.max_request_bytes = 10_485_760;
+            options.etcd.max_txn_ops = 10_240;
+        });
+        assert_eq!(
+            limits(larger),
+            ["max-request-bytes=10485760", "max-txn-ops=10240"]
+        );
+    }
+
+    #[test]
     fn networks() {
         let check = |name: Option<&str>, reserves_ports: bool, expected: &str| {
             let target = target_of(|options| {

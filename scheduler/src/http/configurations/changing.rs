@@ -379,7 +379,7 @@ pub(super) async fn options(State(state): State<ApiState>) -> Answer {
     let body = ConfigurationOptions {
         target_id: id.0.clone(),
         given: stored.given,
-        options: stored.options,
+        options: crate::options::options_in_use::in_full(&stored.options),
     };
     Ok(answer::with_headers(answer::ok(&body), etag(&id)))
 }

@@ -72,7 +72,17 @@ pub fn propose(
     if let Some(refusal) = etcd_choice::judge_options(&programs, &new) {
         return Err(NotProposed::Refused(vec![refusal]));
     }
-    let (_, warnings) = new.check();
+    let (_, mut warnings) = new.check();
+    // These options add up, and whoever sets one may expect just that number.
+    if let Some(change) = changes
+        .iter()
+        .find(|it| it.option.starts_with("backup.keep_"))
+    {
+        warnings.push(Warning {
+            option: change.option,
+            message: format!("the store keeps {}", asked.backup.kept()),
+        });
+    }
     Ok(Proposal {
         wanted: stored_target(&new, &given, programs),
         changes,

@@ -88,6 +88,33 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
     GivenOptions::parse(given.to_string().as_bytes(), &Origin::Stored)
 }
 
+/// Options that the release before does not know. If it finds one of them, it drops all stored options.
+const NEW: [(&str, &str); 2] = [("etcd", "max_request_bytes"), ("etcd", "max_txn_ops")];
+
+fn as_json(options: &Options) -> Value {
+    // Plain data with string keys.
+    serde_json::to_value(options).unwrap_or_default()
+}
+
+/// Leaves out new options that have their defaults, so that operators can go back.
+fn for_the_release_before(mut options: Value) -> Value {
+    let defaults = as_json(&Options::default());
+    for (section, key) in NEW {
+        if let Some(Value::Object(options)) = options.get_mut(section)
+            && options.get(key) == Some(&defaults[section][key])
+        {
+            options.remove(key);
+        }
+    }
+    options
+}
+
+/// Stored options, with those that were left out.
+#[must_use]
+pub fn in_full(stored: &Value) -> Value {
+    etcd_config::merged(as_json(&Options::default()), stored)
+}
+
 pub(super) fn stored_target(
     options: &Options,
     given: &GivenOptions,
@@ -96,9 +123,8 @@ pub(super) fn stored_target(
     let (options, given) = without_permission(options.clone(), given);
     StoredTarget {
         target: target(&options, programs),
-        // Plain data with string keys.
-        options: serde_json::to_value(&options).unwrap_or_default(),
-        given: Some(given.to_json()),
+        options: for_the_release_before(as_json(&options)),
+        given: Some(for_the_release_before(given.to_json())),
     }
 }
 
@@ -112,4 +138,41 @@ pub(super) fn store_target(
     let id = stored.id();
     store.put_target(&id, &stored)?;
     Ok((id, stored))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_release_before_knows_every_stored_option() {
+        let known: Vec<&str> = include_str!("options_of_0_3_0.txt")
+            .split_whitespace()
+            .collect();
+        let unknown = |options: &Options| -> Vec<String> {
+            // DC/OS gives every option.
+            let given = read_given(&as_json(options)).unwrap();
+            let stored = stored_target(options, &given, crate::samples::target().program);
+            assert_eq!(in_full(&stored.options), as_json(options));
+            assert_eq!(&options_of(&stored).unwrap().0, options);
+            let both = etcd_config::merged(stored.options, &json!(stored.given));
+            let names = both
+                .as_object()
+                .unwrap()
+                .iter()
+                .flat_map(|(section, keys)| {
+                    let keys = keys.as_object().unwrap().keys();
+                    keys.map(move |key| format!("{section}.{key}"))
+                });
+            names
+                .filter(|name| !known.contains(&name.as_str()))
+                .collect()
+        };
+        let mut options = crate::samples::options();
+        assert_eq!(unknown(&options), [""; 0], "add them to NEW");
+        options.etcd.max_txn_ops = 1024;
+        assert_eq!(unknown(&options), ["etcd.max_txn_ops"]);
+    }
 }

@@ -519,3 +519,30 @@ fn the_release_before_programs_were_kept_goes_on() {
         })
     );
 }
+
+#[test]
+fn a_change_says_how_many_backups_stay() {
+    let service = Service::new();
+    let target = service.start(&json!({})).model.target_id;
+    let present = service.store.target(&target).unwrap().unwrap();
+    // Elsewhere only a start changes these options.
+    let mut on_dcos = started(&json!({}));
+    on_dcos.marathon.app = Some("/etcd".to_owned());
+    let said = |backup: Value| {
+        let sent = json!({"backup": backup}).to_string();
+        let proposal = propose(&on_dcos, &present, sent.as_bytes(), false);
+        let mut warnings = proposal.unwrap().warnings.into_iter();
+        warnings
+            .find(|it| it.option.starts_with("backup."))
+            .map(|it| it.message)
+    };
+    assert!(
+        said(json!({"keep_last": 5}))
+            .unwrap()
+            .contains("up to 19 backups")
+    );
+    let only =
+        json!({"keep_last": 5, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0});
+    assert_eq!(said(only).unwrap(), "the store keeps the newest 5");
+    assert_eq!(said(json!({"verify": false})), None);
+}
