@@ -17,6 +17,7 @@ mod problem;
 mod process;
 mod proxy;
 pub(crate) mod services;
+mod versions;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -39,6 +39,28 @@ impl Package {
         self.text("version")
     }
 
+    /// Whether DC/OS lets a service of this package go on to the other one.
+    #[must_use]
+    pub fn upgrades_to(&self, other: &Package) -> bool {
+        other.names("upgradesFrom", self)
+    }
+
+    /// Whether DC/OS lets a service of this package go back to the other one.
+    #[must_use]
+    pub fn downgrades_to(&self, other: &Package) -> bool {
+        self.names("downgradesTo", other)
+    }
+
+    fn names(&self, key: &str, other: &Package) -> bool {
+        let mut versions = self
+            .0
+            .get(key)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        self.name() == other.name() && versions.any(|it| it == other.version())
+    }
+
     /// The schema of its options.
     #[must_use]
     pub fn config(&self) -> &Value {

@@ -3,8 +3,10 @@
 //! bundle for clusters without internet.
 //!
 //! Each program is in a directory with the name of its checksum. So a newer release can be
-//! built into the same directory, and running services still find their programs.
+//! built into the same directory, and running services still find their programs. The
+//! repositories then offer all releases of the directory.
 
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
@@ -37,6 +39,28 @@ pub fn template() -> String {
 
 /// The version of the package.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Below it, each release has a directory with the name of its `releaseVersion`.
+const RELEASES: &str = "packages/E/etcd";
+
+/// The files of a package.
+const FILES: [&str; 4] = [
+    "package.json",
+    "config.json",
+    "resource.json",
+    "marathon.json.mustache",
+];
+
+/// The number by which DC/OS knows the newer of two packages: 1002003 for 1.2.3.
+#[must_use]
+pub fn release_version(version: &str) -> u64 {
+    let numbers = version
+        .split(['.', '-'])
+        .map_while(|part| part.parse().ok());
+    numbers
+        .take(3)
+        .fold(0, |all, number: u64| all * 1000 + number)
+}
 
 /// The programs of a release, and the names of their checksums in the package's files.
 const PROGRAMS: [(&str, &str); 3] = [
@@ -107,18 +131,29 @@ impl Format {
         )
     }
 
-    /// A repository with this package. What is older than version 4 knows no packages that
+    /// A repository with these packages. What is older than version 4 knows no packages that
     /// name their upgrades.
-    fn repository(self, package: &Package) -> Value {
-        let mut package = package.0.clone();
-        if self.0 < 4 {
-            package["packagingVersion"] = json!("3.0");
-            if let Some(fields) = package.as_object_mut() {
+    fn repository(self, packages: &[Package]) -> Value {
+        let packages = packages.iter().map(|package| {
+            let mut package = package.0.clone();
+            if let Some(fields) = package.as_object_mut().filter(|_| self.0 < 4) {
+                fields.insert("packagingVersion".to_owned(), json!("3.0"));
                 fields.remove("upgradesFrom");
+                fields.remove("downgradesTo");
             }
-        }
-        json!({"packages": [package]})
+            package
+        });
+        json!({"packages": packages.collect::<Vec<Value>>()})
     }
+}
+
+fn file_error(path: &Path) -> impl FnOnce(io::Error) -> ReleaseError + use<> {
+    let path = path.to_owned();
+    |source| ReleaseError::File { path, source }
+}
+
+fn write(path: &Path, text: &str) -> Result<(), ReleaseError> {
+    fs::write(path, text).map_err(file_error(path))
 }
 
 /// Builds the release in a directory, and returns its package.
@@ -127,10 +162,6 @@ impl Format {
 ///
 /// When a part is missing, and when DC/OS would refuse the package.
 pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
-    let file_error = |path: &Path| {
-        let path = path.to_owned();
-        |source| ReleaseError::File { path, source }
-    };
     let is_web = ["http://", "https://"].map(|scheme| parts.url.starts_with(scheme));
     if !is_web.contains(&true) || !parts.url.is_ascii() {
         return Err(ReleaseError::Url(parts.url.clone()));
@@ -168,41 +199,51 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
             text.replace(name, value)
         })
     };
-    let files = [
-        ("package.json", filled(PACKAGE)),
-        ("config.json", format!("{:#}\n", schema::schema())),
-        ("resource.json", filled(RESOURCE)),
-        ("marathon.json.mustache", filled(&template())),
+    let texts = [
+        filled(PACKAGE),
+        format!("{:#}\n", schema::schema()),
+        filled(RESOURCE),
+        filled(&template()),
     ];
-    let [(_, package), (_, config), (_, resource), (_, template)] = &files;
-    let package = package_of(package, config, resource, template)?;
-    let write =
-        |path: PathBuf, text: &str| fs::write(&path, text).map_err(file_error(&path));
-    let universe = directory.join("packages/E/etcd/0");
-    fs::create_dir_all(&universe).map_err(file_error(&universe))?;
-    for (name, text) in &files {
-        write(universe.join(name), text)?;
+    let number = release_version(VERSION);
+    let own = directory.join(RELEASES).join(number.to_string());
+    fs::create_dir_all(&own).map_err(file_error(&own))?;
+    for (name, text) in FILES.iter().zip(&texts) {
+        write(&own.join(name), text)?;
     }
-    for format in FORMATS {
-        let repository = format.repository(&package).to_string();
-        write(directory.join(format.file()), &repository)?;
-    }
-    write(directory.join("SHA256SUMS"), &sums)?;
-    Ok(package)
+    write(&directory.join("SHA256SUMS"), &sums)?;
+    write_repositories(directory)?;
+    package_in(&own, number)
 }
 
-/// Puts the four files together, as a repository holds them.
-fn package_of(
-    package: &str,
-    config: &str,
-    resource: &str,
-    template: &str,
-) -> Result<Package, ReleaseError> {
-    let mut package: Value = serde_json::from_str(package)?;
-    package["releaseVersion"] = json!(0);
-    package["config"] = serde_json::from_str(config)?;
-    package["resource"] = serde_json::from_str(resource)?;
-    package["marathon"] = json!({"v2AppMustacheTemplate": BASE64.encode(template)});
+/// Writes the repositories with all releases of the directory, the newest first.
+fn write_repositories(directory: &Path) -> Result<(), ReleaseError> {
+    let releases = directory.join(RELEASES);
+    let entries = fs::read_dir(&releases).map_err(file_error(&releases))?;
+    let numbers = entries.filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
+    let mut numbers: Vec<u64> = numbers.collect();
+    numbers.sort_by_key(|number| Reverse(*number));
+    let read = |number: u64| package_in(&releases.join(number.to_string()), number);
+    let packages: Vec<Package> =
+        numbers.into_iter().map(read).collect::<Result<_, _>>()?;
+    for format in FORMATS {
+        let repository = format.repository(&packages).to_string();
+        write(&directory.join(format.file()), &repository)?;
+    }
+    Ok(())
+}
+
+/// Puts the files of one release together, as a repository holds them.
+fn package_in(directory: &Path, number: u64) -> Result<Package, ReleaseError> {
+    let [package, config, resource, template] = FILES.map(|name| {
+        let path = directory.join(name);
+        fs::read_to_string(&path).map_err(file_error(&path))
+    });
+    let mut package: Value = serde_json::from_str(&package?)?;
+    package["releaseVersion"] = json!(number);
+    package["config"] = serde_json::from_str(&config?)?;
+    package["resource"] = serde_json::from_str(&resource?)?;
+    package["marathon"] = json!({"v2AppMustacheTemplate": BASE64.encode(template?)});
     Ok(Package(package))
 }
 

@@ -14,9 +14,13 @@ use serde_json::{Value, json};
 
 /// A release from programs that are none.
 fn package() -> Package {
-    let directory = tempfile::tempdir().unwrap();
+    package_in(&tempfile::tempdir().unwrap())
+}
+
+/// The same, built into `out` of this directory.
+fn package_in(directory: &tempfile::TempDir) -> Package {
     let programs = directory.path().join("programs");
-    fs::create_dir(&programs).unwrap();
+    fs::create_dir_all(&programs).unwrap();
     for name in ["etcd-scheduler", "etcd-executor", "dcos-etcd"] {
         fs::write(programs.join(name), name).unwrap();
     }
@@ -36,6 +40,58 @@ fn package() -> Package {
         assert_eq!(repository["packages"][0]["version"], release::VERSION);
     }
     package
+}
+
+/// A new number in `Cargo.toml` needs its section of the changelog, and the ways from earlier releases.
+#[test]
+fn the_package_follows_the_releases_of_the_changelog() {
+    let changelog = concat!(env!("CARGO_MANIFEST_DIR"), "/../CHANGELOG.md");
+    let changelog = fs::read_to_string(changelog).unwrap();
+    let releases = changelog
+        .lines()
+        .filter_map(|line| line.strip_prefix("## "));
+    let releases: Vec<&str> = releases.collect();
+    let package = package();
+    assert_eq!(package.version(), releases[0]);
+    assert_eq!(package.0["upgradesFrom"], json!(releases[1..]));
+    assert_eq!(package.0["downgradesTo"], json!([releases[1]]));
+    assert_eq!(
+        package.0["releaseVersion"],
+        release::release_version(releases[0])
+    );
+    let growing = [
+        "0.3.0", "0.10.0", "1.0.0", "1.0.9", "1.0.10", "1.1.0", "2.0.0",
+    ];
+    assert!(
+        growing
+            .map(release::release_version)
+            .is_sorted_by(|a, b| a < b)
+    );
+}
+
+#[test]
+fn a_repository_offers_all_releases_of_its_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let number = package_in(&directory).0["releaseVersion"].clone();
+    // Where all releases up to 0.3.0 have put their files.
+    let releases = directory.path().join("out/packages/E/etcd");
+    fs::rename(releases.join(number.to_string()), releases.join("0")).unwrap();
+    let file = releases.join("0/package.json");
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(file, text.replace(release::VERSION, "0.3.0")).unwrap();
+    package_in(&directory);
+    for format in FORMATS {
+        let text = fs::read(directory.path().join("out").join(format.file())).unwrap();
+        let repository: Value = serde_json::from_slice(&text).unwrap();
+        let packages = repository["packages"].as_array().unwrap().iter();
+        let found = packages.map(|it| json!([it["version"], it["releaseVersion"]]));
+        let expected = [json!([release::VERSION, number]), json!(["0.3.0", 0])];
+        assert_eq!(found.collect::<Vec<Value>>(), expected);
+        let [new, old] = [0, 1].map(|at| Package(repository["packages"][at].clone()));
+        let knows_ways = format.file() != "repo-v3.json";
+        assert_eq!(old.upgrades_to(&new), knows_ways);
+        assert_eq!(new.downgrades_to(&old), knows_ways);
+    }
 }
 
 /// What the published schemas of DC/OS packages demand.

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::problem::Problem;
 use super::services::{Repository, Service, app_id};
-use super::{Gateway, proxy};
+use super::{Gateway, proxy, versions};
 
 const REPOSITORY_WITHIN: Duration = Duration::from_secs(10);
 
@@ -82,7 +82,7 @@ pub(super) async fn answer(
         ("package", "repository.list") => Ok(repositories(&call)),
         ("package", "repository.add") => add_repository(&call).await,
         ("package", "repository.delete") => delete_repository(&call),
-        ("service", "describe") => installed(&call).map(|service| service_of(&service)),
+        ("service", "describe") => describe_service(&call).await,
         ("service", "update") => update(&call).await,
         _ => return StatusCode::NOT_FOUND.into_response(),
     };
@@ -215,7 +215,7 @@ async fn packages_of(
     Ok(packages.iter().cloned().map(Package).collect())
 }
 
-/// The first repository with the name counts.
+/// The first repository with the name counts. Ours have their newest release first.
 async fn find(call: &Call<'_>, name: &str) -> Result<(Package, String), Problem> {
     let version = call.text("packageVersion");
     let mut of_name = packages(call.gateway).await?;
@@ -237,15 +237,16 @@ async fn find(call: &Call<'_>, name: &str) -> Result<(Package, String), Problem>
 
 async fn search(call: &Call<'_>) -> Answer {
     let query = call.text("query").unwrap_or_default();
-    let mut found = Vec::new();
-    for (package, _) in packages(call.gateway).await? {
-        if !package.0.to_string().contains(query) {
+    let packages = packages(call.gateway).await?;
+    let mut found: Vec<Value> = Vec::new();
+    for (package, _) in &packages {
+        let is_listed = found.iter().any(|it| it["name"] == package.name());
+        if is_listed || !package.0.to_string().contains(query) {
             continue;
         }
-        let (version, release) = (package.version(), &package.0["releaseVersion"]);
         found.push(json!({
-            "name": package.name(), "currentVersion": version,
-            "versions": {version: release.to_string()},
+            "name": package.name(), "currentVersion": package.version(),
+            "versions": versions::all(&packages, package),
             "description": package.0["description"], "tags": package.0["tags"],
             "framework": package.0["framework"], "selected": false,
         }));
@@ -280,8 +281,8 @@ fn rewrite(value: &mut Value, through: &dyn Fn(&str) -> String) {
 
 async fn list_versions(call: &Call<'_>) -> Answer {
     let (package, _) = find(call, call.needed("packageName")?).await?;
-    let release = package.0["releaseVersion"].to_string();
-    Ok(json!({"results": {package.version(): release}}))
+    let packages = packages(call.gateway).await?;
+    Ok(json!({"results": versions::all(&packages, &package)}))
 }
 
 async fn render_app(call: &Call<'_>) -> Answer {
@@ -446,9 +447,17 @@ fn installed(call: &Call<'_>) -> Result<Service, Problem> {
 fn service_of(service: &Service) -> Value {
     let resolved = render::resolved(&service.package(), &service.options).ok();
     json!({
-        "package": service.package().0, "upgradesTo": [], "downgradesTo": [],
+        "package": service.package().0,
         "resolvedOptions": resolved, "userProvidedOptions": service.options,
     })
+}
+
+async fn describe_service(call: &Call<'_>) -> Answer {
+    let service = installed(call)?;
+    // A repository that is away does not keep anybody from changing options.
+    let packages = packages(call.gateway).await.unwrap_or_default();
+    let ways = versions::ways(&packages, &service.package());
+    Ok(render::merged(service_of(&service), &ways))
 }
 
 /// Changes the options, and the package if its version is named. The scheduler is started
@@ -465,6 +474,7 @@ async fn update(call: &Call<'_>) -> Answer {
         None => (before.package(), before.source.clone()),
         Some(_) => find(call, before.package().name()).await?,
     };
+    versions::judge(&before.package(), &package)?;
     let app = rendered(&package, &options, None, &source)?;
     let after = Service::new(package, source, options, app);
     if after.id() != before.id() {

@@ -1,6 +1,7 @@
 //! The release before goes on from the state of this one, and the other way round. To run these tests,
-//! build that release and name the directory of its programs:
-//! `ETCD_PREVIOUS_PROGRAMS=DIR cargo test -p etcd-tests --test system previous -- --ignored`.
+//! build that release with its number in `Cargo.toml`, and name the directory of its programs:
+//! `ETCD_PREVIOUS_PROGRAMS=DIR cargo test --workspace --test system previous_release -- --ignored`.
+//! That also runs the upgrades by apt and by the `dcos` client.
 
 use std::path::PathBuf;
 
@@ -9,13 +10,17 @@ use etcd_tests::service::{is_healthy, member_ids, task_ids};
 use etcd_tests::{Service, UnderClients, etcd};
 use serde_json::json;
 
-fn programs() -> [PathBuf; 2] {
+/// The number of the release before, and ours.
+pub(crate) const VERSIONS: [&str; 2] = ["0.3.0", env!("CARGO_PKG_VERSION")];
+
+/// The directories of their programs.
+pub(crate) fn programs() -> [PathBuf; 2] {
     let previous = std::env::var_os("ETCD_PREVIOUS_PROGRAMS").map(PathBuf::from);
     let previous = previous.expect("ETCD_PREVIOUS_PROGRAMS is not set");
     [previous, etcd_tests::programs::own_directory().unwrap()]
 }
 
-fn is_well(status: &ServiceStatus) -> bool {
+pub(crate) fn is_well(status: &ServiceStatus) -> bool {
     is_healthy(status) && status.plans.iter().all(|plan| !plan.has_work())
 }
 

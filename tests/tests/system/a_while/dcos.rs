@@ -2,6 +2,8 @@
 //! gives. The client, Mesos and etcd are real; the gateway plays Cosmos, Marathon and Admin
 //! Router.
 
+mod versions;
+
 use std::fs;
 use std::time::{Duration, Instant};
 
@@ -159,12 +161,7 @@ async fn the_real_client_from_start_to_end() {
     operator
         .says("etcd describe", &["\"heartbeat_interval\": 100", "DEBUG"])
         .await;
-    operator
-        .says(
-            "etcd update package-versions",
-            &["Current package version is"],
-        )
-        .await;
+    versions::back_and_forth(&operator).await;
 
     options_that_nobody_checked(&operator).await;
 

@@ -8,9 +8,13 @@ use std::time::{Duration, Instant};
 
 use etcd_api::status::ServiceStatus;
 use etcd_local::cluster::{ClusterOptions, LocalCluster};
-use etcd_tests::service::{PATIENCE, is_healthy, task_ids};
+use etcd_tests::service::{PATIENCE, member_ids, task_ids};
+use etcd_tests::witness::Witness;
 use etcd_tests::{etcd, programs};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use crate::previous_release::{self, VERSIONS, is_well};
 
 const TOKENS: &str = "/etc/etcd-mesos/tokens";
 
@@ -57,29 +61,30 @@ impl Debian {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Builds both packages with this version, and installs them.
-    fn install(&self, version: &str) {
+    /// Builds both packages of these programs, with this version or that of `Cargo.toml`.
+    fn build(&self, programs: &Path, version: Option<&str>) {
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let scheduler = programs::own_program("etcd-scheduler").unwrap();
         let built = Command::new(project.join("packages/build"))
-            .arg(scheduler.parent().unwrap())
+            .arg(programs)
             .arg(self.0.join("tmp"))
-            .arg(version)
+            .args(version)
             // Those of a release are smaller, and take minutes.
             .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
             .output()
             .unwrap();
         assert!(built.status.success(), "{built:?}");
-        let built = String::from_utf8(built.stdout).unwrap();
-        let packages = built.lines().map(|path| {
-            let name = Path::new(path).file_name().unwrap();
-            format!("/tmp/{}", name.display())
-        });
-        let packages: Vec<String> = packages.collect();
-        assert_eq!(packages.len(), 2);
-        let mut words = vec!["apt-get", "install", "-y"];
-        words.extend(packages.iter().map(String::as_str));
-        self.succeed(&words);
+    }
+
+    /// Installs both packages. Without a flag, apt takes only a newer version.
+    fn install(&self, version: &str, flags: &str) {
+        let line = format!("apt-get install -y {flags} /tmp/*_{version}_*.deb");
+        self.succeed(&["sh", "-c", &line]);
+        let installed =
+            self.succeed(&["dpkg-query", "--show", "dcos-etcd", "etcd-mesos"]);
+        assert_eq!(
+            installed,
+            format!("dcos-etcd\t{version}\netcd-mesos\t{version}\n")
+        );
     }
 
     /// Starts the service with the command line of its unit, and as its user.
@@ -101,12 +106,12 @@ impl Debian {
         self.run(&[&all[..], words].concat())
     }
 
-    async fn wait_until_healthy(&self, url: &str) -> ServiceStatus {
+    async fn wait_until_well(&self, url: &str) -> ServiceStatus {
         let started = Instant::now();
         loop {
             let answer = self.cli(url, &["status", "--json"]);
             let status = serde_json::from_slice(&answer.stdout).ok();
-            if let Some(status) = status.filter(is_healthy) {
+            if let Some(status) = status.filter(is_well) {
                 return status;
             }
             assert!(started.elapsed() < PATIENCE, "{answer:?}");
@@ -134,36 +139,104 @@ impl Drop for Running {
     }
 }
 
+/// A service of the release before, with options from its file and from a command.
+struct Installed {
+    scheduler: Option<Running>,
+    debian: Debian,
+    url: String,
+    status: ServiceStatus,
+    _cluster: LocalCluster,
+}
+
+impl Installed {
+    /// `previous` has the programs of that release.
+    async fn with(previous: &Path) -> Self {
+        let cluster = LocalCluster::start(ClusterOptions::with_agents(3))
+            .await
+            .unwrap();
+        let debian = Debian::new(cluster.root().join("debian"));
+        debian.build(previous, Some(VERSIONS[0]));
+        debian.build(&programs::own_directory().unwrap(), None);
+        debian.install(VERSIONS[0], "");
+        let listen = cluster.lease().address(1, 8080).to_string();
+        let url = format!("http://{listen}");
+        let masters = format!("s/127.0.0.1:5050/{}/", cluster.master_address());
+        let listens = format!("s/127.0.0.1:8080/{listen}/");
+        let options = "/etc/etcd-mesos/options.json";
+        debian.succeed(&["sed", "-i", "-e", &masters, "-e", &listens, options]);
+
+        let scheduler = Some(debian.start());
+        let status = debian.wait_until_well(&url).await;
+        etcd::put(&status, "key", "value").await.unwrap();
+        fs::write(debian.0.join("tmp/set.json"), set().to_string()).unwrap();
+        let changed = debian.cli(&url, &["update", "start", "--options=/tmp/set.json"]);
+        assert!(changed.status.success(), "{changed:?}");
+        Installed {
+            scheduler,
+            debian,
+            url,
+            status,
+            _cluster: cluster,
+        }
+    }
+
+    /// Installs another version. Members, data and options stay.
+    async fn go_to(&mut self, version: &str, flags: &str) -> ServiceStatus {
+        self.scheduler.take().unwrap().stop();
+        self.debian.install(version, flags);
+        self.scheduler = Some(self.debian.start());
+        let after = self.debian.wait_until_well(&self.url).await;
+        assert_eq!(member_ids(&after), member_ids(&self.status));
+        let kept = etcd::get(&after, "key").await.unwrap();
+        assert_eq!(kept.as_deref(), Some("value"));
+        let options = self.debian.cli(&self.url, &["describe"]).stdout;
+        let options: Value = serde_json::from_slice(&options).unwrap();
+        assert_eq!(options["service"], set()["service"], "with {version}");
+        after
+    }
+}
+
+fn set() -> Value {
+    json!({"service": {"replace_after": 3600}})
+}
+
+const THERE_AND_BACK: [(&str, &str); 2] =
+    [(VERSIONS[1], ""), (VERSIONS[0], "--allow-downgrades")];
+
+/// Both versions have the programs of this build, so no member restarts.
 #[tokio::test]
 async fn installed_started_upgraded_and_removed() {
-    let cluster = LocalCluster::start(ClusterOptions::with_agents(3))
-        .await
-        .unwrap();
-    let debian = Debian::new(cluster.root().join("debian"));
-    debian.install("0.0.1");
-    let listen = cluster.lease().address(1, 8080).to_string();
-    let url = format!("http://{listen}");
-    let masters = format!("s/127.0.0.1:5050/{}/", cluster.master_address());
-    let listens = format!("s/127.0.0.1:8080/{listen}/");
-    let options = "/etc/etcd-mesos/options.json";
-    debian.succeed(&["sed", "-i", "-e", &masters, "-e", &listens, options]);
+    let mut installed = Installed::with(&programs::own_directory().unwrap()).await;
+    for (version, flags) in THERE_AND_BACK {
+        let after = installed.go_to(version, flags).await;
+        assert_eq!(task_ids(&after), task_ids(&installed.status));
+    }
 
-    let scheduler = debian.start();
-    let before = debian.wait_until_healthy(&url).await;
-    etcd::put(&before, "key", "value").await.unwrap();
-
-    // A newer package keeps state and options, and restarts no member.
-    scheduler.stop();
-    debian.install("0.0.2");
-    let scheduler = debian.start();
-    let after = debian.wait_until_healthy(&url).await;
-    assert_eq!(task_ids(&after), task_ids(&before));
-
-    scheduler.stop();
+    installed.scheduler.take().unwrap().stop();
+    let debian = &installed.debian;
     let told = debian.succeed(&["apt-get", "purge", "-y", "etcd-mesos"]);
     assert!(told.contains("The members of etcd run on"), "{told}");
-    let kept = etcd::get(&after, "key").await.unwrap();
+    let kept = etcd::get(&installed.status, "key").await.unwrap();
     assert_eq!(kept.as_deref(), Some("value"));
     assert!(debian.0.join("var/lib/etcd-mesos/scheduler.redb").exists());
     assert!(!debian.0.join(TOKENS.trim_start_matches('/')).exists());
+}
+
+/// Each release has another executor, so the members restart one after the other.
+#[tokio::test]
+#[ignore = "needs the programs of the release before"]
+async fn from_the_previous_release_and_back() {
+    let [previous, _] = previous_release::programs();
+    let mut installed = Installed::with(&previous).await;
+    let mut tasks = task_ids(&installed.status);
+    let witness = Witness::start(&installed.status).await.unwrap();
+    for (version, flags) in THERE_AND_BACK {
+        let after = installed.go_to(version, flags).await;
+        assert_eq!(after.version, version);
+        assert!(task_ids(&after).iter().all(|it| !tasks.contains(it)));
+        tasks = task_ids(&after);
+    }
+    let testimony = witness.finish().await.unwrap();
+    println!("{}", testimony.summary());
+    testimony.check().unwrap();
 }

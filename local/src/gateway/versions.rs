@@ -1,0 +1,62 @@
+//! The versions of a package, and to which of them a service may go: as Cosmos of DC/OS Enterprise
+//! has it.
+
+use etcd_universe::Package;
+use serde_json::{Value, json};
+
+use super::problem::Problem;
+
+/// Packages, each with the address of its repository.
+type Offered = [(Package, String)];
+
+/// Each version of a package, with its `releaseVersion`.
+pub(super) fn all(offered: &Offered, package: &Package) -> Value {
+    let same = offered.iter().filter(|(it, _)| it.name() == package.name());
+    same.map(|(it, _)| (it.version(), it.0["releaseVersion"].to_string()))
+        .collect()
+}
+
+/// The versions to which a service of this package may go.
+pub(super) fn ways(offered: &Offered, package: &Package) -> Value {
+    let versions = |leads: fn(&Package, &Package) -> bool| -> Vec<&str> {
+        let reached = offered.iter().filter(|(it, _)| leads(package, it));
+        reached.map(|(it, _)| it.version()).collect()
+    };
+    json!({
+        "upgradesTo": versions(Package::upgrades_to),
+        "downgradesTo": versions(Package::downgrades_to),
+    })
+}
+
+/// Refuses a step that neither package names.
+pub(super) fn judge(from: &Package, to: &Package) -> Result<(), Problem> {
+    if from.version() == to.version() || from.upgrades_to(to) || from.downgrades_to(to) {
+        return Ok(());
+    }
+    let message = format!(
+        "A service of version {} cannot go to {}. `update package-versions` lists the versions",
+        from.version(),
+        to.version()
+    );
+    Err(Problem::new("BadVersionUpdate", message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_goes_only_where_a_package_says() {
+        let [one, two, three] = [
+            json!({"version": "1"}),
+            json!({"version": "2", "upgradesFrom": ["1"]}),
+            json!({"version": "3", "upgradesFrom": ["1", "2"], "downgradesTo": ["2"]}),
+        ]
+        .map(Package);
+        let offered = [&three, &two, &one].map(|it| (it.clone(), String::new()));
+        let expected = json!({"upgradesTo": ["3", "2"], "downgradesTo": []});
+        assert_eq!(ways(&offered, &one), expected);
+        let allowed = [&one, &two, &three].map(|to| judge(&three, to).is_ok());
+        assert_eq!(allowed, [false, true, true]);
+    }
+}

@@ -1,0 +1,142 @@
+//! A repository with two versions of the package, and a service that goes from one to the other.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd_api::ServiceStatus;
+use etcd_tests::service::{member_ids, task_ids};
+use etcd_tests::witness::Witness;
+use etcd_tests::{etcd, programs};
+use etcd_universe::release::release_version;
+use serde_json::json;
+
+use super::Operator;
+use crate::previous_release::{self, VERSIONS, is_well};
+
+impl Operator {
+    fn repository(&self) -> PathBuf {
+        self.machine.root().join("release")
+    }
+
+    /// Builds a release into the gateway's directory, with the `etcd-universe` of these programs.
+    fn build_release(&self, programs: &Path) {
+        let sums = fs::read_to_string(self.repository().join("SHA256SUMS")).unwrap();
+        let file = sums.split_whitespace().find(|it| it.contains("/etcd-v"));
+        let (_, name) = file.unwrap().split_once('/').unwrap();
+        let version = name.trim_start_matches("etcd-v").split('-').next().unwrap();
+        let url = self.machine.variable("DCOS_URL").unwrap() + "/package-files";
+        let built = Command::new(programs.join("etcd-universe"))
+            .args(["build", "--etcd-version", version, "--url", &url, "--etcd"])
+            .arg(etcd_local::cache_directory().unwrap().join(name))
+            .arg("--programs")
+            .arg(programs)
+            .arg("--out")
+            .arg(self.repository())
+            .output()
+            .unwrap();
+        assert!(built.status.success(), "{built:?}");
+    }
+
+    async fn status(&self) -> ServiceStatus {
+        let status = self.dcos.succeed("etcd status --json").await.unwrap();
+        serde_json::from_str(&status).unwrap()
+    }
+
+    /// Takes the service to a version that is offered as `way`. Members and options stay.
+    async fn go_to(
+        &self,
+        version: &str,
+        way: &str,
+        before: &ServiceStatus,
+    ) -> ServiceStatus {
+        let options = self.dcos.succeed("etcd describe").await.unwrap();
+        let offered = format!("Package can be {way} to:\n- {version}\n");
+        self.says("etcd update package-versions", &[&offered]).await;
+        let start = format!("etcd update start --package-version={version} --wait");
+        self.says(&start, &["Update started", "is complete"]).await;
+        self.says("etcd describe", &[&options]).await;
+        let after = self.status().await;
+        assert!(is_well(&after), "{after:?}");
+        assert_eq!(member_ids(&after), member_ids(before));
+        after
+    }
+}
+
+/// The earlier version has the programs of this build, so no member restarts.
+pub(super) async fn back_and_forth(operator: &Operator) {
+    let [earlier, ours] = VERSIONS;
+    let releases = operator.repository().join("packages/E/etcd");
+    let (from, to) = (
+        releases.join(release_version(ours).to_string()),
+        releases.join("0"),
+    );
+    fs::rename(from, &to).unwrap();
+    let package = fs::read_to_string(to.join("package.json")).unwrap();
+    let mut package: serde_json::Value = serde_json::from_str(&package).unwrap();
+    package["version"] = json!(earlier);
+    (package["upgradesFrom"], package["downgradesTo"]) = (json!([]), json!([]));
+    fs::write(to.join("package.json"), package.to_string()).unwrap();
+    operator.build_release(&programs::own_directory().unwrap());
+
+    let before = operator.status().await;
+    for (version, way) in [(earlier, "downgraded"), (ours, "upgraded")] {
+        let after = operator.go_to(version, way, &before).await;
+        assert_eq!(task_ids(&after), task_ids(&before));
+    }
+}
+
+/// Each release has another executor, so the members restart one after the other.
+#[tokio::test]
+#[ignore = "needs the programs of the release before"]
+async fn from_the_previous_release_and_back() {
+    let [earlier, ours] = VERSIONS;
+    let operator = Operator::new("etcd-dcos-versions", &json!({"node": {"count": 1}}));
+    operator.says("package uninstall etcd --yes", &[]).await;
+    operator.wait_until_gone().await;
+    for programs in previous_release::programs() {
+        operator.build_release(&programs);
+    }
+    operator
+        .says("package describe etcd --package-versions", &VERSIONS)
+        .await;
+    let options =
+        operator.file("set.json", &json!({"etcd": {"heartbeat_interval": 120}}));
+    let install = format!("package install etcd --yes --package-version={earlier}");
+    operator
+        .says(&format!("{install} --options={options}"), &[])
+        .await;
+    operator
+        .says("etcd plan watch deploy --for 300", &["COMPLETE"])
+        .await;
+    let mut before = operator.status().await;
+    assert_eq!(before.version, earlier);
+    etcd::put(&before, "key", "value").await.unwrap();
+
+    let witness = Witness::start(&before).await.unwrap();
+    for (version, way) in [(ours, "upgraded"), (earlier, "downgraded")] {
+        let after = operator.go_to(version, way, &before).await;
+        assert!(
+            task_ids(&after)
+                .iter()
+                .all(|it| !task_ids(&before).contains(it))
+        );
+        let cli = format!("package install etcd --yes --cli --package-version={version}");
+        operator.says(&cli, &[]).await;
+        let both = format!("dcos-etcd {version}\nscheduler {version}\n");
+        operator.says("etcd version", &[&both]).await;
+        // Not what DC/OS keeps, but what the scheduler works with.
+        operator
+            .says(
+                "etcd config target",
+                &[r#""ETCD_HEARTBEAT_INTERVAL": "120""#],
+            )
+            .await;
+        before = after;
+    }
+    let testimony = witness.finish().await.unwrap();
+    println!("{}", testimony.summary());
+    testimony.check().unwrap();
+    let kept = etcd::get(&before, "key").await.unwrap();
+    assert_eq!(kept.as_deref(), Some("value"));
+}
