@@ -117,13 +117,13 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
         parts.start_mesos().await?;
         parts.start_gateway(&layout).await?;
         let service = wanted.install(&layout).await?;
-        env::write(&layout, &service, None, &etcd.etcdctl())?;
+        env::write(&layout, &service, None, &programs, &etcd.etcdctl())?;
         drop(lock);
         let status = progress::wait_until_healthy(&layout, &service).await?;
         if progress::endpoints(&status).starts_with("https:") {
             client::issue(&layout, &programs, &service)?;
         }
-        env::write(&layout, &service, Some(&status), &etcd.etcdctl())?;
+        env::write(&layout, &service, Some(&status), &programs, &etcd.etcdctl())?;
         // `| head` closes the pipe early, which is no error.
         let _ = progress::write_summary(&mut io::stdout(), &layout, &status);
         Ok(())

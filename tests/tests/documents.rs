@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Commands that no test runs, by how they begin, and why.
-const NOT_RUN: [(&str, &str); 18] = [
+const NOT_RUN: [(&str, &str); 19] = [
     (
         "delete_host",
         "stands for the command with which an operator deletes a host",
@@ -21,10 +21,11 @@ const NOT_RUN: [(&str, &str); 18] = [
         "systemctl",
         "the test of the packages starts what the unit names",
     ),
+    ("apt install", "the same test runs apt-get"),
     ("tar -xzf etcd-v", "the same test copies these programs"),
     ("make up", "the test of one machine runs what it calls"),
     ("etcdctl", "etcd's own tests run it; ours ask the same API"),
-    ("ETCDCTL_API=3 etcdctl", "the same"),
+    ("ETCDCTL_", "the same, with its variables"),
     ("dcos marathon", "nobody plays that part of DC/OS"),
     (
         "dcos package uninstall etcd --app-id",
@@ -68,7 +69,9 @@ fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
 
 fn pages() -> Vec<(PathBuf, String)> {
     let mut pages = files(&root().join("docs"), "md");
-    pages.extend(["README.md", "ARCHITECTURE.md"].map(|name| root().join(name)));
+    pages.extend(
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root().join(name)),
+    );
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).unwrap();
         (path, text)
@@ -145,6 +148,19 @@ fn every_command_is_run_by_a_test() {
         }
     }
     assert!(missing.is_empty(), "{}", missing.join("\n"));
+}
+
+/// etcdctl refuses a flag whose variable is set, and `connect.md` exports them.
+#[test]
+fn etcdctl_gets_its_cluster_from_variables() {
+    for (path, page) in pages() {
+        let typed = page.lines().flat_map(|line| line.split('`'));
+        for command in typed.filter(|it| it.contains("etcdctl ")) {
+            let flags = ["--endpoints", "--cacert", "--cert", "--key="];
+            let has_flag = flags.iter().any(|flag| command.contains(flag));
+            assert!(!has_flag, "{}: {command}", path.display());
+        }
+    }
 }
 
 #[test]

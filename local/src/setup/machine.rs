@@ -51,6 +51,11 @@ pub fn ensure_age(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
     ensure_programs(&[("age", "age")], scratch, progress)
 }
 
+/// Installs what the commands of the documents use, if it is missing.
+pub fn ensure_jq_and_curl(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
+    ensure_programs(&[("jq", "jq"), ("curl", "curl")], scratch, progress)
+}
+
 /// Installs what gives hosts and containers networks of their own.
 pub fn ensure_networks(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
     let plugin = format!("{PLUGINS}/bridge");

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 
+use super::env::OF_OTHER_CLUSTERS;
 use crate::layout::Layout;
 
 /// Has `dcos-etcd` make a new key and certificate. An older one may be of an earlier cluster.
@@ -16,7 +17,12 @@ pub(super) fn issue(layout: &Layout, programs: &Path, service: &str) -> Result<(
     let _ = fs::remove_dir_all(&directory);
     let run = |words: &[&str]| -> Result<Output> {
         let token = layout.token()?;
-        Command::new(programs.join("dcos-etcd"))
+        let mut command = Command::new(programs.join("dcos-etcd"));
+        for variable in OF_OTHER_CLUSTERS {
+            command.env_remove(variable);
+        }
+        command
+            .env("NO_PROXY", "*")
             .env("DCOS_URL", format!("http://{}", layout.gateway_address()))
             .env("DCOS_ACS_TOKEN", token)
             .env("DCOS_ETCD_SERVICE_NAME", service)

@@ -1,6 +1,6 @@
 //! The file with which a shell finds the cluster.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use anyhow::Result;
@@ -10,11 +10,32 @@ use super::client::AUTHORITY;
 use super::progress;
 use crate::layout::Layout;
 
+/// What leads `dcos-etcd` or `etcdctl` to another cluster, or fits only that one. `ETCDFW_URL` counts
+/// before `DCOS_URL`, so a command for this machine would go there.
+pub(super) const OF_OTHER_CLUSTERS: [&str; 15] = [
+    "ETCDFW_URL",
+    "ETCDFW_TOKEN",
+    "ETCDFW_CA_FILE",
+    "ETCDFW_CERT_FILE",
+    "SCHEDULER_URL",
+    "SCHEDULER_TOKEN",
+    "DCOS_ETCD_SERVICE_NAME",
+    "DCOS_TLS_CA_PATH",
+    "DCOS_TLS_INSECURE",
+    "ETCDCTL_CACERT",
+    "ETCDCTL_CERT",
+    "ETCDCTL_KEY",
+    "ETCDCTL_USER",
+    "ETCDCTL_PASSWORD",
+    "ETCDCTL_DISCOVERY_SRV",
+];
+
 /// What a shell reads with `. .local/env`; the programs that it starts see it, too.
 pub(super) fn write(
     layout: &Layout,
     service: &str,
     status: Option<&ServiceStatus>,
+    programs: &Path,
     etcdctl: &Path,
 ) -> Result<()> {
     let endpoints = status.map(progress::endpoints).unwrap_or_default();
@@ -38,14 +59,22 @@ pub(super) fn write(
         name => format!("export DCOS_ETCD_SERVICE_NAME={name}\n"),
     };
     let text = format!(
-        "export DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
-         export MESOS_MASTER={}\nexport ETCDCTL_ENDPOINTS={endpoints}\n{tls}{}",
+        "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
+         export MESOS_MASTER={}\nexport ETCDCTL_ENDPOINTS={endpoints}\n{tls}\
+         export PATH={}:\"$PATH\"\n{}",
+        OF_OTHER_CLUSTERS.join(" "),
         layout.gateway_address(),
         layout.token()?,
         layout.master_address(),
+        quoted(programs.as_os_str()),
         shell_function(&layout.with_names()?, etcdctl),
     );
     layout.write_private(&layout.root().join("env"), &text)
+}
+
+/// One word for a shell.
+fn quoted(word: &OsStr) -> String {
+    format!("'{}'", word.display().to_string().replace('\'', r"'\''"))
 }
 
 /// etcdctl refuses an option whose variable is set, too. So the variable gives way, as for other programs.
@@ -55,11 +84,8 @@ fn shell_function(within: &[OsString], etcdctl: &Path) -> String {
         format!("        --{option}|--{option}=*) unset ETCDCTL_{variable} ;;\n")
     });
     let words = within.iter().map(OsString::as_os_str);
-    let words = words.chain([etcdctl.as_os_str()]).map(|word| {
-        let word = word.display().to_string().replace('\'', r"'\''");
-        format!("'{word}' ")
-    });
-    let words: String = words.collect();
+    let words = words.chain([etcdctl.as_os_str()]);
+    let words: String = words.map(|word| quoted(word) + " ").collect();
     format!(
         "etcdctl() (\n    for word do\n        case $word in\n{}        esac\n    done\n    \
          exec {words}\"$@\"\n)\n",

@@ -4,6 +4,7 @@
 mod dcos;
 pub(super) mod etcd_versions;
 mod journeys;
+mod newcomer;
 mod packages;
 mod slow_copy;
 mod update_faults;

@@ -1,0 +1,136 @@
+//! A newcomer's first hour on what `make up` gives. Each line is typed into a shell as its page has it.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use etcd_tests::Machine;
+use etcd_tests::service::PATIENCE;
+
+/// A shell that has served another cluster before.
+struct Shell {
+    machine: Machine,
+    /// The lines that have set something so far.
+    set: String,
+}
+
+fn page(name: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name))
+        .unwrap()
+}
+
+impl Shell {
+    #[track_caller]
+    fn sets(&mut self, name: &str, line: &str) {
+        assert!(page(name).contains(line), "{name} does not have {line}");
+        self.set += &format!("{line}\n");
+    }
+
+    #[track_caller]
+    fn types(&self, name: &str, line: &str, expected: &str) {
+        assert!(page(name).contains(line), "{name} does not have {line}");
+        self.tries(line, expected);
+    }
+
+    /// The same for a line of the newcomer's own.
+    #[track_caller]
+    fn tries(&self, line: &str, expected: &str) {
+        let nowhere = format!("{}/other", self.machine.variable("DCOS_URL").unwrap());
+        let output = Command::new("timeout")
+            .arg((3 * PATIENCE).as_secs().to_string())
+            .args(["bash", "-ec", &format!("{}{line}", self.set)])
+            .current_dir(self.machine.root().join("home"))
+            .env_clear()
+            .env("PATH", "/usr/bin:/bin")
+            .env("ETCDFW_URL", nowhere)
+            .env("DCOS_ETCD_SERVICE_NAME", "other")
+            .env("ETCDCTL_CACERT", "other.crt")
+            .env("ETCDCTL_USER", "other:password")
+            .stdin(Stdio::null())
+            .output()
+            .unwrap();
+        let said = [output.stdout, output.stderr].concat();
+        let said = String::from_utf8_lossy(&said);
+        println!("$ {line}\n{said}");
+        assert!(output.status.success(), "{line}: {}", output.status);
+        assert!(said.contains(expected), "{line} does not say {expected:?}");
+    }
+}
+
+#[test]
+fn the_first_hour() {
+    let cache = etcd_local::cache_directory().unwrap();
+    etcd_local::setup::machine::ensure_jq_and_curl(&cache, &|it| eprintln!("{it}"))
+        .unwrap();
+    let machine = Machine::new("etcd-newcomer").unwrap();
+    machine.up(&[]).unwrap();
+    let home = machine.root().join("home");
+    fs::create_dir_all(home.join(".local")).unwrap();
+    fs::copy(machine.root().join("env"), home.join(".local/env")).unwrap();
+    let mut shell = Shell {
+        machine,
+        set: String::new(),
+    };
+    shell.sets("README.md", ". .local/env");
+    shell.types("README.md", "dcos-etcd status", "of 3 voters healthy");
+    let version = env!("CARGO_PKG_VERSION");
+    shell.tries(
+        "dcos-etcd version",
+        &format!("dcos-etcd {version}\nscheduler {version}\n"),
+    );
+
+    let connect = "docs/connect.md";
+    shell.types(connect, "dcos-etcd endpoints api", ":2379");
+    shell.sets(
+        connect,
+        r#"export ETCDCTL_ENDPOINTS=$(dcos-etcd endpoints api | jq -r '.address | join(",")')"#,
+    );
+    shell.types(connect, "etcdctl endpoint health", "is healthy");
+    shell.types(connect, "etcdctl put hello world", "OK");
+
+    let api = "docs/api.md";
+    shell.sets(api, "api=$DCOS_URL/service/etcd TOKEN=$DCOS_ACS_TOKEN");
+    shell.sets(
+        api,
+        r#"ask() { curl --silent --show-error -H "Authorization: Bearer $TOKEN" "$@"; }"#,
+    );
+    shell.tries("ask $api/v1/metrics/prometheus", "etcd_scheduler_members 3");
+    let of_a_member =
+        "curl -s $(ask $api/v1/metrics/targets | jq -r '.[0].targets[0]')/metrics";
+    shell.tries(
+        &format!("{of_a_member} | grep ^etcd_server_has"),
+        "has_leader 1",
+    );
+
+    let backups = "docs/backups.md";
+    shell.types(backups, "dcos-etcd backup create", "");
+    shell.types(backups, "dcos-etcd backup list", "complete");
+    shell.types(
+        backups,
+        "dcos-etcd backup download latest etcd.tar.gz",
+        "etcd.tar.gz",
+    );
+
+    let replace = "dcos-etcd pod replace etcd-2 && dcos-etcd plan watch recovery";
+    shell.types("README.md", replace, "recovery: COMPLETE");
+    shell.tries("dcos-etcd events --since 5m", "replace etcd-2");
+
+    let large = "head -c 1600000 /dev/zero | tr '\\0' x | etcdctl put large";
+    let many =
+        r"{ echo; seq 200 | sed 's/.*/put part& done/'; echo; echo; } | etcdctl txn";
+    for (line, refusal) in [
+        (large, "request is too large"),
+        (many, "too many operations"),
+    ] {
+        shell.tries(&format!("! {line}"), refusal);
+        assert!(page("docs/log-lines.md").contains(refusal));
+    }
+    let larger = "dcos-etcd update start --set etcd.max_request_bytes=10485760 \
+                  --set etcd.max_txn_ops=10240 --wait";
+    shell.types(connect, larger, "is complete");
+    shell.tries(large, "OK");
+    shell.tries(&format!("{many} | uniq | sed -n 1p"), "SUCCESS");
+
+    shell.types("docs/log-lines.md", "dcos-etcd logs etcd-1", "\"msg\":");
+    shell.tries("etcdctl get hello", "world");
+}
