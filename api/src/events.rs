@@ -204,6 +204,11 @@ pub enum What {
         /// The id of the backup.
         id: String,
     },
+    /// The restore of a prefix is complete, has failed or was stopped.
+    PartialRestoreEnded {
+        /// The id of the backup.
+        id: String,
+    },
     /// Something is newly wrong with the backups, and `/v1/status` warns of it.
     BackupTrouble {
         /// `unreadable`, `late`, `ahead`, `not_deleted`, `worse`, `store_changed` or

@@ -22,6 +22,7 @@ pub mod diagnostic;
 pub mod endpoints;
 pub mod events;
 pub mod health;
+pub mod keys;
 pub mod logs;
 pub mod message;
 pub mod next_step;

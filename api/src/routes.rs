@@ -10,6 +10,7 @@ use crate::agents::AgentCommandResult;
 use crate::backups::Backup;
 use crate::configurations::{ChangeRefused, ServiceSpec, TargetChange};
 use crate::debug::DebugOffers;
+use crate::keys::{KeyLine, PartialRestore};
 use crate::logs::Log;
 use crate::{EventList, Message, PlanInfo, PodCommandResult, Problem};
 
@@ -67,6 +68,8 @@ pub struct Answer {
 pub enum Content {
     /// JSON of a type.
     Json(fn(&mut SchemaGenerator) -> Schema),
+    /// The same in each line.
+    Lines(fn(&mut SchemaGenerator) -> Schema),
     /// Text for people.
     Text,
     /// Anything, of this media type.
@@ -230,6 +233,18 @@ pub(crate) const NO_STORE: Answer =
     refuses("503", "The store does not answer, or refuses it.");
 pub(crate) const BACKUP: &[Answer] =
     &[gives::<Backup>("200", "The backup."), NO_BACKUP, NO_STORE];
+
+pub(crate) const KEY_LINES: Answer = answer(
+    "200",
+    "One object in each line. The answer is complete only if the last one is `end`.",
+    &[Content::Lines(of::<KeyLine>)],
+);
+pub(crate) const BAD_QUERY: Answer = says("400", "The query is wrong.");
+pub(crate) const KEYS: &[Answer] = &[KEY_LINES, BAD_QUERY, NO_BACKUP, NO_STORE];
+pub(crate) const PARTIAL_RESTORE: &[Answer] = &[
+    gives::<PartialRestore>("200", "The newest partial restore."),
+    refuses("404", "There was none."),
+];
 
 pub(crate) const SNAPSHOT: &[Answer] = &[
     answer(

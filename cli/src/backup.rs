@@ -62,6 +62,13 @@ pub(crate) fn path(id: &str) -> [&str; 3] {
     ["v1", "backups", id]
 }
 
+/// Whether this names a file or a URL, and no backup in the store.
+pub(crate) fn is_elsewhere(name: &str) -> bool {
+    // Ids have neither.
+    name.contains(['/', '.'])
+        || (name != "latest" && std::fs::exists(name).unwrap_or_default())
+}
+
 /// Begins a backup, and waits for its end.
 async fn create(client: &Client) -> Result<Backup, Failure> {
     let begun: Backup = client.read(&Request::post(&["v1", "backups"])).await?;

@@ -18,10 +18,13 @@ mod failure;
 mod foreign;
 mod health;
 mod json_layout;
+mod key_lines;
+mod keys;
 mod logs;
 mod news;
 mod output;
 mod overview;
+mod partial_restore;
 mod plain;
 mod refusal;
 mod request;
@@ -35,6 +38,7 @@ mod terminal;
 mod tls;
 mod tree;
 mod update;
+mod usage;
 mod utc;
 mod version;
 mod wait;
@@ -193,6 +197,15 @@ async fn carry_out(
             backup::save(&client()?, given, output).await
         }
         "restore" => restore::restore(&client()?, given, &waiting, output).await,
+        "backup keys" | "backup get" | "backup diff" => {
+            keys::look(client, given, output).await
+        }
+        "restore --prefix" => partial_restore::run(&client()?, given, output).await,
+        "partial-restore status" | "partial-restore stop" => {
+            let restore = client()?.read(&Request::of(given)).await?;
+            output.data(&restore, partial_restore::drawn)
+        }
+        "usage" => usage::show(&client()?, given, output).await,
         "reseed" => restore::reseed(&client()?, given, output).await,
         "snapshot save" => snapshot::save(client, given, output).await,
         "describe" => describe(&client()?, given.is("all"), output).await,

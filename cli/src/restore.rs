@@ -1,7 +1,6 @@
 //! `restore` and `reseed`: the cluster begins anew with other data.
 
 use std::cmp::Reverse;
-use std::fs;
 use std::io::{self, IsTerminal};
 use std::time::Instant;
 
@@ -10,7 +9,7 @@ use etcd_api::backups::{Backup, BackupList};
 use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
 use etcd_api::{Message, PlanInfo, ServiceStatus};
 
-use crate::backup::{import, path};
+use crate::backup::{import, is_elsewhere, path};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::news::Told;
@@ -33,9 +32,7 @@ pub(crate) async fn restore(
     output: &Output,
 ) -> Result<(), Failure> {
     let wanted = given.text("backup");
-    // Ids have neither.
-    let is_elsewhere = wanted.contains(['/', '.'])
-        || (wanted != "latest" && fs::exists(wanted).unwrap_or_default());
+    let is_elsewhere = is_elsewhere(wanted);
     let (id, from, notes) = if is_elsewhere {
         let shown = etcd_config::hide_url_passwords(wanted);
         (shown.clone(), shown, String::new())
@@ -174,7 +171,7 @@ fn preview(backup: &Backup, left: &Diagnostic) -> String {
 }
 
 /// `latest` leaves out newer backups that lack data.
-fn left_out(list: &BackupList, chosen: &Backup) -> String {
+pub(crate) fn left_out(list: &BackupList, chosen: &Backup) -> String {
     let newer = list.backups.iter();
     let newer = newer.filter(|it| it.begun_at_ms > chosen.begun_at_ms);
     let newest = newer

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::scratch::{Records, Scratch, Tape};
 
-const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 4 << 20 };
+const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 2 << 20 };
 
 /// A key, and what is known of one of its revisions.
 pub(crate) type Row = (Vec<u8>, [i64; 10]);
@@ -31,6 +31,10 @@ impl Sorter {
     }
 
     pub(crate) fn add(&mut self, row: Row) -> io::Result<()> {
+        if self.rows.is_empty() {
+            // Growing would leave holes in the heap.
+            self.rows.reserve_exact(RUN_BYTES / size_of::<Row>() + 1);
+        }
         self.bytes += size_of::<Row>() + row.0.len();
         self.rows.push(row);
         match self.bytes < RUN_BYTES {

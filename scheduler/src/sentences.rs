@@ -22,7 +22,7 @@ use etcd_planner::record::TargetId;
 use etcd_planner::refusal::OfferRefusal;
 use etcd_planner::words::{Cause, OffersRefused, PortCause, WouldLoseQuorum};
 
-use crate::backups::NoBackup;
+use crate::backups::{NoBackup, NoKeys};
 use crate::cycle::commands::CommandRefusal;
 use crate::http::refusal::Refusal;
 use crate::mesos::logs::NoLog;
@@ -451,6 +451,7 @@ fn answers() -> Vec<Refusal> {
         R::Backup(NoBackup::Busy(text("20261218-014000"))),
         R::Backup(NoBackup::StillReading(text("s3://backups"))),
         R::Backup(NoBackup::NotSaved(vec![text("etcd-1: permission denied")])),
+        R::Keys(NoKeys::Busy),
         R::BadFormat,
         R::NoSuchProgram,
         R::ProgramChanged,

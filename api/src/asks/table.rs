@@ -11,6 +11,7 @@ use crate::backups::{Backup, BackupList};
 use crate::configurations::{ConfigurationDiff, ConfigurationOptions};
 use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
 use crate::diagnostic::Diagnostic;
+use crate::keys::{NOW, PartialRestore};
 use crate::routes::Method::{Delete, Get, Post, Put};
 use crate::routes::Who::{Anyone, Operators, Readers, Writers};
 use crate::routes::*;
@@ -49,6 +50,12 @@ pub static ASKS: &[Ask] = {
         .of(Count).sent(Variable).needs("free-space");
     const IN_DOUBT: Argument = parameter("in-doubt", Switch, "Also reservations that a service may need.");
     const FILE_NAME: Argument = parameter("file", Text, "The file's name.");
+    const SAVED: Argument = word("id", "BACKUP", "An id from `backup list`, or latest. The command line also \
+        takes the file of a snapshot or an archive, and needs no cluster for it.");
+    const PREFIX: Argument = word("prefix", "PREFIX", "Only keys that begin so. `\\xNN` stands for one byte.")
+        .of(Text).required(false);
+    const VALUES: Argument = flag("values", "Show the values, too.");
+    const LIMIT: Argument = option("limit", "COUNT", "Show at most so many keys. All are counted.").of(Count);
     const PART: &[Argument] = &[PLAN.typed(Typed::Never), PHASE.typed(Typed::Never), STEP.typed(Typed::Never)];
     const REPLACED: &str = "The data of the old member is deleted once the new member votes.";
 &[
@@ -192,7 +199,7 @@ pub static ASKS: &[Ask] = {
                 .of(Count).short('n').or("100"),
             parameter("after", Text, "Continue after an earlier answer: its `next`.")]),
 
-    ask("backup", "Take, show and download backups in the service's store.").alias("backups"),
+    ask("backup", "Take, show and download backups in the service's store, and look into them.").alias("backups"),
     ask("backup create", "A backup of all data is written into the store.\n\nThe command line waits until it is complete.")
         .at(Post, "/v1/backups", Operators).button("back-up", "Back up")
         .answers(&[gives::<Backup>("202", "The backup that was begun."),
@@ -200,6 +207,15 @@ pub static ASKS: &[Ask] = {
     ask("backup list", "List all backups.")
         .reads("/v1/backups", &[gives::<BackupList>("200", "The backups."), NO_STORE]),
     ask("backup show", "Show a backup, and its progress.").reads("/v1/backups/{id}", BACKUP).with(&[ID]),
+    ask("backup keys", "Count and list the keys of a backup.")
+        .at(Get, "/v1/backups/{id}/keys", Writers).answers(KEYS).with(&[SAVED, PREFIX, VALUES, LIMIT]),
+    ask("backup get", "Print the value that a key has in a backup.")
+        .at(Get, "/v1/backups/{id}/key", Writers).answers(KEYS)
+        .with(&[SAVED, word("key", "KEY", "The key. `\\xNN` stands for one byte.").of(Text)]),
+    ask("backup diff", "Count and list the keys that were added, changed or deleted since a backup.")
+        .at(Get, "/v1/backups/{id}/diff", Writers).answers(KEYS)
+        .with(&[SAVED, word("other", "OTHER", "Another backup, or now for the cluster.").or(NOW),
+            PREFIX, VALUES, LIMIT]),
     ask("backup download", "Download a backup, and check it.\n\n\
             The file is a tar.gz archive, or the snapshot itself if its name ends with .db.")
         .at(Get, "/v1/backups/{id}/archive", Writers)
@@ -224,7 +240,8 @@ pub static ASKS: &[Ask] = {
     ask("backup delete", "Delete a backup.").at(Delete, "/v1/backups/{id}", Writers).answers(BACKUP).with(&[ID]),
     ask("restore", "Bring the cluster back to the data of a backup.\n\n\
             The backup is checked first, and the present data is saved as another backup. Then all members \
-            stop and begin anew. Clients cannot connect meanwhile.")
+            stop and begin anew. Clients cannot connect meanwhile.\n\n\
+            With --prefix, only some keys come back, and the cluster serves meanwhile.")
         .at(Post, "/v1/plans/restore/start", Writers)
         .with(&[
             word("backup", "BACKUP", "For example latest, or an id from `backup list`. Also the file or URL \
@@ -236,6 +253,29 @@ pub static ASKS: &[Ask] = {
             FENCED, YES, WAIT])
         .risk("All present data is replaced by that of the backup. Later writes are lost.")
         .follows("restore").button("restore", "Restore backup {backup}"),
+    ask("restore --prefix", "Write back the keys of a prefix that were deleted or changed since a backup.\n\n\
+            The cluster serves meanwhile. The present data is saved as another backup first. A key that a \
+            client changes after the preview is left alone.")
+        .at(Post, "/v1/backups/{backup}/restore", Writers)
+        .with(&[word("backup", "BACKUP", "An id from `backup list`, or latest."),
+            option("prefix", "PREFIX", "Write back only the keys that begin so, while the cluster serves. Other \
+                keys are not touched.").required(true),
+            flag("delete-new", "Also delete the keys of the prefix that the backup does not have."),
+            flag("drop-ended-leases", "Write keys whose lease has ended, without a lease. They never expire. \
+                Otherwise they are left out."),
+            option("revision", "REVISION", "The revision of a dry run. Keys that have changed after it are left \
+                alone. The API needs it for the start.").of(Count),
+            parameter("cluster-id", Text, "The cluster of that dry run."),
+            DRY_RUN, YES])
+        .answers(&[KEY_LINES, gives::<PartialRestore>("202", "Without `dry_run`: the restore that has begun."),
+            BAD_QUERY, NO_BACKUP, refuses("409", "Another restore is under way, or this is another cluster."),
+            NO_STORE]),
+    ask("partial-restore", "Show or stop what `restore --prefix` does."),
+    ask("partial-restore status", "Show how far the newest partial restore is, and the keys that it left out.")
+        .at(Get, "/v1/partial-restore", Writers).answers(PARTIAL_RESTORE),
+    ask("partial-restore stop", "Stop a partial restore. Keys that were written stay.\n\n\
+            After a failure, this ends the warning in `status`.")
+        .at(Delete, "/v1/partial-restore", Writers).answers(PARTIAL_RESTORE),
     ask("reseed", "After a loss of the quorum for good: begin anew with the data of one member.\n\n\
             All other members must have ended for sure, because they could still serve clients.")
         .at(Post, "/v1/plans/restore/start", Writers).risk("Writes that this member does not have are lost.")
@@ -301,6 +341,11 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/plans/{plan}/restart", Operators).with(&[UPDATE, PHASE, STEP]).shown_alias("restart")
         .said_to_all("{part} has been restarted."),
 
+    ask("usage", "Show which prefixes fill the database, largest first.\n\n\
+            The scheduler reads the snapshot of a follower. Values are never shown.")
+        .at(Get, "/v1/usage", Operators).answers(&[KEY_LINES, BAD_QUERY])
+        .with(&[PREFIX, option("depth", "COUNT", "Group keys by so many parts after the prefix. A part ends with \
+            a slash.").of(Count).or("2")]),
     ask("defragment", "Give unused space of the databases back to the disks. A member serves no requests \
             meanwhile.\n\nOne member comes after the other, the leader last. `plan status maintenance` shows \
             the progress.")
@@ -399,6 +444,8 @@ pub static ASKS: &[Ask] = {
     api("Older events in a browser.").reads("/page/events", HTML)
         .with(&[parameter("before", Count, "Events before this sequence."), parameter("pod", Text, "Only those of this pod.")]),
     api("The backups in a browser.").reads("/page/backups", HTML),
+    api("Which prefixes fill the database, in a browser.").at(Get, "/page/usage", Operators).answers(HTML)
+        .with(&[PREFIX]),
     api("A form with the options.").reads("/page/options", HTML),
     api("Shows what a change of options means. The form in the answer starts it.")
         .at(Post, "/page/options", Writers).takes(FORM).answers(DONE),

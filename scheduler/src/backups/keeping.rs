@@ -148,7 +148,7 @@ impl Backups {
 
     /// Whether members need the backup, or it is being verified.
     pub(super) fn is_being_restored(&self, id: &str) -> bool {
-        if self.being_verified().is_some_and(|it| it == id) {
+        if self.being_verified().is_some_and(|it| it == id) || self.partial.needs(id) {
             return true;
         }
         let published = self.published.borrow();

@@ -12,6 +12,9 @@
 //! | which ones are deleted? | `keeping.rs` |
 //! | can a backup be restored? | `verifying.rs` |
 //! | what comes before a restore? | `restoring.rs` |
+//! | how are the keys of a backup or of the cluster read? | `looking.rs` |
+//! | how do the keys of a prefix come back? | `partial_restore.rs`, `writing_back.rs` |
+//! | which prefix fills the database? | `usage.rs` |
 //! | how does a snapshot from elsewhere come in? | `importing.rs` |
 //! | where do the settings of the store come from? | `settings.rs` |
 //! | where were backups before `backup.store` was changed? | `stores.rs` |
@@ -21,17 +24,25 @@ mod attempts;
 mod importing;
 mod keeping;
 mod listing;
+mod looking;
 mod no_backup;
+mod no_keys;
+mod partial_restore;
 mod restoring;
 mod schedule;
 mod settings;
 mod stores;
 mod taking;
 mod trouble;
+mod usage;
 mod verifying;
+mod writing_back;
 
 pub use importing::Upload;
+pub use looking::{Doing, aside};
 pub use no_backup::NoBackup;
+pub use no_keys::NoKeys;
+pub use usage::Measured;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -43,6 +54,7 @@ use etcd_api::backups::Backup;
 use etcd_backup::store::{self, Half};
 use etcd_backup::{Keep, Known, Manifest, order};
 use etcd_config::{Options, Schedule};
+use etcd_keys::Scratch;
 use etcd_planner::Event;
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
@@ -95,6 +107,10 @@ pub struct Backups {
     read: (Arc<Known>, PathBuf),
     /// Held by the look that is under way.
     looking: tokio::sync::Mutex<()>,
+    /// Held while the keys of a database are read, so that memory stays small.
+    reading_keys: tokio::sync::Mutex<()>,
+    scratch: Scratch,
+    partial: partial_restore::Newest,
 }
 
 /// What is known without asking the store.
@@ -128,6 +144,7 @@ struct State {
     verification: Option<verifying::Running>,
     /// What is wrong with the backup that was verified last.
     not_verified: Option<String>,
+    usages: usage::Usages,
 }
 
 impl State {
@@ -207,6 +224,12 @@ impl Backups {
             stores: Mutex::new(stores),
             read: (listing::read_before(&read), read),
             looking: tokio::sync::Mutex::default(),
+            reading_keys: tokio::sync::Mutex::default(),
+            scratch: Scratch {
+                directory: state,
+                stays_free: taking::STAYS_FREE_BYTES,
+            },
+            partial: partial_restore::Newest::default(),
         }
     }
 

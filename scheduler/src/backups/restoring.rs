@@ -299,7 +299,7 @@ fn not_saved(published: &Published, why: Option<String>) -> Vec<String> {
 }
 
 /// Takes a backup as soon as no other one is under way.
-async fn save(backups: &Backups, by: &str) -> Result<Manifest, NoBackup> {
+pub(super) async fn save(backups: &Backups, by: &str) -> Result<Manifest, NoBackup> {
     let begun = enter_next(backups, by).await?;
     let (manifest, _) = backups.take(&begun).await?;
     Ok(manifest)

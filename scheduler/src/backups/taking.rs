@@ -22,7 +22,7 @@ use crate::members::snapshots::{self, Begun, Donors};
 
 /// Disk space that a backup leaves free, because the scheduler still writes its state store and
 /// program copies.
-const STAYS_FREE_BYTES: u64 = 128 << 20;
+pub(super) const STAYS_FREE_BYTES: u64 = 128 << 20;
 
 /// A member whose disk is busy may need a while for the next piece.
 const SILENT_FOR: Duration = Duration::from_secs(300);

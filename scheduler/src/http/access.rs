@@ -529,6 +529,15 @@ mod tests {
             (get("/v1/snapshot"), operate, not_for_data),
             (get("/v1/snapshot"), read, read_only),
             ((Method::HEAD, "/v1/snapshot"), read, read_only),
+            (get("/v1/backups/{id}/keys"), operate, not_for_data),
+            (get("/v1/backups/{id}/key"), operate, not_for_data),
+            (get("/v1/backups/{id}/diff"), operate, not_for_data),
+            (post("/v1/backups/{backup}/restore"), operate, not_for_data),
+            (get("/v1/partial-restore"), operate, not_for_data),
+            // Names of prefixes, and no values.
+            (get("/v1/usage"), operate, Ok("night-shift")),
+            (get("/v1/usage"), read, read_only),
+            (get("/page/usage"), read, read_only),
             (get("/v1/livez"), None, Ok("anonymous")),
             // No such path, and no such method.
             (get(""), None, no_token),

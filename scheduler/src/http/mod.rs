@@ -14,6 +14,7 @@
 //! | how does the event loop learn of a command? | `asking.rs` |
 //! | which routes are there? | `routes()` below, and `api/src/asks/table.rs` in words |
 //! | how does a snapshot get out? | `snapshot.rs` |
+//! | how are keys told, line by line? | `keys.rs` |
 //! | what do operators see in a browser? | `page/` |
 //! | plans, pods, configurations, debug, endpoints, events, state, health, status, metrics | one file each |
 
@@ -32,6 +33,7 @@ mod diagnostic;
 mod endpoints;
 mod events;
 mod health;
+mod keys;
 mod logs;
 mod metrics;
 mod openapi;
@@ -151,6 +153,7 @@ fn routes() -> Routes {
         .merge(debug::routes())
         .merge(reservations::routes())
         .merge(backups::routes())
+        .merge(keys::routes())
         .merge(page::routes())
         .get("/v1/endpoints", endpoints::list)
         .get("/v1/metrics/targets", endpoints::scraped)

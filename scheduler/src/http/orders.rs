@@ -102,6 +102,28 @@ pub(super) fn beside(routes: Routes) -> Routes {
     })
 }
 
+/// The values that a client has sent in the URL of a request.
+pub(super) fn received(
+    ask: &'static Ask,
+    path: &[(String, String)],
+    query: &[(String, String)],
+) -> Result<Given, Refused> {
+    let mut given = Given::to(ask);
+    for argument in ask.arguments.iter().filter(|it| it.sent == Sent::Url) {
+        let sent = if ask.has_in_path(argument) {
+            path
+        } else {
+            query
+        };
+        for (_, text) in sent.iter().filter(|it| it.0 == argument.sent_name()) {
+            given
+                .receive(argument, text)
+                .map_err(Refused::bad_request)?;
+        }
+    }
+    Ok(given)
+}
+
 /// Hands a request to the loop, and answers as the SDK does.
 async fn take(
     ask: &'static Ask,
@@ -111,19 +133,7 @@ async fn take(
     Query(query): Query<Vec<(String, String)>>,
     body: Bytes,
 ) -> Answer {
-    let mut given = Given::to(ask);
-    for argument in ask.arguments.iter().filter(|it| it.sent == Sent::Url) {
-        let sent = if ask.has_in_path(argument) {
-            &path
-        } else {
-            &query
-        };
-        for (_, text) in sent.iter().filter(|it| it.0 == argument.sent_name()) {
-            given
-                .receive(argument, text)
-                .map_err(Refused::bad_request)?;
-        }
-    }
+    let given = received(ask, &path, &query)?;
     let pod = given.get("pod").map(|it| known_pod(&state.published(), it));
     let pod = pod.transpose()?;
     if let Some(pod) = pod.filter(|_| ask.argument("tasks").is_some()) {

@@ -9,7 +9,7 @@ use etcd_planner::plan_commands::PlanRefusal;
 use etcd_api::agents::MAY_PASS;
 
 use super::answer;
-use crate::backups::NoBackup;
+use crate::backups::{NoBackup, NoKeys};
 use crate::certificates::CertificateError;
 use crate::cycle::commands::CommandRefusal;
 use crate::mesos::logs::NoLog;
@@ -160,6 +160,8 @@ pub(crate) enum Refusal {
 
     #[error("{0}.")]
     Backup(#[from] NoBackup),
+    #[error("{0}.")]
+    Keys(#[from] NoKeys),
     #[error("`format` must be `tar.gz`, `db` or `db.zst`.")]
     BadFormat,
 
@@ -259,6 +261,11 @@ impl Refusal {
                 | NoBackup::Restored(_),
             ) => (StatusCode::CONFLICT, "not_now"),
             Self::Backup(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_store"),
+            Self::Keys(NoKeys::NoRestore) => (StatusCode::NOT_FOUND, "not_found"),
+            Self::Keys(NoKeys::NotStored(_)) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "store")
+            }
+            Self::Keys(_) => (StatusCode::CONFLICT, "not_now"),
             Self::ProgramChanged => (StatusCode::INTERNAL_SERVER_ERROR, "changed"),
         }
     }

@@ -38,7 +38,7 @@ const SENT_AT_ONCE: usize = 256 << 10;
 const COME_BACK_AFTER: &str = "10";
 
 /// Tells nginx, and so DC/OS' Admin Router, not to keep it on its disk.
-const NO_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+pub(super) const NO_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// How many snapshots may be under way.
 #[derive(Debug)]

@@ -48,6 +48,10 @@ pub(super) fn whole(state: &ApiState) -> ServiceStatus {
     status.warnings.extend(of_tls::warnings(state, &published));
     status.warnings.extend(state.access.warning());
     status.warnings.extend(state.backups.warnings());
+    status.warnings.extend(state.backups.usage_warning());
+    status
+        .warnings
+        .extend(state.backups.partial_restore_warning());
     status.newest_backup_at_ms = state.backups.newest();
     status
 }

@@ -70,7 +70,9 @@ pub async fn run(
     } = beginning;
     let doors = Doors::open(&options).await?;
     api.tls.clone_from(&doors.tls);
+    api.backups.resume_partial_restore(&api.store).await;
     tokio::spawn(Arc::clone(&api.backups).keep_schedule());
+    tokio::spawn(Arc::clone(&api.backups).watch_usage());
     let past = keeper(&api);
     tokio::spawn(past.clone().keep());
     let web_url = doors.web_url.clone();

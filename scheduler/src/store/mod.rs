@@ -7,6 +7,7 @@
 //! * targets, which are immutable and written before a record points to them;
 //! * the options of the newest start, to see whether those of the next one differ;
 //! * the options before the last change, for the way back;
+//! * the newest partial restore, which the next scheduler goes on with;
 //! * events and samples, beside all this: losing them costs nothing else.
 //!
 //! A write has reached the disk when it returns. Reads come from the same file,
@@ -25,6 +26,7 @@ mod file;
 mod guarded;
 mod last_change;
 mod lock;
+mod partial_restore;
 mod past;
 mod sealed;
 pub mod stable_uuid;

@@ -18,6 +18,7 @@ mod emptied_volumes;
 mod faults;
 mod forming;
 mod hostile_clients;
+mod keys;
 mod lost_agents;
 mod lost_for_good;
 mod lost_store;

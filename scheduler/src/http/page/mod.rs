@@ -32,6 +32,7 @@ mod plots;
 mod pod;
 mod quantities;
 mod session;
+mod usage;
 
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
@@ -57,6 +58,7 @@ pub(super) fn routes() -> Routes {
         .get("/page/pod", pod::show)
         .get("/page/events", events::older)
         .get("/page/backups", backups::show)
+        .get("/page/usage", usage::show)
         .get("/page/options", options::show)
         .post("/page/options", options::change)
         .get("/page/ask", actions::ask)

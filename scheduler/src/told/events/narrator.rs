@@ -509,6 +509,7 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
         What::BackupFailed { id } => format!("backup {id} failed"),
         What::BackupVerified { id } => format!("backup {id} can be restored"),
         What::RestoreBegins { id } => format!("the members go back to backup {id}"),
+        What::PartialRestoreEnded { id } => format!("the partial restore of {id} ended"),
         What::BackupNotVerified { id } => format!("backup {id} cannot be restored"),
         What::BackupTrouble { code } => {
             format!("the backups need an operator ({code})")

@@ -16,6 +16,7 @@
 //! | memory at rest, sizes of programs | `footprint.rs` |
 //! | the DC/OS package and the command line | `package.rs` |
 //! | what backups and restores cost, and by hand | `backups.rs` |
+//! | `usage` and `backup diff` of one million keys | `keys.rs` |
 //! | what TLS costs, and the exchange of the authorities | `secure.rs` |
 //! | the scheduler at rest, at its start and on a slow disk | `scheduler.rs` |
 //! | speed of the simulation | `simulation.rs` |
@@ -27,6 +28,7 @@ mod by_hand;
 mod footprint;
 mod gaps;
 mod growth;
+mod keys;
 mod package;
 mod replacement;
 mod requests;
@@ -62,6 +64,7 @@ async fn main() -> Result<()> {
         Some("scheduler") => Some(Box::pin(scheduler::rows(&builds[0])).await?),
         Some("gaps") => Some(Box::pin(gaps::rows()).await?),
         Some("backups") => Some(Box::pin(backups::rows()).await?),
+        Some("keys") => Some(Box::pin(keys::rows()).await?),
         Some("tls") => Some(Box::pin(secure::rows()).await?),
         Some("package") => Some(package::rows(&builds).await?),
         Some("rolling-update") => Some(Box::pin(rolling_update::rows(rounds()?)).await?),
@@ -71,7 +74,7 @@ async fn main() -> Result<()> {
         Some("in-place-small") => Some(replacement::small(Way::InPlace).await?),
         Some("in-place-large") => Some(replacement::large(Way::InPlace).await?),
         Some(other) => anyhow::bail!(
-            "{other}: growth, memory, scheduler, gaps, backups, tls, package, rolling-update, replacement, replacement-small, \
+            "{other}: growth, memory, scheduler, gaps, backups, keys, tls, package, rolling-update, replacement, replacement-small, \
              replacement-large, in-place-small and in-place-large can be measured alone"
         ),
         None => None,
@@ -102,6 +105,7 @@ async fn main() -> Result<()> {
     rows.extend(Box::pin(gaps::rows()).await?);
     rows.extend(Box::pin(rolling_update::rows(rolling_update::ROUNDS)).await?);
     rows.extend(Box::pin(backups::rows()).await?);
+    rows.extend(Box::pin(keys::rows()).await?);
     rows.extend(Box::pin(secure::rows()).await?);
     rows.extend(simulation);
 

@@ -70,7 +70,7 @@ async fn share_of_a_core(service: &Service) -> Result<f64> {
 }
 
 /// How long a process has been at work.
-fn ticks(pid: Pid) -> Result<f64> {
+pub(crate) fn ticks(pid: Pid) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()))?;
     // The name of the program may contain spaces.
     let (_, after_name) = stat.rsplit_once(") ").context("no process status")?;

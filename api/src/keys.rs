@@ -1,0 +1,85 @@
+//! Keys of backups and of the cluster, and the restore of a prefix.
+
+pub use etcd_keys::report::*;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The media type of answers with one [`KeyLine`] in each line.
+pub const LINES: &str = "application/x-ndjson";
+
+/// Stands for the cluster, where a backup could be named.
+pub const NOW: &str = "now";
+
+/// `GET /v1/partial-restore`: the restore of a prefix.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PartialRestore {
+    /// What was asked for.
+    pub order: PrefixOrder,
+    /// Who asked for it.
+    pub by: String,
+    /// When, in milliseconds since 1970.
+    pub begun_at_ms: u64,
+    /// Whether it goes on.
+    pub state: PartialState,
+    /// What it waits for, or why it has failed.
+    pub why: Option<String>,
+    /// The id of the backup that has the values from before.
+    pub saved_as: Option<String>,
+    /// How many keys are to be written or deleted in all, once that is known.
+    pub writes: Option<u64>,
+    /// What has become of the keys so far.
+    pub keys: Tally,
+}
+
+/// Whether the restore of a prefix goes on.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum PartialState {
+    /// It does, also after a restart of the scheduler.
+    #[default]
+    Running,
+    /// All keys are back, apart from those that a client or the operator has decided on.
+    Complete,
+    /// Keys are missing.
+    Failed,
+    /// An operator has stopped it.
+    Stopped,
+}
+
+impl PartialState {
+    /// What follows "the restore" in a sentence.
+    pub fn said(self) -> &'static str {
+        match self {
+            PartialState::Running => "is under way",
+            PartialState::Complete => "is complete",
+            PartialState::Failed => "has failed",
+            PartialState::Stopped => "was stopped",
+        }
+    }
+}
+
+impl PartialRestore {
+    /// How far it is, in words that name no key.
+    pub fn progress(&self) -> String {
+        let written = self.keys.writes();
+        let count = match (self.state, self.writes) {
+            (PartialState::Complete, _) | (_, None) => format!("{written} keys written"),
+            (_, Some(all)) => format!("{written} of {all} keys written"),
+        };
+        match &self.why {
+            Some(why) => format!("{count}; {why}"),
+            None => count,
+        }
+    }
+}
+
+/// A size that can be small. The units have 2^10 and 2^20 bytes, as those of the options.
+pub fn size(bytes: u64) -> String {
+    match bytes {
+        0..10_000 => format!("{bytes} B"),
+        10_000..10_240_000 => format!("{} kB", bytes.div_ceil(1 << 10)),
+        _ => crate::summary::bytes(bytes),
+    }
+}

@@ -1,0 +1,71 @@
+//! Answers about keys, which the scheduler sends line by line.
+
+use etcd_api::keys::KeyLine;
+
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::output::one_line;
+use crate::request::Request;
+use crate::terminal::progress;
+
+/// Asks, shows what the answer waits for, and hands on all other lines.
+pub(crate) async fn ask(
+    client: &Client,
+    request: &Request,
+    take: &mut dyn FnMut(KeyLine) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut download = client.download(request).await?;
+    let url = download.url();
+    let not_understood = |why: String| Failure::NotUnderstood {
+        url: url.clone(),
+        why,
+    };
+    let (mut text, mut has_begun) = (Vec::new(), false);
+    let ended = async {
+        while let Some(piece) = download.piece().await? {
+            for part in piece.as_ref().split_inclusive(|byte| *byte == b'\n') {
+                text.extend_from_slice(part);
+                if !text.ends_with(b"\n") {
+                    break;
+                }
+                let line = serde_json::from_slice(&std::mem::take(&mut text));
+                match line.map_err(|why| not_understood(why.to_string()))? {
+                    KeyLine::Waiting(_) if has_begun => {}
+                    KeyLine::Waiting(doing) => progress(&one_line(&doing)),
+                    KeyLine::Failed(why) => return Err(Failure::NotDone(one_line(&why))),
+                    KeyLine::End {} => return Ok(()),
+                    line => {
+                        if !std::mem::replace(&mut has_begun, true) {
+                            progress("");
+                        }
+                        take(line)?;
+                    }
+                }
+            }
+        }
+        Err(not_understood("it ends too early".to_owned()))
+    };
+    let ended = ended.await;
+    if !has_begun {
+        progress("");
+    }
+    ended
+}
+
+/// The same for an answer with one line that counts.
+pub(crate) async fn one<T>(
+    client: &Client,
+    request: &Request,
+    pick: impl Fn(KeyLine) -> Option<T>,
+) -> Result<T, Failure> {
+    let mut found = None;
+    let mut take = |line| {
+        found = pick(line).or(found.take());
+        Ok(())
+    };
+    ask(client, request, &mut take).await?;
+    found.ok_or_else(|| Failure::NotUnderstood {
+        url: request.to_string(),
+        why: "it is empty".to_owned(),
+    })
+}

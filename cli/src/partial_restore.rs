@@ -1,0 +1,179 @@
+//! `restore --prefix`: some keys come back, while the cluster serves.
+
+use std::io::{self, IsTerminal};
+use std::time::Instant;
+
+use etcd_api::asks::{self, Given};
+use etcd_api::backups::{Backup, BackupList};
+use etcd_api::keys::{KeyLine, PartialRestore, PartialState, PrefixPreview, Tally};
+
+use crate::backup::{import, is_elsewhere};
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::key_lines;
+use crate::news::Told;
+use crate::output::{Output, one_line};
+use crate::request::Request;
+use crate::restore::left_out;
+use crate::terminal::{confirm, progress};
+use crate::watch::{AWAY_FOR, LOOK_AGAIN};
+
+/// A preview names so many keys for each reason, so that its counts stay on the screen.
+const NAMED_IN_PREVIEW: usize = 10;
+
+/// Shows the preview, and after a confirmation waits for the restore.
+pub(crate) async fn run(
+    client: &Client,
+    given: &Given,
+    output: &Output,
+) -> Result<(), Failure> {
+    let mut given = given.clone();
+    let wanted = given.text("backup").to_owned();
+    if is_elsewhere(&wanted) {
+        if given.is("dry-run") {
+            let why = "a dry run needs a backup in the store. Run `backup import` first, or compare the \
+                       file with `backup diff`";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        given = given.with("backup", import(client, &wanted, false).await?.id);
+    }
+    let pick = |line| match line {
+        KeyLine::Preview(preview) => Some(preview),
+        _ => None,
+    };
+    let dry_run = Request::of(&given.clone().with("dry-run", "true"));
+    let preview = key_lines::one(client, &dry_run, pick).await?;
+    let order = &preview.order;
+    let mut said = previewed(&preview);
+    if wanted == "latest" {
+        let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
+        let chosen = |it: &&Backup| it.id == order.backup;
+        said.extend(
+            list.backups
+                .iter()
+                .find(chosen)
+                .map(|it| left_out(&list, it)),
+        );
+    }
+    if given.is("dry-run") {
+        let revision = order.revision;
+        return output.data(&preview, |_| {
+            format!(
+                "{said}Dry run: nothing was changed. To leave alone what clients change from now on, \
+                 restore with --revision {revision}."
+            )
+        });
+    }
+    if preview.keys.writes() == 0 {
+        output.data(&preview, |_| format!("{said}Nothing was changed."))?;
+        return match preview.keys.missing() {
+            0 => Ok(()),
+            missing => Err(Failure::NotDone(format!("{missing} keys are missing"))),
+        };
+    }
+    if !given.is("yes") {
+        said += "The scheduler saves the present data as another backup first.";
+        confirm(&said, &format!("Restore {}?", order.prefix))?;
+    }
+    let confirmed = given
+        .with("backup", &order.backup)
+        .with("revision", order.revision.to_string())
+        .with("cluster-id", &order.cluster_id);
+    let begun = client.read(&Request::of(&confirmed)).await?;
+    let ended = until_ended(client, begun, output).await;
+    progress("");
+    let ended = ended?;
+    output.data(&ended, drawn)?;
+    match ended.state {
+        PartialState::Complete => Ok(()),
+        _ => Err(Failure::NotDone(format!(
+            "the partial restore is not complete: {}",
+            one_line(&ended.progress())
+        ))),
+    }
+}
+
+/// Also across a restart of the scheduler.
+async fn until_ended(
+    client: &Client,
+    mut restore: PartialRestore,
+    output: &Output,
+) -> Result<PartialRestore, Failure> {
+    let request = Request::of(&Given::to(asks::named("partial-restore status")));
+    let (mut heard, mut told) = (Instant::now(), Told::default());
+    while restore.state == PartialState::Running {
+        tokio::time::sleep(LOOK_AGAIN).await;
+        let line = match client.read::<PartialRestore>(&request).await {
+            Ok(now) if now.begun_at_ms != restore.begun_at_ms => {
+                let why = "another partial restore has begun since. `events` says how this one ended";
+                return Err(Failure::NotDone(why.to_owned()));
+            }
+            Ok(now) => {
+                (restore, heard) = (now, Instant::now());
+                one_line(&restore.progress())
+            }
+            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => why.to_string(),
+            Err(why) => return Err(why),
+        };
+        let runs = restore.state == PartialState::Running;
+        match io::stderr().is_terminal() {
+            true => progress(&line),
+            false if runs && !output.json && told.is_new(&line) => eprintln!("{line}"),
+            false => {}
+        }
+    }
+    Ok(restore)
+}
+
+fn previewed(PrefixPreview { order, keys }: &PrefixPreview) -> String {
+    format!(
+        "Keys of {} that would go back to backup {}, as of revision {}:\n{}",
+        order.prefix,
+        order.backup,
+        order.revision,
+        counted(keys, NAMED_IN_PREVIEW)
+    )
+}
+
+pub(crate) fn drawn(restore: &PartialRestore) -> String {
+    let state = restore.state.said();
+    let mut text = format!(
+        "The restore of {} from backup {} {state}: {}.\n{}",
+        restore.order.prefix,
+        restore.order.backup,
+        one_line(&restore.progress()),
+        counted(&restore.keys, usize::MAX)
+    );
+    if let Some(id) = &restore.saved_as {
+        text += &format!("The values from before are in backup {id}.\n");
+    }
+    if matches!(restore.state, PartialState::Failed | PartialState::Stopped) {
+        text += "`backup diff` shows what still differs. The same `restore` writes the rest.\n";
+    }
+    text
+}
+
+/// One line for each count, with the names of keys that need a look.
+fn counted(keys: &Tally, named_at_most: usize) -> String {
+    let line = |count: u64, what: &dyn std::fmt::Display| format!("{count:>9} {what}\n");
+    let mut text = line(keys.added, &"added")
+        + &line(keys.overwritten, &"overwritten")
+        + &line(keys.deleted, &"deleted")
+        + &line(keys.same, &"as in the backup already");
+    if keys.kept > 0 {
+        text += &line(
+            keys.kept,
+            &"newer than the backup, and kept (--delete-new deletes them)",
+        );
+    }
+    for named in &keys.named {
+        text += &line(named.count, &format!("{}:", named.why));
+        let shown = &named.keys[..named.keys.len().min(named_at_most)];
+        text.extend(shown.iter().map(|key| format!("{:12}{key}\n", "")));
+        let more = named.count.saturating_sub(shown.len() as u64);
+        if more > 0 {
+            text += &format!("{:12}and {more} more\n", "");
+        }
+    }
+    text
+}

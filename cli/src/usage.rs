@@ -1,0 +1,93 @@
+//! `usage`: which prefixes fill the database.
+
+use etcd_api::asks::Given;
+use etcd_api::keys::{KeyLine, PrefixUsage, Usage, size};
+
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::key_lines;
+use crate::output::{Output, Paint};
+use crate::request::Request;
+use crate::table::{self, Cell};
+
+/// Columns of a bar for 100 %.
+const BAR: f64 = 20.0;
+
+pub(crate) async fn show(
+    client: &Client,
+    given: &Given,
+    output: &Output,
+) -> Result<(), Failure> {
+    let pick = |line| match line {
+        KeyLine::Usage(usage) => Some(usage),
+        _ => None,
+    };
+    let usage = key_lines::one(client, &Request::of(given), pick).await?;
+    output.data(&usage, |it| drawn(it, output.is_terminal))
+}
+
+/// The present values are dark, old revisions light.
+fn bar(it: &PrefixUsage) -> String {
+    let all = (it.share * BAR).round();
+    let now = (all * it.bytes as f64 / it.all_bytes().max(1) as f64).round();
+    "█".repeat(now as usize) + &"░".repeat((all - now) as usize)
+}
+
+fn drawn(usage: &Usage, has_bars: bool) -> String {
+    let named = usage
+        .prefixes
+        .iter()
+        .map(|it| (it.prefix.as_str(), it, has_bars));
+    let others = usage.others.iter().map(|it| ("(others)", it, has_bars));
+    let rows = named.chain(others).chain([("(all)", &usage.total, false)]);
+    let rows = rows.map(|(name, it, has_bar)| {
+        [
+            name.to_owned(),
+            it.keys.to_string(),
+            size(it.bytes),
+            size(it.old_bytes),
+            format!("{:5.1} %", it.share * 100.0),
+            if has_bar { bar(it) } else { String::new() },
+        ]
+        .map(Cell::plain)
+    });
+    let heads = ["PREFIX", "KEYS", "NOW", "OLD REVISIONS", "SHARE", ""];
+    format!(
+        "{}\nThe file has {} at revision {}. `defragment` frees {} of it.\n\
+         `defragment --free-space` also deletes the old revisions.",
+        table::drawn(heads, rows, Paint::Plain),
+        size(usage.file_bytes),
+        usage.revision,
+        size(usage.free_bytes),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminal_gets_bars() {
+        let row = |prefix: &str, keys, bytes, old_bytes, share| PrefixUsage {
+            prefix: prefix.into(),
+            keys,
+            bytes,
+            old_bytes,
+            share,
+        };
+        let usage = Usage {
+            total: row("", 12, 30 << 20, 10 << 20, 1.0),
+            prefixes: vec![row("/app/logs/", 9, 20 << 20, 10 << 20, 0.75)],
+            others: Some(row("", 3, 10 << 20, 0, 0.25)),
+            ..Usage::default()
+        };
+        let expected = "\
+            PREFIX      KEYS  NOW    OLD REVISIONS  SHARE\n\
+            /app/logs/  9     20 MB  10 MB           75.0 %  ██████████░░░░░\n\
+            (others)    3     10 MB  0 B             25.0 %  █████\n\
+            (all)       12    30 MB  10 MB          100.0 %\n\n";
+        let text = drawn(&usage, true);
+        assert!(text.starts_with(expected), "{text}");
+        assert!(!drawn(&usage, false).contains('█'));
+    }
+}

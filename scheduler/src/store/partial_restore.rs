@@ -1,0 +1,74 @@
+//! The newest partial restore, so that the next scheduler goes on with it.
+
+use etcd_api::keys::PartialRestore;
+use serde::{Deserialize, Serialize};
+
+use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES, Table};
+
+const KEY: &str = "partial-restore";
+const WHAT: &str = "the partial restore";
+const FORMAT: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    format: u32,
+    restore: PartialRestore,
+}
+
+impl Store {
+    /// The newest partial restore, if there was one.
+    ///
+    /// # Errors
+    ///
+    /// When it is damaged or of a newer release.
+    pub fn partial_restore(&self) -> Result<Option<PartialRestore>, StoreError> {
+        let Some(json) = self.get(Table::Records, KEY)? else {
+            return Ok(None);
+        };
+        let FormatOnly { format } = self.parse(WHAT, &json)?;
+        self.check_format(WHAT, format.into(), FORMAT.into())?;
+        Ok(Some(self.parse::<Entry>(WHAT, &json)?.restore))
+    }
+
+    /// Stores it in place of the one before.
+    ///
+    /// # Errors
+    ///
+    /// When it cannot be written.
+    pub fn put_partial_restore(&self, restore: PartialRestore) -> Result<(), StoreError> {
+        let entry = Entry {
+            format: FORMAT,
+            restore,
+        };
+        // It names keys, and JSON can double their length.
+        self.put_value(KEY, WHAT, &entry, 2 * TARGET_LIMIT_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As the first release wrote it.
+    const FIRST: &str = r#"{"format": 1, "restore": {
+        "order": {"backup": "20261218-014000", "prefix": "/app/", "delete_new": true,
+            "drop_ended_leases": false, "cluster_id": "c1", "revision": 7},
+        "by": "alice", "begun_at_ms": 1797558000000, "state": "running", "why": null,
+        "saved_as": "20261218-020000", "writes": 3,
+        "keys": {"added": 1, "overwritten": 0, "deleted": 0, "kept": 0, "same": 0,
+            "named": [{"why": "changed", "count": 1, "keys": ["/app/a"]}]}}}"#;
+
+    #[test]
+    fn the_first_format_is_read_and_a_newer_one_is_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path()).unwrap();
+        assert_eq!(store.partial_restore().unwrap(), None);
+        store.put(Table::Records, KEY, FIRST.as_bytes()).unwrap();
+        let read = store.partial_restore().unwrap().unwrap();
+        assert_eq!(read.progress(), "1 of 3 keys written");
+        assert_eq!((read.order.revision, read.order.delete_new), (7, true));
+        store.put(Table::Records, KEY, br#"{"format": 2}"#).unwrap();
+        let newer = store.partial_restore();
+        assert!(matches!(newer, Err(StoreError::Newer { .. })), "{newer:?}");
+    }
+}

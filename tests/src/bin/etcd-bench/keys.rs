@@ -1,0 +1,196 @@
+//! What `usage` and `backup diff` cost where the database has one million keys and 2 GB: time, the
+//! scheduler's memory, and the writes of a client, beside those during a plain snapshot.
+
+use std::fs;
+use std::io::Read;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_api::keys::{KeyLine, Usage};
+use etcd_client::{Client, DeleteOptions, Txn, TxnOp};
+use etcd_local::cluster::{ClusterOptions, Host};
+use etcd_tests::{Service, etcd};
+use rustix::process::Pid;
+use serde_json::json;
+
+use crate::footprint::{resident, resident_at_most};
+use crate::gaps::at_rest;
+use crate::scheduler::ticks;
+use crate::{Goal, Row};
+
+const KEYS: usize = 1_000_000;
+/// Two of them fill a page of etcd, so the keys take 2 GB.
+const VALUE_BYTES: usize = 1_950;
+const PUTS_AT_ONCE: usize = 100;
+const PREFIXES: usize = 100;
+const QUOTA_MB: u64 = 4096;
+const VOLUME_MB: u32 = 12_000;
+const BETWEEN_WRITES: Duration = Duration::from_millis(5);
+
+pub(crate) async fn rows() -> Result<Vec<Row>> {
+    let host = || Host::new().root_disk(2 * VOLUME_MB);
+    let mut service = Service::on(ClusterOptions::of([host(), host(), host()])).await?;
+    service.set_option("etcd", "quota", json!(QUOTA_MB));
+    service.set_option("node", "disk", json!(VOLUME_MB));
+    service.set_option("node", "mem", json!(2048));
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None)?;
+    let status = service.wait_until_healthy().await?;
+    fill(etcd::client(&status).await?).await?;
+    let status = at_rest(&mut service).await?;
+    let leader = status.pods.iter().filter(|pod| pod.leader);
+    let leader = leader.filter_map(|pod| pod.client_url.clone()).collect();
+    let mut client = etcd::client_at(leader).await?;
+    let operator = service.command_line()?;
+    operator.succeed("backup create").await?;
+    // Memory that the backup has left would hide what the reader needs.
+    service.kill_scheduler()?;
+    service.start_scheduler(None)?;
+    at_rest(&mut service).await?;
+    let pid = service.scheduler_pid().context("no scheduler runs")?;
+    let at_rest = resident(pid)?;
+    let one_prefix = DeleteOptions::new().with_prefix();
+    client.delete("/fill/07/", Some(one_prefix)).await?;
+    fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
+
+    let snapshot = async {
+        let mut answer = service
+            .begin_get("/v1/snapshot")
+            .await?
+            .error_for_status()?;
+        while answer.chunk().await?.is_some() {}
+        Ok(String::new())
+    };
+    let plain = beside_writes(&client, pid, snapshot).await?;
+    let usage = beside_writes(&client, pid, operator.succeed("usage --json")).await?;
+    let diff = operator.succeed("backup diff latest --json");
+    let diff = beside_writes(&client, pid, diff).await?;
+    let most = resident_at_most(pid)? - at_rest;
+
+    let deleted = (KEYS / PREFIXES) as u64;
+    let seen: Usage = serde_json::from_str(&usage.said)?;
+    // One key is that of the writing client.
+    ensure!(seen.total.keys == KEYS as u64 - deleted + 1, "{seen:?}");
+    let first = serde_json::from_str(diff.said.lines().next().unwrap_or_default())?;
+    let KeyLine::Differences(counts) = first else {
+        anyhow::bail!("the counts do not come first");
+    };
+    ensure!((counts.added, counts.deleted) == (1, deleted), "{counts:?}");
+
+    let goal = |text, met| Some(Goal { text, met });
+    let megabytes = seen.file_bytes >> 20;
+    let mut rows = vec![Row {
+        figure: format!("a plain snapshot of one million keys, {megabytes} MB"),
+        measured: format!("{}; {}", plain.time(), plain.writes()),
+        goal: None,
+    }];
+    for (command, it) in [("usage", &usage), ("backup diff latest", &diff)] {
+        rows.push(Row {
+            figure: format!("`{command}` of the same"),
+            measured: it.time(),
+            goal: goal("at most 60 s", it.took <= Duration::from_secs(60)),
+        });
+        rows.push(Row {
+            figure: format!("a client during `{command}`"),
+            measured: it.writes(),
+            goal: goal(
+                "p99 as beside a plain snapshot",
+                it.write(99) <= plain.write(99),
+            ),
+        });
+    }
+    rows.push(Row {
+        figure: "scheduler's memory meanwhile, above rest".to_owned(),
+        measured: format!("{most:.1} MB"),
+        goal: goal("at most 40 MB", most <= 40.0),
+    });
+    Ok(rows)
+}
+
+/// Keys of different prefixes take turns, so the reader has to sort. Values shrink to about half in a backup.
+async fn fill(mut client: Client) -> Result<()> {
+    let (started, mut random) = (Instant::now(), vec![0; 1 << 20]);
+    fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
+    random.iter_mut().for_each(|byte| *byte = b'a' + *byte % 16);
+    let mut values = random.chunks_exact(VALUE_BYTES).cycle();
+    for first in (0..KEYS).step_by(PUTS_AT_ONCE) {
+        let puts =
+            (first..first + PUTS_AT_ONCE)
+                .zip(&mut values)
+                .map(|(number, value)| {
+                    TxnOp::put(
+                        format!("/fill/{:02}/{number}", number % PREFIXES),
+                        value,
+                        None,
+                    )
+                });
+        let puts = Txn::new().and_then(puts.collect::<Vec<_>>());
+        if client.txn(puts.clone()).await.is_err() {
+            // An election drops requests.
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            client.txn(puts).await?;
+        }
+    }
+    eprintln!("{KEYS} keys, in {} s", started.elapsed().as_secs());
+    Ok(())
+}
+
+/// How a command went.
+struct Run {
+    said: String,
+    took: Duration,
+    /// Seconds of the scheduler on all processors. Other work on the machine hardly changes them.
+    computed: f64,
+    /// The times of a client's writes meanwhile, the shortest first.
+    times: Vec<Duration>,
+}
+
+impl Run {
+    fn time(&self) -> String {
+        let (took, computed) = (self.took.as_secs_f64(), self.computed);
+        format!("{took:.1} s, {computed:.1} s of the scheduler's CPU")
+    }
+
+    fn write(&self, percentile: usize) -> Duration {
+        self.times[self.times.len() * percentile / 100]
+    }
+
+    fn writes(&self) -> String {
+        let [median, p99] = [50, 99].map(|it| self.write(it).as_secs_f64() * 1000.0);
+        let count = self.times.len();
+        format!("{count} writes, median {median:.1} ms, p99 {p99:.1} ms")
+    }
+}
+
+async fn beside_writes(
+    client: &Client,
+    scheduler: Pid,
+    command: impl Future<Output = Result<String>>,
+) -> Result<Run> {
+    let (mut client, (over, is_over)) = (client.clone(), std::sync::mpsc::channel());
+    let writer = tokio::spawn(async move {
+        let mut times = Vec::new();
+        while times.is_empty()
+            || is_over.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty)
+        {
+            let started = Instant::now();
+            // One that etcd gives up counts with its time.
+            let _ = client.put("written", "x", None).await;
+            times.push(started.elapsed());
+            tokio::time::sleep(BETWEEN_WRITES).await;
+        }
+        times.sort();
+        times
+    });
+    let (started, before) = (Instant::now(), ticks(scheduler)?);
+    let said = command.await?;
+    let (took, computed) = (started.elapsed(), (ticks(scheduler)? - before) / 100.0);
+    over.send(())?;
+    let times = writer.await?;
+    Ok(Run {
+        said,
+        took,
+        computed,
+        times,
+    })
+}

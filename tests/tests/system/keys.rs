@@ -1,0 +1,533 @@
+//! Looks into backups, the restore of a prefix beside other clients and through crashes, and who fills
+//! the database.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use etcd_api::backups::{Backup, BackupList};
+use etcd_api::keys::{
+    KeyRemark, PartialRestore, PartialState, PrefixPreview, Tally, Usage,
+};
+use etcd_api::status::ServiceStatus;
+use etcd_client::{
+    Client, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, WatchOptions,
+};
+use etcd_tests::command_line::CommandLine;
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
+use etcd_tests::{Service, etcd, programs};
+use rustix::process::Signal;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::process::Child;
+use tokio::time::{sleep, timeout};
+
+const KEYS: usize = 10_000;
+
+fn key(number: usize) -> String {
+    format!("/app/{number:05}")
+}
+
+/// Tries again while members come back, or the machine is slow.
+async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
+    let started = Instant::now();
+    loop {
+        match call().await {
+            Ok(answer) => return answer,
+            Err(why) => assert!(started.elapsed() < PATIENCE, "{why}"),
+        }
+        sleep(LOOK_AGAIN).await;
+    }
+}
+
+async fn put(client: &Client, key: &str, value: &str) {
+    patiently(async || client.kv_client().put(key, value, None).await).await;
+}
+
+async fn delete(client: &Client, prefix: &str) {
+    let all = || Some(DeleteOptions::new().with_prefix());
+    patiently(async || client.kv_client().delete(prefix, all()).await).await;
+}
+
+/// The value of each key, and how often it was written.
+async fn all(client: &Client, prefix: &str) -> BTreeMap<String, (String, i64)> {
+    let all = || Some(GetOptions::new().with_prefix());
+    let answer = patiently(async || client.kv_client().get(prefix, all()).await).await;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let pairs = answer.kvs().iter();
+    let pairs = pairs.map(|it| (text(it.key()), (text(it.value()), it.version())));
+    pairs.collect()
+}
+
+async fn json<T: DeserializeOwned>(operator: &CommandLine, words: &str) -> T {
+    let text = operator.succeed(&format!("{words} --json")).await.unwrap();
+    serde_json::from_str(&text).unwrap()
+}
+
+async fn refused(operator: &CommandLine, words: &str, expected: &str) {
+    let ended = operator.run(words).await.unwrap();
+    assert!(
+        ended.code != 0 && ended.error.contains(expected),
+        "{ended:?}"
+    );
+}
+
+fn named(keys: &Tally, why: KeyRemark) -> BTreeSet<String> {
+    let of_it = keys.named.iter().filter(|it| it.why == why);
+    of_it.flat_map(|it| it.keys.clone()).collect()
+}
+
+/// Three members, and a backup that has all keys.
+async fn backed_up() -> (Service, Client, CommandLine) {
+    let mut service = Service::on_agents(3).await.unwrap();
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None).unwrap();
+    let status = service.wait_until_healthy().await.unwrap();
+    let client = etcd::client(&status).await.unwrap();
+    for first in (0..KEYS).step_by(100) {
+        let puts =
+            (first..first + 100).map(|it| TxnOp::put(key(it), format!("old-{it}"), None));
+        let puts = Txn::new().and_then(puts.collect::<Vec<_>>());
+        patiently(async || client.kv_client().txn(puts.clone()).await).await;
+    }
+    let operator = service.command_line().unwrap();
+    operator.succeed("backup create").await.unwrap();
+    (service, client, operator)
+}
+
+#[tokio::test]
+async fn deleted_keys_come_back_beside_other_clients_and_through_crashes() {
+    let (mut service, client, operator) = backed_up().await;
+    delete(&client, "/app/").await;
+    beside_a_writer(&client, &operator).await;
+    the_scheduler_is_killed(&mut service, &client, &operator).await;
+    members_are_killed(&mut service, &client, &operator).await;
+}
+
+/// Writes new keys, and some of the deleted ones, until it is told to stop. Gives all of them.
+async fn write(client: Client, stops: &AtomicBool) -> BTreeSet<String> {
+    let (mut written, started) = (BTreeSet::new(), Instant::now());
+    for number in 0.. {
+        assert!(started.elapsed() < 2 * PATIENCE, "the restore does not end");
+        let mut keys = vec![format!("/app/new/{number}"), format!("/other/{number}")];
+        keys.extend((number < 1000).then(|| key(number * 7919 % KEYS)));
+        for key in keys {
+            put(&client, &key, "theirs").await;
+            written.insert(key);
+        }
+        if stops.load(Ordering::Relaxed) {
+            break;
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+    written
+}
+
+async fn beside_a_writer(client: &Client, operator: &CommandLine) {
+    let command = "restore latest --prefix /app/";
+    let preview: PrefixPreview = json(operator, &format!("{command} --dry-run")).await;
+    assert_eq!(
+        (preview.keys.added, preview.keys.writes()),
+        (10_000, 10_000)
+    );
+    assert!(all(client, "/app/").await.is_empty());
+
+    put(client, &key(1), "theirs").await;
+    let stops = Arc::new(AtomicBool::new(false));
+    let restoring = async {
+        let command = format!("{command} --revision {} --yes", preview.order.revision);
+        let restore: PartialRestore = json(operator, &command).await;
+        stops.store(true, Ordering::Relaxed);
+        restore
+    };
+    let (restore, mut written) = tokio::join!(restoring, write(client.clone(), &stops));
+    written.insert(key(1));
+
+    let (now, named) = (
+        all(client, "/").await,
+        named(&restore.keys, KeyRemark::Changed),
+    );
+    for key in &written {
+        assert_eq!(now[key].0, "theirs", "{key}");
+    }
+    for (number, key) in (0..KEYS).map(|it| (it, key(it))) {
+        match written.contains(&key) {
+            // The restore may have been first.
+            true => assert!(named.contains(&key) || now[&key].1 > 1, "{key}"),
+            false => assert_eq!(now[&key], (format!("old-{number}"), 1)),
+        }
+    }
+    assert!(
+        named.contains(&key(1)) && named.is_subset(&written),
+        "{named:?}"
+    );
+    assert_eq!(restore.keys.added as usize + named.len(), KEYS);
+}
+
+/// Begins a restore of all keys, and gives the command once the first key is back.
+async fn first_key_is_back(client: &Client, operator: &CommandLine) -> Child {
+    delete(client, "/app/").await;
+    let revision = patiently(async || client.kv_client().get("x", None).await).await;
+    let next = revision.header().unwrap().revision() + 1;
+    let from = || Some(WatchOptions::new().with_start_revision(next));
+    let watch = async || client.watch_client().watch(key(0), from()).await;
+    let mut changes = patiently(watch).await;
+    let command = operator.start("restore latest --prefix /app/ --yes --json");
+    let is_back = async {
+        while changes
+            .message()
+            .await
+            .unwrap()
+            .unwrap()
+            .events()
+            .is_empty()
+        {}
+    };
+    timeout(PATIENCE, is_back).await.expect("no key comes back");
+    command.unwrap()
+}
+
+/// The command has waited, and no key was written twice. Gives the keys that it has left alone.
+async fn goes_on(command: Child, client: &Client, theirs: &[String]) -> BTreeSet<String> {
+    let ended = timeout(PATIENCE, command.wait_with_output()).await;
+    let ended = ended.expect("the restore does not end").unwrap();
+    assert!(ended.status.success(), "{ended:?}");
+    let restore: PartialRestore = serde_json::from_slice(&ended.stdout).unwrap();
+    let now = all(client, "/app/").await;
+    for number in (0..KEYS).filter(|it| !theirs.contains(&key(*it))) {
+        assert_eq!(now[&key(number)], (format!("old-{number}"), 1));
+    }
+    assert_eq!(restore.keys.added as usize, KEYS - theirs.len());
+    named(&restore.keys, KeyRemark::Changed)
+}
+
+/// On a slow machine, the test may be too late to interrupt a restore.
+const TRIES: usize = 5;
+
+async fn the_scheduler_is_killed(
+    service: &mut Service,
+    client: &Client,
+    operator: &CommandLine,
+) {
+    for _ in 0..TRIES {
+        let command = first_key_is_back(client, operator).await;
+        service.kill_scheduler().unwrap();
+        let was_in_time = all(client, "/app/").await.len() < KEYS / 2;
+        // Two that were written already, and one that was not.
+        let theirs = [0, 1, KEYS - 1].map(key);
+        put(client, &theirs[0], "theirs").await;
+        delete(client, &theirs[1]).await;
+        put(client, &theirs[2], "theirs").await;
+        service.start_scheduler(None).unwrap();
+        if !was_in_time {
+            command.wait_with_output().await.unwrap();
+            service.wait_until_healthy().await.unwrap();
+            continue;
+        }
+        assert_eq!(
+            goes_on(command, client, &theirs).await,
+            theirs.clone().into()
+        );
+        let now = all(client, "/app/").await;
+        let values = theirs.map(|key| now.get(&key).map(|it| it.0.as_str()));
+        assert_eq!(values, [Some("theirs"), None, Some("theirs")]);
+        return;
+    }
+    panic!("the scheduler was never killed in time");
+}
+
+/// Both followers: the one that is written to, and with the other one the quorum.
+async fn members_are_killed(
+    service: &mut Service,
+    client: &Client,
+    operator: &CommandLine,
+) {
+    for _ in 0..TRIES {
+        let status = service.wait_until_healthy().await.unwrap();
+        let mut followers = Vec::new();
+        for pod in status.pods.iter().filter(|pod| !pod.leader) {
+            let agent = service.agent_of(&status, &pod.name).unwrap();
+            followers.push(service.process_on("etcd", agent).unwrap());
+        }
+        let tries = |service: &Service| {
+            let log = std::fs::read_to_string(service.scheduler_log()).unwrap();
+            log.matches("the partial restore is tried again").count()
+        };
+        let before = tries(service);
+        let command = first_key_is_back(client, operator).await;
+        for pid in followers {
+            service.signal(pid, Signal::KILL).unwrap();
+        }
+        assert_eq!(goes_on(command, client, &[]).await, [].into());
+        if tries(service) > before {
+            return;
+        }
+    }
+    panic!("the members were never killed in time");
+}
+
+#[tokio::test]
+async fn an_operator_looks_into_backups_and_finds_who_fills_the_database() {
+    let mut service = Service::on_agents(1).await.unwrap();
+    service.set_option("node", "count", json!(1));
+    service.set_option("etcd", "quota", json!(16));
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None).unwrap();
+    let status = service.wait_until_healthy().await.unwrap();
+    let mut client = etcd::client(&status).await.unwrap();
+    let operator = service.command_line().unwrap();
+    refused(
+        &operator,
+        "partial-restore status",
+        "there was no partial restore",
+    )
+    .await;
+    refused(
+        &operator,
+        "backup keys latest",
+        "there is no complete backup",
+    )
+    .await;
+
+    for key in ["/app/changed", "/app/deleted", "/app/same", "/other"] {
+        put(&client, key, "secret").await;
+    }
+    let mut leases = Vec::new();
+    for key in ["/app/lease/ends", "/app/lease/lives"] {
+        let lease = client.lease_grant(9000, None).await.unwrap().id();
+        let leased = PutOptions::new().with_lease(lease);
+        client.put(key, "secret", Some(leased)).await.unwrap();
+        leases.push(lease);
+    }
+    let backup: Backup = json(&operator, "backup create").await;
+    client.lease_revoke(leases[0]).await.unwrap();
+    delete(&client, "/app/lease/").await;
+    delete(&client, "/app/deleted").await;
+    for key in ["/app/added", "/app/changed", "/other"] {
+        put(&client, key, "new").await;
+    }
+    looks(&service, &operator).await;
+    there_and_back(&client, &operator, leases[1]).await;
+    fills(&mut service, &client, &operator).await;
+    a_failure_is_told(&mut service, &operator, &backup).await;
+}
+
+/// The store, a file and a file without any cluster give the same.
+async fn looks(service: &Service, operator: &CommandLine) {
+    let said = async |words: &str| operator.succeed(words).await.unwrap();
+    let keys = said("backup keys latest /app/").await;
+    assert!(
+        keys.starts_with("Keys: 5. Revision: 7. Leases: 2."),
+        "{keys}"
+    );
+    assert!(
+        keys.contains("\n/app/same  (6 B") && !keys.contains("secret"),
+        "{keys}"
+    );
+    assert_eq!(
+        said("backup keys latest --limit 0").await.lines().count(),
+        1
+    );
+    assert_eq!(said("backup get latest /app/deleted").await, "secret");
+    refused(operator, "backup get latest /app/", "has no key /app/").await;
+    let diff = said("backup diff latest /app/ --values").await;
+    let counts = "1 added, 1 changed, 3 deleted, 1 the same.\nadded    /app/added";
+    assert!(
+        diff.contains(counts) && diff.contains("\n    secret\n    new\n"),
+        "{diff}"
+    );
+    assert!(
+        said("backup diff latest latest")
+            .await
+            .ends_with("0 deleted, 6 the same.\n")
+    );
+
+    let [old, new] = ["old.tar.gz", "new.db"].map(|it| service.root().join(it));
+    let [old, new] = [&old, &new].map(|it| it.to_str().unwrap());
+    said(&format!("backup download latest {old}")).await;
+    said(&format!("snapshot save {new}")).await;
+    assert_eq!(
+        said(&format!("backup diff {old} now /app/ --values")).await,
+        diff
+    );
+    assert_eq!(
+        said(&format!("backup diff latest {new} /app/ --values")).await,
+        diff
+    );
+    let alone = |words: &[&str]| {
+        let mut command =
+            std::process::Command::new(programs::own_program("dcos-etcd").unwrap());
+        let ended = command.env_clear().args(words).output().unwrap();
+        String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap()
+    };
+    assert_eq!(alone(&["backup", "keys", old, "/app/"]), keys);
+    assert_eq!(alone(&["backup", "get", new, "/other"]), "new");
+    assert_eq!(
+        alone(&["backup", "diff", old, new, "/app/", "--values"]),
+        diff
+    );
+    let whole = std::fs::read(new).unwrap();
+    std::fs::write(new, &whole[..2 * 4096]).unwrap();
+    let damaged = alone(&["backup", "keys", new]);
+    assert!(damaged.contains("of its database, at byte"), "{damaged}");
+}
+
+/// What a restore has saved takes it back.
+async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
+    let values = async || {
+        let all = all(client, "/").await.into_iter();
+        all.map(|(key, (value, _))| format!("{key}={value} "))
+            .collect::<String>()
+    };
+    let before = values().await;
+    let preview = "restore latest --prefix /app/ --dry-run";
+    let preview = operator.succeed(preview).await.unwrap();
+    let words = preview.split_whitespace().collect::<Vec<_>>().join(" ");
+    let ended = "1 left out, because their lease has ended (--drop-ended-leases writes them): \
+                 /app/lease/ends";
+    assert!(
+        words.contains("2 added 1 overwritten 0 deleted") && words.contains(ended),
+        "{preview}"
+    );
+    refused(operator, "restore latest --prefix /app/", "--yes").await;
+    refused(
+        operator,
+        "restore latest --prefix /app/ --revision 99 --yes",
+        "in the future",
+    )
+    .await;
+    assert_eq!(values().await, before);
+
+    let command = "restore latest --prefix /app/ --delete-new --drop-ended-leases --yes";
+    let restore: PartialRestore = json(operator, command).await;
+    let expected = "/app/changed=secret /app/deleted=secret /app/lease/ends=secret \
+                    /app/lease/lives=secret /app/same=secret /other=new ";
+    assert_eq!(values().await, expected);
+    let leased = Some(GetOptions::new().with_prefix());
+    let leased = client.kv_client().get("/app/lease/", leased).await.unwrap();
+    assert!(leased.kvs().iter().map(|it| it.lease()).eq([0, lease]));
+    assert_eq!(
+        json::<PartialRestore>(operator, "partial-restore status").await,
+        restore
+    );
+
+    let saved = restore.saved_as.unwrap();
+    let back = format!("restore {saved} --prefix /app/ --delete-new --yes");
+    operator.succeed(&back).await.unwrap();
+    assert_eq!(values().await, before);
+    let again = operator.succeed(&back).await.unwrap();
+    assert!(again.ends_with("Nothing was changed.\n"), "{again}");
+    assert_eq!(
+        json::<BackupList>(operator, "backup list")
+            .await
+            .backups
+            .len(),
+        3
+    );
+}
+
+async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
+    let value = "secret".repeat(5_000);
+    // The values alone are 81 % of the quota.
+    for number in 0..456 {
+        put(client, &format!("/logs/web/{}", number % 300), &value).await;
+    }
+    let names_it = |status: &ServiceStatus| {
+        let mut warnings = status.warnings.iter();
+        warnings.any(|it| it.contains("The largest prefix is /logs/web/"))
+    };
+    service
+        .wait_for("the largest prefix is named", names_it)
+        .await
+        .unwrap();
+    assert!(
+        operator
+            .succeed("status")
+            .await
+            .unwrap()
+            .contains("/logs/web/")
+    );
+
+    let usage: Usage = json(operator, "usage").await;
+    let largest = &usage.prefixes[0];
+    let values = [largest.bytes, largest.old_bytes].map(|it| it / value.len() as u64);
+    assert_eq!(
+        (&*largest.prefix, largest.keys, values),
+        ("/logs/web/", 300, [300, 156])
+    );
+    let below = operator.succeed("usage /app/ --depth 1").await.unwrap();
+    assert!(
+        below.contains("\n/app/lease/ ") && !below.contains("/logs/"),
+        "{below}"
+    );
+    refused(operator, "usage --depth 0", "depth must be").await;
+
+    let started = Instant::now();
+    let page = loop {
+        let (_, page) = service.get("/page/usage").await.unwrap();
+        if page.contains("<code>/logs/web/</code>") {
+            break page;
+        }
+        assert!(started.elapsed() < PATIENCE, "{page}");
+        sleep(LOOK_AGAIN).await;
+    };
+    assert!(
+        page.contains("300 keys") && !page.contains("secret"),
+        "{page}"
+    );
+
+    // Old revisions still take the room.
+    operator.succeed("backup create").await.unwrap();
+    delete(client, "/logs/").await;
+    refused(
+        operator,
+        "restore latest --prefix /logs/ --yes",
+        "Raise etcd.quota",
+    )
+    .await;
+
+    // It is needed most when etcd refuses writes.
+    let mut kv = client.kv_client();
+    for _ in 0..1000 {
+        if kv.put("/more/1", &*value, None).await.is_err() {
+            break;
+        }
+    }
+    let is_full =
+        |status: &ServiceStatus| status.warnings.iter().any(|it| it.contains("NOSPACE"));
+    service.wait_for("the alarm", is_full).await.unwrap();
+    let usage: Usage = json(operator, "usage").await;
+    assert!(usage.prefixes.iter().any(|it| it.prefix == "/more/"));
+}
+
+/// The archive is damaged between the preview and the start.
+async fn a_failure_is_told(service: &mut Service, operator: &CommandLine, old: &Backup) {
+    let location = &old.content.as_ref().unwrap().location;
+    let mut archive = std::fs::read(location).unwrap();
+    // Only the checksum at its end tells.
+    *archive.iter_mut().nth_back(5).unwrap() ^= 1;
+    std::fs::write(location, archive).unwrap();
+    let start = async |query: &str| {
+        let path = format!("/v1/backups/{}/restore?{query}", old.id);
+        service.post(&path).await.unwrap().0.as_u16()
+    };
+    assert_eq!(start("prefix=/app/").await, 400);
+    assert_eq!(start("prefix=&revision=7").await, 400);
+    assert_eq!(start("prefix=/app/&revision=7&cluster_id=c1").await, 409);
+    assert_eq!(start("prefix=/app/&revision=7").await, 202);
+    let warns = |status: &ServiceStatus| {
+        let mut warnings = status.warnings.iter();
+        warnings.any(|it| it.contains("has failed: 0 keys written; cannot read backup"))
+    };
+    service
+        .wait_for("the failure is told", warns)
+        .await
+        .unwrap();
+    let stopped: PartialRestore = json(operator, "partial-restore stop").await;
+    assert_eq!(
+        (stopped.state, stopped.saved_as),
+        (PartialState::Stopped, None)
+    );
+    assert!(!warns(&service.status().await.unwrap()));
+}
