@@ -132,7 +132,13 @@ struct QuietLog {
 
 /// Reads the end of the log only once after each write.
 fn quiet_log(data: &Path, last: Option<QuietLog>) -> Option<QuietLog> {
-    let files = fs::read_dir(data.join("member/wal")).ok()?;
+    let files = match fs::read_dir(data.join("member/wal")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let (since, end) = (SystemTime::UNIX_EPOCH, LogPosition::default());
+            return Some(QuietLog { since, end });
+        }
+        files => files.ok()?,
+    };
     let written = files.filter_map(|file| file.ok()?.metadata().ok()?.modified().ok());
     let since = written.max()?;
     if last.is_some_and(|last| last.since == since) {
@@ -180,7 +186,8 @@ mod tests {
         );
         let blocks = rustix::fs::statvfs(sandbox.path()).unwrap();
         assert!(looked.free_bytes <= blocks.f_blocks * blocks.f_frsize);
-        assert!(looked.log.is_none() && looked.data_bytes.is_none());
+        assert_eq!(looked.log.map(|log| log.end), Some(LogPosition::default()));
+        assert!(looked.data_bytes.is_none());
         // The download and the new data are on one disk.
         assert!(looked.snapshot_bytes <= looked.free_bytes / 2);
 

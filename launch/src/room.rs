@@ -46,7 +46,7 @@ pub struct RoomReport {
     #[serde(default)]
     pub snapshot_bytes: Option<u64>,
     /// The end of etcd's log, if nothing is written to it. After a loss of the quorum it tells whose
-    /// data is the newest.
+    /// data is the newest. Term and index are 0 if there is no log.
     #[serde(default)]
     pub log_end: Option<LogPosition>,
     /// How large etcd's files are. They grow while a new member receives the database. `None` from

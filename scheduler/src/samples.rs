@@ -198,6 +198,7 @@ pub(crate) fn healthy_model() -> Model {
         let pod = PodIndex(index);
         model.see(pod, |it| it.task = Some(task(index)));
         let room = DiskRoom {
+            has_no_log: false,
             at: NOW,
             free_bytes: 10 << 30,
             snapshot_bytes: 5 << 30,

@@ -10,6 +10,7 @@
 use etcd_launch::{PodIndex, TlsStage};
 
 use crate::changes::update;
+use crate::health::quorum;
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::record::{Record, Seat};
@@ -94,6 +95,13 @@ fn next_stage(model: &Model, record: &Record) -> Option<TlsStage> {
         return Some(reached);
     }
     let next = reached.towards(model.target.tls);
+    // An only voter gets its new URL after its start. Until then, a learner could not call it.
+    if next.peer_scheme() != reached.peer_scheme()
+        && quorum::voters(record).len() == 1
+        && record.seats.values().any(|it| it.membership.is_learner())
+    {
+        return None;
+    }
     (next != reached && !needs_approval(model, record, reached)).then_some(next)
 }
 

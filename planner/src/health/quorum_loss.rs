@@ -139,8 +139,10 @@ fn begin_anew(model: &Model, with_data: &[PodIndex]) -> String {
         let task = model.task(*pod);
         task.is_none_or(|task| task.state.is_out_of_reach())
     };
-    let (away, there): (Vec<PodIndex>, Vec<PodIndex>) =
+    let (away, mut there): (Vec<PodIndex>, Vec<PodIndex>) =
         with_data.iter().copied().partition(is_away);
+    // A founder may not have met the others before its host moved.
+    there.retain(|pod| !model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log));
     let end = |pod: &PodIndex| last_entry(model, *pod).map(|it| (it.term, it.index));
     let newest = there.iter().max_by_key(|pod| (end(pod), Reverse(**pod)));
     let knows_all = there.len() < 2 || there.iter().all(|pod| end(pod).is_some());

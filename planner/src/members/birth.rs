@@ -201,7 +201,7 @@ fn note_formed(draft: &mut Draft<'_>, incarnation: Incarnation) {
     }
 }
 
-/// Founders whose hosts have moved may never meet. If one was launched, the
+/// Founders whose hosts have moved may never meet. If a majority was launched, the
 /// cluster may have formed unseen. Then it is treated like any other after such a move.
 pub(crate) fn settle_moved_founders(draft: &mut Draft<'_>) {
     let Cluster::Forming(incarnation) = draft.record.cluster.clone() else {
@@ -211,15 +211,19 @@ pub(crate) fn settle_moved_founders(draft: &mut Draft<'_>) {
     if !record.seats.values().any(Seat::has_moved) {
         return;
     }
+    let majority = quorum::majority(founders.len());
     founders.retain(|founder| !is_lost_founder(&record.seats[*founder]));
-    let mut enrolled = record
+    let are_scattered =
+        quorum_loss::are_scattered(record, &founders.iter().collect::<Vec<_>>());
+    let enrolled = record
         .seats
         .values()
         .filter_map(|it| it.membership.enrolled());
-    if !enrolled.any(|it| it.launched) {
+    let launched = enrolled.filter(|it| it.launched).count();
+    if launched == 0 || are_scattered && launched < majority {
         let why = cause!("a host has another address than before").into();
         draft.record.cluster = Cluster::Abandoning { incarnation, why };
-    } else if quorum_loss::are_scattered(record, &founders.iter().collect::<Vec<_>>()) {
+    } else if are_scattered {
         note_formed(draft, incarnation);
     }
 }

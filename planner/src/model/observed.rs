@@ -359,6 +359,8 @@ pub struct DiskRoom {
     pub snapshot_bytes: u64,
     /// The end of its log, if nothing is written to it.
     pub log_end: Option<LogPosition>,
+    /// Whether etcd has not even begun a log.
+    pub has_no_log: bool,
     /// Since when the log ends there.
     pub log_since: Timestamp,
     /// How large etcd's files are.

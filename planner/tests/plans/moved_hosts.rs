@@ -5,6 +5,7 @@ use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::observed::{TaskSeen, TaskState};
 use etcd_planner::offer::{AgentFacts, Domain};
+use etcd_planner::record::Membership;
 
 use super::lost_hosts::facts;
 use super::*;
@@ -117,9 +118,13 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
             generation: PodGeneration::default(),
             volume_free_bytes: 1 << 30,
             snapshot_bytes: None,
-            log_end: Some(LogPosition {
-                term: 2,
-                index: if pod == 1 { 12 } else { 11 },
+            // etcd-2 was never started where the others were.
+            log_end: Some(match pod {
+                2 => LogPosition::default(),
+                _ => LogPosition {
+                    term: 2,
+                    index: 11 + u64::from(pod),
+                },
             }),
             data_bytes: None,
             is_paused: false,
@@ -149,6 +154,30 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     model.apply(Event::Agents(vec![moved(0), moved(1), stays(2)]), NOW);
     assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
     assert_eq!(plan(&model, &turn_at(NOW)).service_waiting, None);
+}
+
+/// A majority may have formed the cluster unseen, and fewer cannot have.
+#[test]
+fn founders_that_have_moved_begin_anew_only_if_few_were_launched() {
+    let is_given_up = |launched: u16| {
+        let mut model = service(Parallel, 3);
+        let incarnation = model.record.cluster.incarnation().unwrap().clone();
+        model.record.cluster = Cluster::Forming(incarnation);
+        for seat in model.record.seats.values_mut() {
+            let mut enrolled = seat.membership.enrolled().unwrap().clone();
+            enrolled.launched = seat.pod.0 < launched;
+            seat.membership = Membership::Founder(enrolled);
+        }
+        model
+            .observed
+            .seats
+            .values_mut()
+            .for_each(|it| it.probe = None);
+        model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
+        let cluster = plan(&model, &turn_at(NOW)).record.cluster;
+        matches!(cluster, Cluster::Abandoning { .. })
+    };
+    assert_eq!([0, 1, 2, 3].map(is_given_up), [true, true, false, false]);
 }
 
 #[test]

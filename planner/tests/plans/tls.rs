@@ -86,12 +86,16 @@ fn members_go_from_stage_to_stage_together() {
     }
 }
 
-/// The only voter is down. A learner could not call it two stages ahead.
+/// The only voter is down. A learner could not call it two stages ahead, or with another scheme.
 #[test]
 fn no_member_is_two_stages_ahead_of_a_learner() {
     let zero = PodIndex(0);
-    for (learner, expected) in [(Off, None), (Prepared, Some((zero, Peers)))] {
-        let mut model = members([Prepared, learner, Off], On);
+    for (voter, learner, expected) in [
+        (Off, Off, Some((zero, Prepared))),
+        (Prepared, Off, None),
+        (Prepared, Prepared, None),
+    ] {
+        let mut model = members([voter, learner, Off], On);
         model.record.seats.remove(PodIndex(2));
         let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
         let enrolled = pod.membership.enrolled().unwrap().clone();
@@ -218,6 +222,9 @@ fn tls_is_not_switched_by_other_restarts() {
             .any(|pod| pod.wish.updating.is_some())
     );
     assert_eq!(status_of(&mut updated, "update"), "IN_PROGRESS");
+    // As after the first exchange of the authorities.
+    updated.record.authority.number = 1;
+    assert_eq!(status_of(&mut updated, "rotate-ca"), "COMPLETE");
     let mut switched = members([Off, Off, Off], On);
     assert_eq!(status_of(&mut switched, "switch-tls"), "IN_PROGRESS");
     assert_eq!(status_of(&mut switched, "update"), "COMPLETE");

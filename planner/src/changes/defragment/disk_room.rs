@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{PodIndex, RoomReport};
+use etcd_launch::{LogPosition, PodIndex, RoomReport};
 
 use crate::health::{alarms, quorum};
 use crate::model::Model;
@@ -47,12 +47,15 @@ pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
 pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
     if let Some(index) = model.record.seat_of_executor(report.pod, report.generation) {
         let before = model.seen(index).disk_room;
-        let before = before.filter(|before| before.log_end == report.log_end);
+        let has_no_log = report.log_end == Some(LogPosition::default());
+        let log_end = report.log_end.filter(|_| !has_no_log);
+        let before = before.filter(|before| before.log_end == log_end);
         let room = DiskRoom {
             at: now,
             free_bytes: report.volume_free_bytes,
             snapshot_bytes: report.snapshot_bytes.unwrap_or(report.volume_free_bytes),
-            log_end: report.log_end,
+            log_end,
+            has_no_log,
             log_since: before.map_or(now, |before| before.log_since),
             data_bytes: report.data_bytes.unwrap_or_default(),
             etcd: report.etcd,

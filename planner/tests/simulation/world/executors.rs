@@ -390,6 +390,7 @@ impl World {
         let is_asked = self.faults.maintenance > 0
             || self.faults.reseeds
             || self.obeys
+            || self.agents.iter().any(|agent| agent.is_dead)
             || self.model.record.adopted.is_some();
         if !is_asked {
             return;
@@ -416,10 +417,10 @@ impl World {
                 generation: task.spec.generation,
                 volume_free_bytes: if is_full { 0 } else { 1 << 40 },
                 snapshot_bytes: None,
-                log_end: wal.map(|wal| LogPosition {
+                log_end: Some(wal.map_or_else(LogPosition::default, |wal| LogPosition {
                     term: 1,
                     index: wal.log,
-                }),
+                })),
                 data_bytes: None,
                 is_paused: task.spec.paused,
                 etcd: Some(EtcdSigns {
