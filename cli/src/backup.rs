@@ -109,7 +109,8 @@ pub(crate) async fn import(
             why: why.without_url().to_string(),
             is_refused: false,
         };
-        let response = reqwest::get(from).await.map_err(not_reached)?;
+        let client = crate::client::builder().build().map_err(not_reached)?;
+        let response = client.get(from).send().await.map_err(not_reached)?;
         let response = response.error_for_status().map_err(not_reached)?;
         let length = response.content_length();
         (reqwest::Body::from(response), length)

@@ -203,9 +203,9 @@ section! {
         /// Memory of each member in MB (2^20 bytes), without the executor's memory.
         ///
         /// Most of it holds the newest entries of the log. If the agent enforces the limit, etcd keeps
-        /// as many as fit, and starts again once when clients begin to write larger values. The
-        /// database itself needs little memory, because the kernel can free its cached pages. Each
-        /// key needs about 0.5 KB for the index.
+        /// as many as fit, and starts again when clients begin to write larger values. Each key needs
+        /// about 0.5 KB for the index. The database need not fit. If it does not, a start of the member
+        /// takes about half a minute for each gigabyte.
         ///
         /// The default is enough for a full database of 2048 MB with values of any size. With
         /// 256 MB, the default of the original package, members were killed while clients wrote

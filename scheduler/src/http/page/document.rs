@@ -68,7 +68,7 @@ impl Frame<'_> {
                 @if let Some(seen) = self.seen_ms {
                     p #seen { "As of " (moment(seen, u64::MAX)) " UTC." }
                 }
-                p { "All times are UTC." }
+                p { "All times are UTC. Scheduler " (env!("CARGO_PKG_VERSION")) "." }
             }
         }
     }

@@ -31,6 +31,14 @@ async fn the_next_step_follows_the_headline() {
     assert!(banner.contains("value=\"free-space\""), "{banner}");
 }
 
+#[tokio::test]
+async fn the_footer_has_the_release() {
+    let service = healthy();
+    let body = writer(&service).get("/page/").await.body;
+    let footer = between(&body, "<footer>", "</footer>");
+    assert!(footer.contains(env!("CARGO_PKG_VERSION")), "{footer}");
+}
+
 /// A request for a pod, and so many events that follow it.
 fn request(service: &Service, pod: u16, events: usize) -> u64 {
     let log = &service.state.events;
