@@ -56,6 +56,7 @@ impl Frame<'_> {
                 nav aria-label="Pages" {
                     a href="./" { "Overview" }
                     a href="backups" { "Backups" }
+                    @if self.scope >= Who::Operators { a href="usage" { "Usage" } }
                     a href="options" { "Options" }
                 }
                 @if self.scope > Who::Anyone {
