@@ -226,7 +226,9 @@ fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
         draft.seat_mut(successor).duty.choose(Exchange::LeaveFirst);
     }
     let new = draft.record.seats.get(successor);
-    let can_join = new.is_some_and(|it| it.placement.is_some() && !it.membership.joins());
+    // A successor that is being added is refused by etcd for as long as this voter is down.
+    let can_join =
+        new.is_some_and(|it| it.placement.is_some() && !it.membership.is_learner());
     let down_since = draft.seat(index).down_since;
     let is_down_for_long = down_since
         .is_some_and(|since| draft.now().since(since) >= DOWN_LEAVES_FIRST_AFTER);

@@ -7,7 +7,8 @@ use etcd_planner::changes::agents::{
 use etcd_planner::changes::replace;
 use etcd_planner::offer::{AgentFacts, Bundle};
 use etcd_planner::record::{
-    AbandonedPlacement, AvoidedAgent, Duty, Exchange, Fate, HowToReplace, NewPlace,
+    AbandonedPlacement, AvoidedAgent, Duty, Exchange, Fate, HowToReplace, Membership,
+    NewPlace,
 };
 use etcd_planner::words::Cause;
 
@@ -262,6 +263,38 @@ fn a_new_member_proves_itself_before_the_old_one_leaves() {
     assert_eq!(removed_after(is_late), Some(10));
     let is_away = |second: u64| (!(3..9).contains(&second)).then_some(true);
     assert_eq!(removed_after(is_away), Some(19));
+}
+
+/// Its host was deleted just when its successor was being added. etcd refuses that until it has left.
+#[test]
+fn an_old_member_that_stays_down_makes_way() {
+    let has_left = |down_for: u64| {
+        let mut run = with_new_voter();
+        let seats = &mut run.model.record.seats;
+        let new = seats.get_mut(TWO).unwrap();
+        let peer_url = new.membership.enrolled().unwrap().peer_url.clone();
+        (new.membership, new.launch) = (Membership::Adding { peer_url }, None);
+        let old = seats.get_mut(TWO.leaving()).unwrap();
+        old.down_since = Some(Timestamp(run.now.0 - 1000 * down_for));
+        old.launch = None;
+        run.model.see(TWO.leaving(), |it| it.probe = None);
+        for probe in run.model.observed.probes_mut() {
+            probe
+                .answer
+                .iter_mut()
+                .for_each(|it| it.members.truncate(3));
+        }
+        let record = plan(&run.model, &turn_at(run.now)).record;
+        assert!(matches!(
+            record.seats[TWO].membership,
+            Membership::Adding { .. }
+        ));
+        matches!(
+            record.seats[TWO.leaving()].membership,
+            Membership::Lost { .. }
+        )
+    };
+    assert_eq!([59, 60].map(has_left), [false, true]);
 }
 
 /// It may never do so, and then an operator keeps the old one.
