@@ -474,12 +474,13 @@ async fn ask_members(
     {
         return Err("a client is reading a snapshot from this member".to_owned());
     }
-    let mut last = "no member is running".to_owned();
+    // A refusal says more than a member that is down.
+    let (mut refused, mut away) = (None, "no member is running".to_owned());
     for url in client_urls {
         let client = match MemberClient::connect(url, certificates::for_url(url)).await {
             Ok(client) => client,
             Err(error) => {
-                last = error.to_string();
+                away = error.to_string();
                 continue;
             }
         };
@@ -487,10 +488,10 @@ async fn ask_members(
             Ok(()) => return Ok(()),
             // It may have happened: only the member list can tell.
             Err(error) if error.may_have_happened() => return Err(error.to_string()),
-            Err(error) => last = error.to_string(),
+            Err(error) => refused = Some(error.to_string()),
         }
     }
-    Err(last)
+    Err(refused.unwrap_or(away))
 }
 
 /// Asks one member. The outer error holds for all members.
