@@ -19,7 +19,11 @@ fn the_unit_keeps_backups_and_restarts_after_trouble_with_disks() {
 /// Ubuntu would choose zstd, which dpkg of Debian 11 cannot unpack.
 #[test]
 fn packages_are_packed_with_xz() {
-    assert!(read("packages/build").unwrap().contains(" -Zxz "));
+    assert!(
+        read("packages/build")
+            .unwrap()
+            .contains("DPKG_DEB_COMPRESSOR_TYPE:-xz}")
+    );
 }
 
 /// A master that takes the lead does not know the failover timeout (MESOS-4659).
