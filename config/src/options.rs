@@ -205,7 +205,7 @@ section! {
         /// Most of it holds the newest entries of the log. If the agent enforces the limit, etcd keeps
         /// as many as fit, and starts again when clients begin to write larger values. Each key needs
         /// about 0.5 KB for the index. The database need not fit. If it does not, a start of the member
-        /// takes about half a minute for each gigabyte.
+        /// takes from half a minute to two minutes for each gigabyte.
         ///
         /// The default is enough for a full database of 2048 MB with values of any size. With
         /// 256 MB, the default of the original package, members were killed while clients wrote
