@@ -116,9 +116,17 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
             is_new && answer.db_size_bytes <= quota / 100 * ROOMY_BELOW_PERCENT
         })
     };
-    if quorum::voters(&draft.record).into_iter().all(has_room) {
+    let all_have_room = quorum::voters(&draft.record).into_iter().all(has_room);
+    if all_have_room && full.iter().all(|it| is_told_by_its_member(draft.model, it)) {
         disarm(draft, full);
     }
+}
+
+/// Otherwise the size that is known of that member is from before the alarm.
+fn is_told_by_its_member(model: &Model, alarm: &Alarm) -> bool {
+    let answer = pod_of(model, alarm).and_then(|it| quorum::fresh_answer(model, it));
+    let mut errors = answer.into_iter().flat_map(|answer| &answer.errors);
+    errors.any(|error| Alarm::parse(error).as_ref() == Some(alarm))
 }
 
 /// A database that uses more than this share of its quota, in percent, would soon raise

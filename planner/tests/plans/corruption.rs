@@ -105,4 +105,13 @@ fn alarms_of_former_members_are_taken_back() {
     let has_room = with(alarm, &ALL_EQUAL);
     let turn = said.replace("2048 MB of 2048 MB", "0 MB of 2048 MB");
     check(&has_room, &format!("disarm NOSPACE of member 2\n{turn}"));
+    // A database can fill between two answers of its member, and another one tells of it first.
+    let mut not_asked_since = has_room;
+    let probes = not_asked_since.observed.probes_mut();
+    for answer in probes.map(|probe| probe.answer.as_mut().unwrap()) {
+        if answer.member_id.0 == 2 {
+            answer.errors.clear();
+        }
+    }
+    check(&not_asked_since, &turn);
 }
