@@ -35,6 +35,9 @@ const CONNECTION_LASTS: Duration = Duration::from_secs(10);
 /// Members agree on a leader that was named to them within this time.
 const ELECTION: Duration = Duration::from_millis(200);
 
+/// A member that hangs delays the answers of the others by no more than this.
+const WAITS_FOR_OTHERS: Duration = Duration::from_millis(20);
+
 /// Probes until the loop is gone.
 pub async fn probe_members(
     mut published: watch::Receiver<Arc<Published>>,
@@ -68,13 +71,15 @@ pub async fn probe_members(
         loop {
             tokio::select! {
                 () = &mut round_ends => break,
-                Some(answered) = rounds.join_next(), if !rounds.is_empty() => {
-                    let Ok((pod, connection, probe)) = answered else { continue };
-                    asked.remove(&pod);
-                    next_entry.note(pod, &probe);
-                    clients.extend(connection.map(|connection| (pod, connection)));
-                    if results.send(Event::Probed { pod, probe }).await.is_err() {
-                        return;
+                Some(first) = rounds.join_next(), if !rounds.is_empty() => {
+                    let answers = with_others(first.ok(), &mut rounds).await;
+                    for (pod, connection, probe) in answers {
+                        asked.remove(&pod);
+                        next_entry.note(pod, &probe);
+                        clients.extend(connection.map(|connection| (pod, connection)));
+                        if results.send(Event::Probed { pod, probe }).await.is_err() {
+                            return;
+                        }
                     }
                 }
                 changed = published.changed() => {
@@ -92,6 +97,17 @@ pub async fn probe_members(
             }
         }
     }
+}
+
+/// An answer, and those that come shortly after it. One turn of the event loop is enough for all of
+/// them.
+async fn with_others<T: 'static>(first: Option<T>, others: &mut JoinSet<T>) -> Vec<T> {
+    let mut answers = Vec::from_iter(first);
+    let until = Instant::now() + WAITS_FOR_OTHERS;
+    while let Ok(Some(next)) = tokio::time::timeout_at(until, others.join_next()).await {
+        answers.extend(next.ok());
+    }
+    answers
 }
 
 /// Pods with a live launch, and where their etcd listens for clients.
