@@ -16,6 +16,7 @@ use anyhow::{Result, bail};
 use etcd_tests::{Service, programs, service};
 
 use crate::birth::LOOK_AGAIN;
+use crate::spent::{Spent, Stopwatch};
 
 /// The ways to start three: what the table calls them, and the pause between.
 pub(crate) const WAYS: [(&str, Duration); 2] = [
@@ -47,7 +48,7 @@ impl Drop for Running {
 ///
 /// Runs beside the service's idle Mesos, on its addresses and its disk, so
 /// that both births have the same conditions.
-pub(crate) async fn birth(service: &Service, pause: Duration) -> Result<Duration> {
+pub(crate) async fn birth(service: &Service, pause: Duration) -> Result<Spent> {
     let directory = service.root().join("bare");
     std::fs::create_dir(&directory)?;
     let hosts = HOSTS.map(|host| service.cluster.lease().ip(host));
@@ -55,7 +56,7 @@ pub(crate) async fn birth(service: &Service, pause: Duration) -> Result<Duration
     let client = reqwest::Client::builder()
         .timeout(Duration::from_secs(5))
         .build()?;
-    let started = Instant::now();
+    let (started, stopwatch) = (Instant::now(), Stopwatch::start()?);
     let mut running = Running(Vec::new());
     for number in 0..hosts.len() {
         if number > 0 {
@@ -80,7 +81,7 @@ pub(crate) async fn birth(service: &Service, pause: Duration) -> Result<Duration
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }
-    let taken = started.elapsed();
+    let taken = stopwatch.spent()?;
     drop(running);
     std::fs::remove_dir_all(directory)?;
     Ok(taken)

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, bail};
 use etcd_tests::{Service, service};
 
+use crate::spent::{Spent, Stopwatch};
 use crate::timeline::{self, Timeline};
 use crate::{Build, Goal, Row, bare_etcd, median, shown};
 
@@ -18,13 +19,13 @@ pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// The births of one build, or the bare ones.
 pub(crate) struct Births {
     pub(crate) name: &'static str,
-    pub(crate) times: Vec<Duration>,
+    pub(crate) times: Vec<Spent>,
     /// None for bare ones, which have no scheduler to tell.
     pub(crate) timelines: Vec<Timeline>,
 }
 
 /// The bare ones, and each build: by turns, so that a busy minute hits all alike.
-pub(crate) async fn measure(builds: &[Build]) -> Result<Vec<Births>> {
+async fn measure(builds: &[Build]) -> Result<Vec<Births>> {
     let bare = bare_etcd::WAYS.map(|(name, _)| name);
     let mut births: Vec<Births> = bare
         .into_iter()
@@ -52,7 +53,7 @@ pub(crate) async fn measure(builds: &[Build]) -> Result<Vec<Births>> {
         let newest: Vec<String> = births
             .iter()
             .filter_map(|births| Some((births.name, births.times.last()?)))
-            .map(|(name, time)| format!("{name}: {} ms", time.as_millis()))
+            .map(|(name, time)| format!("{name}: {} ms", time.time.as_millis()))
             .collect();
         eprintln!("round {round} of {ROUNDS}: {}", newest.join("; "));
     }
@@ -60,17 +61,17 @@ pub(crate) async fn measure(builds: &[Build]) -> Result<Vec<Births>> {
 }
 
 /// One birth of a service whose agents are ready.
-pub(crate) async fn birth(service: &mut Service) -> Result<(Duration, Timeline)> {
+pub(crate) async fn birth(service: &mut Service) -> Result<(Spent, Timeline)> {
     let start = SystemTime::now();
-    let started = Instant::now();
+    let (started, stopwatch) = (Instant::now(), Stopwatch::start()?);
     service.start_scheduler(None)?;
     let mut last = String::from("no answer");
     while started.elapsed() < service::PATIENCE {
         match service.status().await {
             Ok(status) if service::is_healthy(&status) => {
-                let taken = started.elapsed();
+                let taken = stopwatch.spent()?;
                 let log = std::fs::read_to_string(service.scheduler_log())?;
-                let timeline = timeline::read(&log, start, taken)
+                let timeline = timeline::read(&log, start, taken.time)
                     .context("the scheduler's log lacks a step of the birth")?;
                 return Ok((taken, timeline));
             }
@@ -85,14 +86,15 @@ pub(crate) async fn birth(service: &mut Service) -> Result<(Duration, Timeline)>
     )
 }
 
-/// Medians, and the ratio of ours to the bare ones.
-pub(crate) fn rows(births: &[Births]) -> Vec<Row> {
+/// Medians, the ratio of ours to the bare ones, and where the time goes.
+pub(crate) async fn rows(builds: &[Build]) -> Result<Vec<Row>> {
+    let births = measure(builds).await?;
     let (bare, ours) = births.split_at(bare_etcd::WAYS.len());
     let mut rows: Vec<Row> = births
         .iter()
         .map(|births| Row {
             figure: format!("start to three healthy voters: {}", births.name),
-            measured: shown(&births.times),
+            measured: births.shown(),
             goal: None,
         })
         .collect();
@@ -109,11 +111,18 @@ pub(crate) fn rows(births: &[Births]) -> Vec<Row> {
             });
         }
     }
-    rows
+    rows.extend(timeline::rows(ours));
+    Ok(rows)
 }
 
 impl Births {
+    fn shown(&self) -> String {
+        let times: Vec<Duration> = self.times.iter().map(|it| it.time).collect();
+        let cpu = median(self.times.iter().map(|it| it.cpu));
+        format!("{}, {:.2} s of CPU", shown(&times), cpu.as_secs_f64())
+    }
+
     fn median(&self) -> Duration {
-        median(self.times.iter().copied())
+        median(self.times.iter().map(|it| it.time))
     }
 }

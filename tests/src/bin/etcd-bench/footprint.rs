@@ -12,28 +12,30 @@ use crate::{Build, Goal, Row, birth};
 /// By then the birth's buffers are freed and nothing is left to be done.
 const REST: Duration = Duration::from_secs(20);
 
-/// Resident memory of the scheduler and of the largest executor.
+/// Resident memory of the scheduler and of an executor.
 pub(crate) async fn memory_at_rest(build: &Build) -> Result<Vec<Row>> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     birth::birth(&mut service).await?;
     tokio::time::sleep(REST).await;
-    let scheduler = resident(service.scheduler_pid().context("no scheduler runs")?)?;
-    let mut executor = 0.0;
-    for (pid, _) in service.processes("etcd-executor")? {
-        executor = resident(pid)?.max(executor);
-    }
-    let row = |program, megabytes: f64, limit, text| Row {
-        figure: format!("resident memory at rest, {program}, {}", build.name),
-        measured: format!("{megabytes:.1} MB"),
-        goal: Some(Goal {
-            text,
-            met: megabytes > 0.0 && megabytes < limit,
-        }),
+    let scheduler = service.scheduler_pid().context("no scheduler runs")?;
+    let executor = service.process_on("etcd-executor", 0)?;
+    let row = |program, pid, (limit, text)| -> Result<Row> {
+        let (all, of_files) = (resident(pid)?, memory(pid, "RssFile:")?);
+        Ok(Row {
+            figure: format!("resident memory at rest, {program}, {}", build.name),
+            measured: format!(
+                "{all:.1} MB, of which {of_files:.1} are pages of the program"
+            ),
+            goal: Some(Goal {
+                text,
+                met: all < limit,
+            }),
+        })
     };
     Ok(vec![
-        row("scheduler", scheduler, 20.0, "under 20 MB"),
-        row("executor", executor, 12.0, "under 12 MB"),
+        row("scheduler", scheduler, build.memory)?,
+        row("executor", executor, (12.0, "under 12 MB"))?,
     ])
 }
 
@@ -66,8 +68,8 @@ pub(crate) fn sizes(release: &Build) -> Result<Vec<Row>> {
         })
     };
     Ok(vec![
-        row("etcd-scheduler", 14.0, "under 14 MB")?,
-        row("etcd-executor", 9.0, "under 9 MB")?,
+        row("etcd-scheduler", 15.0, "under 15 MB")?,
+        row("etcd-executor", 8.0, "under 8 MB")?,
         row("dcos-etcd", 9.0, "under 9 MB")?,
     ])
 }

@@ -1,6 +1,5 @@
-//! `make bench`: the figures of the README, measured on this machine and
-//! printed as a Markdown table. `etcd-bench growth`, and so on, measures that alone;
-//! `etcd-bench rolling-update 2` in so many rounds.
+//! `make bench`: the figures of `docs/figures.md`, measured on this machine and printed as a Markdown
+//! table. `make bench B=growth` measures one of the [`GROUPS`]; `B='rolling-update 2'` in so many rounds.
 //!
 //! | figure | file |
 //! |---|---|
@@ -15,34 +14,40 @@
 //! | where the time of a birth goes | `timeline.rs` |
 //! | memory at rest, sizes of programs | `footprint.rs` |
 //! | the DC/OS package and the command line | `package.rs` |
-//! | what backups and restores cost, and by hand | `backups.rs` |
+//! | what backups cost, and by hand | `backups.rs` |
+//! | a restore, and by hand | `restore.rs` |
 //! | `usage` and `backup diff` of one million keys | `keys.rs` |
 //! | what TLS costs, and the exchange of the authorities | `secure.rs` |
 //! | the scheduler at rest, at its start and on a slow disk | `scheduler.rs` |
 //! | speed of the simulation | `simulation.rs` |
+//! | `make up` and `make test` in a fresh clone | `fresh_clone.rs` |
+//! | seconds of CPU | `spent.rs` |
 
 mod backups;
 mod bare_etcd;
 mod birth;
 mod by_hand;
 mod footprint;
+mod fresh_clone;
 mod gaps;
 mod growth;
 mod keys;
 mod package;
 mod replacement;
 mod requests;
+mod restore;
 mod rolling_update;
 mod scheduler;
 mod secure;
 mod simulation;
+mod spent;
 mod timeline;
 mod writer;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use etcd_tests::programs;
 
 use crate::replacement::Way;
@@ -53,67 +58,91 @@ pub(crate) struct Build {
     pub(crate) name: &'static str,
     /// Where scheduler and executor lie.
     pub(crate) directory: PathBuf,
+    /// What its scheduler should need at rest: percent of a core, and how that is said.
+    pub(crate) core: (f64, &'static str),
+    /// The same in MB of memory.
+    pub(crate) memory: (f64, &'static str),
 }
+
+/// The groups of a whole run, in its order.
+const GROUPS: [&str; 16] = [
+    "start",
+    "memory",
+    "scheduler",
+    "sizes",
+    "package",
+    "growth",
+    "replacement",
+    "gaps",
+    "rolling-update",
+    "backups",
+    "restore",
+    "keys",
+    "tls",
+    "simulation",
+    "make-up",
+    "make-test",
+];
 
 #[tokio::main]
 async fn main() -> Result<()> {
+    // A second call in the same process only says that it was done.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let builds = builds()?;
-    let alone = match std::env::args().nth(1).as_deref() {
-        Some("growth") => Some(growth::rows().await?),
-        Some("memory") => Some(footprint::memory_at_rest(&builds[0]).await?),
-        Some("scheduler") => Some(Box::pin(scheduler::rows(&builds[0])).await?),
-        Some("gaps") => Some(Box::pin(gaps::rows()).await?),
-        Some("backups") => Some(Box::pin(backups::rows()).await?),
-        Some("keys") => Some(Box::pin(keys::rows()).await?),
-        Some("tls") => Some(Box::pin(secure::rows()).await?),
-        Some("package") => Some(package::rows(&builds).await?),
-        Some("rolling-update") => Some(Box::pin(rolling_update::rows(rounds()?)).await?),
-        Some("replacement") => Some(replacement::rows().await?),
-        Some("replacement-small") => Some(replacement::small(Way::DeadToSpare).await?),
-        Some("replacement-large") => Some(replacement::large(Way::DeadToSpare).await?),
-        Some("in-place-small") => Some(replacement::small(Way::InPlace).await?),
-        Some("in-place-large") => Some(replacement::large(Way::InPlace).await?),
-        Some(other) => anyhow::bail!(
-            "{other}: growth, memory, scheduler, gaps, backups, keys, tls, package, rolling-update, replacement, replacement-small, \
-             replacement-large, in-place-small and in-place-large can be measured alone"
-        ),
-        None => None,
+    let alone = std::env::args().nth(1);
+    let groups = match &alone {
+        Some(group) => &[group.as_str()][..],
+        None => &GROUPS,
     };
-    if let Some(rows) = alone {
-        println!("{}\n", machine()?);
-        rows.iter().for_each(|row| println!("{row}"));
-        return Ok(());
-    }
-    if builds.len() < 2 {
-        eprintln!("no release build: run make release for its figures");
-    }
-    // First, because Cargo may have to build it, and nothing shall run beside
-    // what follows.
-    let simulation = simulation::rows().await?;
-    let births = birth::measure(&builds).await?;
-    let mut rows = birth::rows(&births);
-    for build in &builds {
-        rows.extend(footprint::memory_at_rest(build).await?);
-        rows.extend(Box::pin(scheduler::rows(build)).await?);
-    }
-    rows.extend(package::rows(&builds).await?);
-    if let Some(release) = builds.get(1) {
-        rows.extend(footprint::sizes(release)?);
-    }
-    rows.extend(growth::rows().await?);
-    rows.extend(replacement::rows().await?);
-    rows.extend(Box::pin(gaps::rows()).await?);
-    rows.extend(Box::pin(rolling_update::rows(rolling_update::ROUNDS)).await?);
-    rows.extend(Box::pin(backups::rows()).await?);
-    rows.extend(Box::pin(keys::rows()).await?);
-    rows.extend(Box::pin(secure::rows()).await?);
-    rows.extend(simulation);
-
-    println!("{}\n", machine()?);
     println!("| figure | measured | goal | |\n|---|---|---|---|");
-    rows.iter().for_each(|row| println!("{row}"));
-    println!("\n{}", timeline::table(&births));
+    for group in groups {
+        let rows = Box::pin(measure(group, &builds)).await?;
+        rows.iter().for_each(|row| println!("{row}"));
+    }
+    println!("\n{}", machine()?);
     Ok(())
+}
+
+async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
+    let quickest = builds.last().context("there is no build")?;
+    match group {
+        "start" => birth::rows(builds).await,
+        "memory" => of_each(builds, footprint::memory_at_rest).await,
+        "scheduler" => of_each(builds, scheduler::rows).await,
+        "sizes" => footprint::sizes(builds.get(1).context("run make release first")?),
+        "package" => package::rows(builds).await,
+        "growth" => growth::rows().await,
+        "replacement" => replacement::rows().await,
+        "replacement-small" => replacement::small(Way::DeadToSpare).await,
+        "replacement-large" => replacement::large(Way::DeadToSpare).await,
+        "in-place-small" => replacement::small(Way::InPlace).await,
+        "in-place-large" => replacement::large(Way::InPlace).await,
+        "gaps" => gaps::rows().await,
+        "rolling-update" => rolling_update::rows(rounds()?).await,
+        "backups" => backups::rows(quickest).await,
+        "restore" => restore::rows(quickest).await,
+        "keys" => keys::rows().await,
+        "tls" => secure::rows().await,
+        "simulation" => simulation::rows().await,
+        "make-up" => fresh_clone::make_up().await,
+        "make-test" => fresh_clone::make_test().await,
+        other => bail!(
+            "{other} is not one of {}, replacement-small, replacement-large, in-place-small, \
+             in-place-large",
+            GROUPS.join(", ")
+        ),
+    }
+}
+
+async fn of_each(
+    builds: &[Build],
+    measure: impl AsyncFn(&Build) -> Result<Vec<Row>>,
+) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for build in builds {
+        rows.extend(measure(build).await?);
+    }
+    Ok(rows)
 }
 
 /// How many rounds are asked for, of what is measured alone.
@@ -136,6 +165,8 @@ fn builds() -> Result<Vec<Build>> {
     let mut builds = vec![Build {
         name: "dev",
         directory: own,
+        core: (0.5, "at most 0.5 %"),
+        memory: (20.0, "under 20 MB"),
     }];
     let complete = ["etcd-scheduler", "etcd-executor"]
         .iter()
@@ -144,6 +175,8 @@ fn builds() -> Result<Vec<Build>> {
         builds.push(Build {
             name: "release",
             directory: release,
+            core: (0.2, "at most 0.2 %"),
+            memory: (15.0, "under 15 MB"),
         });
     }
     Ok(builds)

@@ -60,7 +60,8 @@ async fn installation() -> Result<Vec<Row>> {
                 bail!("the package is not uninstalled");
             }
         }
-        bare.push(bare_etcd::birth(&beside, Duration::from_millis(50)).await?);
+        let by_hand = bare_etcd::birth(&beside, Duration::from_millis(50)).await?;
+        bare.push(by_hand.time);
         let started = Instant::now();
         dcos.succeed("package install etcd --yes --app").await?;
         while !is_healthy(&url, &token).await {

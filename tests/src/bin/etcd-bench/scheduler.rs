@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_tests::Service;
 use rustix::process::Pid;
 
+use crate::spent::{Spent, TICK};
 use crate::{Build, Goal, Row, birth};
 
 /// By then nothing is left to be done.
@@ -19,15 +20,13 @@ const STARTS: usize = 7;
 /// A commit on a slow disk.
 const SLOW_COMMIT: Duration = Duration::from_millis(50);
 
-/// Clock ticks a second in `/proc`, on every Linux.
-const TICKS: f64 = 100.0;
-
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     let (birth, _) = birth::birth(&mut service).await?;
     tokio::time::sleep(SETTLES_WITHIN).await;
-    let share = share_of_a_core(&service).await?;
+    let at_rest = at_rest(&service).await?;
+    let share = 100.0 * at_rest.cpu.div_duration_f64(at_rest.time);
     let first_answer = first_answer(&mut service).await?;
     drop(service);
     let slow_birth = birth_on_slow_disk(build).await?;
@@ -35,10 +34,10 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     Ok(vec![
         Row {
             figure: format!("scheduler at rest, {name}"),
-            measured: format!("{share:.2} % of a core"),
+            measured: format!("{at_rest}: {share:.2} % of a core"),
             goal: Some(Goal {
-                text: "at most 0.5 %",
-                met: share <= 0.5,
+                text: build.core.1,
+                met: share <= build.core.0,
             }),
         },
         Row {
@@ -53,20 +52,23 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
             figure: format!("start to three healthy voters, 50 ms a commit, {name}"),
             measured: format!(
                 "{:.2} s against {:.2} s",
-                slow_birth.as_secs_f64(),
-                birth.as_secs_f64()
+                slow_birth.time.as_secs_f64(),
+                birth.time.as_secs_f64()
             ),
             goal: None,
         },
     ])
 }
 
-async fn share_of_a_core(service: &Service) -> Result<f64> {
+/// Only the scheduler's own work counts.
+async fn at_rest(service: &Service) -> Result<Spent> {
     let pid = service.scheduler_pid().context("no scheduler runs")?;
     let (before, started) = (ticks(pid)?, Instant::now());
     tokio::time::sleep(RESTS_FOR).await;
-    let used = (ticks(pid)? - before) / TICKS;
-    Ok(100.0 * used / started.elapsed().as_secs_f64())
+    Ok(Spent {
+        time: started.elapsed(),
+        cpu: TICK.mul_f64(ticks(pid)? - before),
+    })
 }
 
 /// How long a process has been at work.
@@ -106,7 +108,7 @@ async fn first_answer(service: &mut Service) -> Result<Duration> {
 }
 
 /// A birth stores each of its steps.
-async fn birth_on_slow_disk(build: &Build) -> Result<Duration> {
+async fn birth_on_slow_disk(build: &Build) -> Result<Spent> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     let delay = service.root().join("delay");

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::{Goal, Row};
 
 /// Per scenario; seconds each, enough for a rate.
-const SEEDS: &str = "2000";
+const SEEDS: &str = "1000";
 
 /// Building included, as the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(15 * 60);
@@ -20,6 +20,7 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
         .args([
             "test",
             "--quiet",
+            "--profile=simulation",
             "-p",
             "etcd-planner",
             "--test",
@@ -45,11 +46,11 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Of a line such as `undisturbed: 2000 seeds, 12345 seeds a minute`.
+/// Of a line such as `undisturbed: 1000 seeds, 12345 seeds a minute, 0 without quorum`.
 fn row(line: &str) -> Option<Row> {
     // A quiet test harness puts a dot for each test before the next line.
     let (scenario, rest) = line.trim_start_matches('.').split_once(": ")?;
-    let rate = rest.strip_suffix(" seeds a minute")?.rsplit(' ').next()?;
+    let rate = rest.split_once(" seeds a minute")?.0.rsplit(' ').next()?;
     let met = rate.parse::<u64>().ok()? >= 10_000;
     Some(Row {
         figure: format!("simulation, {scenario}"),

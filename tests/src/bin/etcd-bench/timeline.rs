@@ -1,10 +1,9 @@
 //! Where the time of a birth goes, read from the scheduler's log.
 
-use std::fmt::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::birth::Births;
-use crate::median;
+use crate::{Row, median};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -79,27 +78,20 @@ fn since(start: Duration, time_of_day: Duration) -> Option<Duration> {
 }
 
 /// The medians of each step, for each build.
-pub(crate) fn table(births: &[Births]) -> String {
-    let builds: Vec<&Births> = births
-        .iter()
-        .filter(|births| !births.timelines.is_empty())
-        .collect();
-    let mut text = String::from("| step of a birth (median, ms) |");
-    for build in &builds {
-        text += &format!(" {} |", build.name);
-    }
-    text += "\n|---|";
-    text += &"---|".repeat(builds.len());
+pub(crate) fn rows(builds: &[Births]) -> Vec<Row> {
     let names = STEPS.iter().map(|(name, _)| *name).chain([LAST_STEP]);
-    for (number, name) in names.enumerate() {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "\n| {name} |");
-        for build in &builds {
+    let row = |(number, name): (usize, &str)| {
+        let of_build = |build: &Births| {
             let step = median(build.timelines.iter().map(|timeline| timeline[number]));
-            let _ = write!(text, " {} |", step.as_millis());
+            format!("{}: {} ms", build.name, step.as_millis())
+        };
+        Row {
+            figure: format!("step of that start: {name}"),
+            measured: builds.iter().map(of_build).collect::<Vec<_>>().join("; "),
+            goal: None,
         }
-    }
-    text
+    };
+    names.enumerate().map(row).collect()
 }
 
 #[cfg(test)]

@@ -1,0 +1,87 @@
+//! Seconds, and seconds of CPU. Where other machines share the processors, the latter vary less.
+
+use std::fmt;
+use std::ops::Add;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+/// What `/proc` counts in, on every Linux.
+pub(crate) const TICK: Duration = Duration::from_millis(10);
+
+/// What something has taken.
+#[derive(Clone, Copy)]
+pub(crate) struct Spent {
+    pub(crate) time: Duration,
+    /// Of the whole machine, since members are no children of this process. Work that was started
+    /// with `nice` does not count.
+    pub(crate) cpu: Duration,
+}
+
+/// Measures from its start on.
+pub(crate) struct Stopwatch {
+    started: Instant,
+    busy: Duration,
+}
+
+impl Stopwatch {
+    pub(crate) fn start() -> Result<Self> {
+        Ok(Stopwatch {
+            busy: busy()?,
+            started: Instant::now(),
+        })
+    }
+
+    pub(crate) fn spent(&self) -> Result<Spent> {
+        Ok(Spent {
+            time: self.started.elapsed(),
+            cpu: busy()?.saturating_sub(self.busy),
+        })
+    }
+}
+
+impl Add for Spent {
+    type Output = Spent;
+
+    fn add(self, other: Spent) -> Spent {
+        Spent {
+            time: self.time + other.time,
+            cpu: self.cpu + other.cpu,
+        }
+    }
+}
+
+impl fmt::Display for Spent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (time, cpu) = (self.time.as_secs_f64(), self.cpu.as_secs_f64());
+        write!(f, "{time:.1} s, {cpu:.1} s of CPU")
+    }
+}
+
+fn busy() -> Result<Duration> {
+    busy_in(&std::fs::read_to_string("/proc/stat")?).context("no times in /proc/stat")
+}
+
+fn busy_in(stat: &str) -> Option<Duration> {
+    let ticks = stat.lines().next()?.split_whitespace().skip(1);
+    let ticks: Vec<u64> = ticks.map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    let [user, _nice, system, _idle, _disk, hard, soft, ..] = ticks[..] else {
+        return None;
+    };
+    let milliseconds = u64::try_from(TICK.as_millis()).ok()?;
+    Some(Duration::from_millis(
+        (user + system + hard + soft) * milliseconds,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_and_the_work_of_other_machines_do_not_count() {
+        let stat = "cpu  100 9000 20 9000 9000 3 4 9000 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n";
+        assert_eq!(busy_in(stat), Some(Duration::from_millis(1_270)));
+        assert_eq!(busy_in("cpu  1 2\n"), None);
+    }
+}
