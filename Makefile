@@ -8,8 +8,11 @@ AGENTS  ?= 3
 OPTIONS ?=
 ISOLATION ?=
 SECONDS ?= 600
+SEEDS   ?= 10000
+RUNS    ?= 20
 
-.PHONY: help protoc build setup up down status test chaos lint deny release packages bench pictures
+.PHONY: help protoc build setup up down status build-tests test test-small test-limits \
+	test-system steady simulation chaos lint deny release packages bench pictures
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
@@ -18,7 +21,7 @@ help:
 	@echo 'make status [VERBOSE=1]                     how the cluster is; with VERBOSE=1 all plans and warnings'
 	@echo 'make down [CLEAN=1]                         stops everything; with CLEAN=1 deletes everything that make up created'
 	@echo 'make test [T=NAME]                          all tests, or those with this in their names'
-	@echo 'make setup | build | chaos | lint | deny | release | packages | bench | pictures'
+	@echo 'make setup | build | steady | simulation | chaos | lint | deny | release | packages | bench | pictures'
 
 protoc:
 	@[ -e $(LOCAL) ] || echo 'First build: 5 to 11 minutes on 2 cores; later builds take seconds.'
@@ -52,28 +55,50 @@ status: | $(LOCAL)
 	@$(LOCAL) status $(if $(VERBOSE),--verbose)
 
 # Everything is built before, since tests start the programs of other parts; with the
-# tests, since Cargo would build some libraries again for another set of targets. Most
-# tests wait for Mesos and etcd: four at once keep one core busy.
-test: protoc
+# tests, since Cargo would build some libraries again for another set of targets.
+build-tests: protoc
 	$(call build_and_setup,--profile test --bins --tests,--profile test --test options_page,--for-tests)
-	etcd="$$($(LOCAL) setup --for-tests)" && \
-	RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$((4 * $$(nproc)))}" \
-	ETCD_TEST_BIN_DIR="$$etcd" $(CARGO) test --workspace --no-fail-fast $(T)
-	! $(LOCAL) can-isolate || ETCD_TEST_BIN_DIR="$$($(LOCAL) setup --for-tests)" \
-	$(CARGO) test --workspace --test system $(T) -- --ignored --skip previous_release
+	@$(LOCAL) setup --for-tests >/dev/null
+
+# Most tests wait for Mesos and etcd: four at once keep one core busy.
+TEST = MAKEFLAGS= RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$((4 * $$(nproc)))}" \
+	ETCD_TEST_BIN_DIR="$$($(LOCAL) setup)" $(CARGO) test --workspace --no-fail-fast
+
+# Members with real limits are too slow beside the other clusters, so they run beside the small tests.
+test: build-tests
+	@$(MAKE) --no-print-directory --keep-going --jobs 2 test-small test-limits; first=$$?; \
+	$(MAKE) --no-print-directory test-system && exit $$first
+
+# The patterns are all names but `system`.
+test-small:
+	$(TEST) --lib --bins --test '[!s]*' --test 's[!y]*' $(T)
+	$(TEST) --doc $(T)
+
+test-limits:
+	! $(LOCAL) can-isolate || $(TEST) --test system $(T) -- --ignored --skip previous_release
+
+# Dozens of members share the machine. With one processor each, they wake each other less.
+test-system:
+	GOMAXPROCS=1 $(TEST) --test system $(T) -- $(ORDER)
+
+# Only an unstable flag of Rust's tests changes their order.
+steady: build-tests
+	for seed in $$(seq $(RUNS)); do \
+		CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER='env RUSTC_BOOTSTRAP=1' \
+		$(MAKE) test-system ORDER="-Zunstable-options --shuffle-seed $$seed" || exit; \
+	done
+
+simulation:
+	ETCD_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test -p etcd-planner --profile simulation --test simulation $(T)
 
 # Faults at random, under clients, for so long. CONTRIBUTING.md says more.
-chaos: protoc
-	$(call build_and_setup,--profile test --bins --tests,--profile test --test options_page,--for-tests)
-	ETCD_TEST_BIN_DIR="$$($(LOCAL) setup --for-tests)" ETCD_CHAOS_SECONDS=$(SECONDS) \
-	ETCD_CHAOS_REPORT=$(CURDIR)/target/chaos.txt \
-	$(CARGO) test --workspace --test system chaos:: -- --ignored --nocapture
+chaos: build-tests
+	ETCD_CHAOS_SECONDS=$(SECONDS) ETCD_CHAOS_REPORT=$(CURDIR)/target/chaos.txt \
+	$(TEST) --test system chaos:: -- --ignored --nocapture
 
 # The pictures in the documents, from a real cluster in a real browser.
-pictures: protoc
-	@$(CARGO) build --profile test --workspace --bins --tests
-	etcd="$$($(LOCAL) setup --for-tests)" && ETCD_PICTURES=$(CURDIR)/docs/pictures \
-	ETCD_TEST_BIN_DIR="$$etcd" $(CARGO) test --workspace --test system page::
+pictures: build-tests
+	ETCD_PICTURES=$(CURDIR)/docs/pictures $(TEST) --test system page::
 
 lint:
 	$(CARGO) fmt --all -- --check
@@ -89,6 +114,8 @@ release: protoc
 packages: release
 	packages/build target/x86_64-unknown-linux-gnu/release target/packages
 
-bench: build
-	$(CARGO) bench --quiet --workspace --bench offers --profile test
-	$(CARGO) run --quiet -p etcd-tests --bin etcd-bench
+# The figures are those of the profile of `make up`, and of `make release` if that was run before.
+bench: protoc
+	$(if $(B),,$(CARGO) bench --quiet --workspace --bench offers --profile test)
+	$(call build_and_setup,--bins)
+	$(BIN)/etcd-bench $(B)
