@@ -280,8 +280,14 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
             voters: 1,
         };
         draft.wait(index, cost.into());
-        if !index.is_leaving() && draft.seat(index).duty.request().is_some() {
-            give_up(draft, index, "it has become the only voter");
+        match draft.seat(index).duty {
+            _ if index.is_leaving() => {}
+            // A successor that was down for long, and has outlived the old member after all.
+            Duty::Leave(_, None) => draft.seat_mut(index).duty.serve(),
+            ref duty if duty.request().is_some() => {
+                give_up(draft, index, "it has become the only voter");
+            }
+            _ => {}
         }
         return false;
     }

@@ -73,3 +73,10 @@ fn it_goes_down_while_it_leaves() {
     // It is launched again as soon as its agent offers its place.
     check_kept(&model, leaving, "own_resources_not_offered");
 }
+
+/// It was to leave because it was down for long. Then it came back, and the old member left.
+#[test]
+fn a_successor_that_is_left_alone_serves_on() {
+    let decision = plan(&asked(Exchange::LeaveFirst), &turn_at(NOW));
+    assert_eq!(decision.record.seats[PodIndex(0)].duty, Duty::Serve);
+}
