@@ -387,15 +387,17 @@ impl World {
 
     /// What executors tell of their volumes: full ones are found, and emptied in the end.
     pub(super) fn tell_room(&mut self) {
+        let is_due = self.tick.is_multiple_of(TELLS_ROOM_EVERY);
+        // Real executors always tell. Here it would make each seed slower.
         let is_asked = self.faults.maintenance > 0
             || self.faults.reseeds
             || self.obeys
             || self.agents.iter().any(|agent| agent.is_dead)
-            || self.model.record.adopted.is_some();
+            || self.model.record.adopted.is_some()
+            || is_due && self.tick > self.faults.until && self.is_quorum_lost_for_good();
         if !is_asked {
             return;
         }
-        let is_due = self.tick.is_multiple_of(TELLS_ROOM_EVERY);
         let is_troubled = self.faults.maintenance > 0 && self.faults.until > self.tick;
         for (id, task) in &self.tasks {
             let agent = &self.agents[task.agent];

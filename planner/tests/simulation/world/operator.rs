@@ -5,7 +5,7 @@ use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{
-    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace,
+    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Seat,
 };
 use etcd_planner::{WaitingReason, versions};
 
@@ -654,7 +654,10 @@ impl World {
         if !self.operator.paused || command.is_some() {
             return Ok(());
         }
-        if self.stored.cluster == Cluster::Unborn && next.cluster != Cluster::Unborn {
+        let is_held = |(index, seat): (PodIndex, &Seat)| {
+            matches!(seat.membership, Membership::Founder(_)) && deploying(next, index)
+        };
+        if self.stored.cluster == Cluster::Unborn && next.seats.iter().any(is_held) {
             return Err("a cluster was founded while the plan was paused".into());
         }
         for index in wanted.filter(|index| deploying(next, *index)) {
