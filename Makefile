@@ -11,8 +11,8 @@ SECONDS ?= 600
 SEEDS   ?= 10000
 RUNS    ?= 20
 
-.PHONY: help protoc build setup up down status build-tests test test-small test-limits \
-	test-system steady simulation chaos lint deny release packages bench pictures
+.PHONY: help protoc build setup up down status build-tests test steady \
+	simulation chaos lint deny release packages bench pictures
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
@@ -61,31 +61,19 @@ build-tests: protoc
 	@$(LOCAL) setup --for-tests >/dev/null
 
 # Most tests wait for Mesos and etcd: four at once keep one core busy.
-TEST = MAKEFLAGS= RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$((4 * $$(nproc)))}" \
+TEST = RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$((4 * $$(nproc)))}" \
 	ETCD_TEST_BIN_DIR="$$($(LOCAL) setup)" $(CARGO) test --workspace --no-fail-fast
 
-# Members with real limits are too slow beside the other clusters, so they run beside the small tests.
+# Members with real limits are too slow beside the other clusters, so they run after them.
 test: build-tests
-	@$(MAKE) --no-print-directory --keep-going --jobs 2 test-small test-limits; first=$$?; \
-	$(MAKE) --no-print-directory test-system && exit $$first
-
-# The patterns are all names but `system`.
-test-small:
-	$(TEST) --lib --bins --test '[!s]*' --test 's[!y]*' $(T)
-	$(TEST) --doc $(T)
-
-test-limits:
+	$(TEST) $(T)
 	! $(LOCAL) can-isolate || $(TEST) --test system $(T) -- --ignored --skip previous_release
-
-# Dozens of members share the machine. With one processor each, they wake each other less.
-test-system:
-	GOMAXPROCS=1 $(TEST) --test system $(T) -- $(ORDER)
 
 # Only an unstable flag of Rust's tests changes their order.
 steady: build-tests
 	for seed in $$(seq $(RUNS)); do \
 		CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER='env RUSTC_BOOTSTRAP=1' \
-		$(MAKE) test-system ORDER="-Zunstable-options --shuffle-seed $$seed" || exit; \
+		$(TEST) --test system $(T) -- -Zunstable-options --shuffle-seed $$seed || exit; \
 	done
 
 simulation:

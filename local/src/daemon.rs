@@ -310,7 +310,7 @@ fn guarded_command(spec: &DaemonSpec) -> Result<Command> {
     // Nothing from the caller may reach Mesos by chance: every MESOS_* variable is a
     // flag to it, and every LIBPROCESS_* one changes where it listens.
     command.env_clear();
-    for name in ["PATH", "HOME", "LANG", "TMPDIR", "GOMAXPROCS"] {
+    for name in ["PATH", "HOME", "LANG", "TMPDIR"] {
         if let Some(value) = std::env::var_os(name) {
             command.env(name, value);
         }
