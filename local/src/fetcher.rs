@@ -9,13 +9,14 @@
 mod instructions;
 
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures_util::StreamExt;
+use tokio::io::AsyncWriteExt;
 
 use crate::error::OrCannot;
 use crate::waiting::on_runtime;
@@ -107,19 +108,17 @@ pub(crate) async fn put(
 /// Downloads to a file. Gives up when nothing comes for as long as `stall` says; there
 /// is no other limit, since a slow network is no reason to begin anew.
 async fn download(url: &str, target: &Path, stall: Duration) -> Result<()> {
-    let mut client = reqwest::Client::builder()
+    let client = reqwest::Client::builder()
         .connect_timeout(stall)
-        .read_timeout(stall);
-    if url.starts_with("http:") {
-        // Reading the authorities of the machine takes as long as the download.
-        client = client.tls_certs_only([]);
+        .read_timeout(stall)
+        .build()?;
+    let response = client.get(url).send().await?.error_for_status()?;
+    let mut file = tokio::fs::File::create(target).await?;
+    let mut chunks = response.bytes_stream();
+    while let Some(chunk) = chunks.next().await {
+        file.write_all(&chunk?).await.or_cannot("write", target)?;
     }
-    let mut response = client.build()?.get(url).send().await?.error_for_status()?;
-    let mut file = fs::File::create(target).or_cannot("create", target)?;
-    while let Some(chunk) = response.chunk().await? {
-        file.write_all(&chunk).or_cannot("write", target)?;
-    }
-    Ok(())
+    file.flush().await.or_cannot("write", target)
 }
 
 /// Unpacks by the programs that the real fetcher uses too.
