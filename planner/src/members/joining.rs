@@ -60,7 +60,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
             return;
         }
     }
-    let is_to_leave = removal::is_due(draft, index);
+    let is_to_leave = leaves_next(draft, index);
     match draft.seat(index).membership.clone() {
         Membership::Lost { member_id, why, .. } => {
             remove(draft, index, member_id, &why, members);
@@ -83,6 +83,13 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         Membership::Absent => begin_adding(draft, index),
         Membership::Founder(_) | Membership::Voter(_) => peer_url::change(draft, index),
     }
+}
+
+/// Whether a member's next change is its removal. An only voter gets its new URL first, since the
+/// members that it waits for have to call it.
+fn leaves_next(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let is_alone = || quorum::voters(&draft.record) == [index];
+    removal::is_due(draft, index) && !(is_alone() && peer_url::is_due(draft, index))
 }
 
 fn wait_for_member_list(draft: &mut Draft<'_>) {
@@ -123,7 +130,7 @@ fn pods_to_change(draft: &Draft<'_>) -> Vec<PodIndex> {
             let surplus = !draft.model.target.wants(index);
             let is_enrolled = seat.membership.enrolled().is_some();
             let votes = !seat.membership.is_learner();
-            let leaves = removal::is_due(draft, index) && is_enrolled;
+            let leaves = leaves_next(draft, index) && is_enrolled;
             let urgency = if leaves && votes {
                 4
             } else if peer_url::is_due(draft, index) {
@@ -359,9 +366,8 @@ fn add(draft: &mut Draft<'_>, index: PodIndex, peer_url: String) {
 /// the learner has nearly everything, and the new voter counts as down until it has the
 /// rest.
 fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
-    let seat = draft.seat(index);
-    if seat.duty.way().is_some() && seat.is_told_to_stop() {
-        // The others would need the vote of a member that leaves.
+    if draft.seat(index).is_told_to_stop() {
+        // The others would need the vote of a member that goes down.
         return;
     }
     let effect = Effect::Promote {

@@ -1,6 +1,8 @@
-//! A new member that receives a large database applies nothing of the log until it has all of it.
+//! When a learner is promoted, and when it is given up.
 
 use etcd_launch::{FORMAT, PodGeneration, RoomReport};
+use etcd_planner::Effect;
+use etcd_planner::record::StopCause;
 
 use super::lost_hosts::take_turn;
 use super::resizing::Run;
@@ -23,8 +25,8 @@ fn received(run: &mut Run, bytes: u64) {
     run.model.apply(Event::RoomTold(report), run.now);
 }
 
-#[test]
-fn only_a_learner_that_receives_nothing_is_replaced() {
+/// Two voters, and a learner that has all.
+fn with_a_learner() -> Run {
     let mut run = Run::new(|_| {});
     let pod = run.model.record.seats.get_mut(TWO).unwrap();
     let Membership::Voter(enrolled) = pod.membership.clone() else {
@@ -36,6 +38,28 @@ fn only_a_learner_that_receives_nothing_is_replaced() {
         answer.members[2].is_learner = true;
         answer.is_learner = answer.member_id == member_id(2);
     }
+    run
+}
+
+/// The kill may arrive when the others need its vote.
+#[test]
+fn a_learner_that_is_told_to_stop_is_not_promoted() {
+    for stop in [None, Some(StopCause::Restart), Some(StopCause::Roll)] {
+        let mut run = with_a_learner();
+        let pod = run.model.record.seats.get_mut(TWO).unwrap();
+        pod.launch.as_mut().unwrap().stop_asked = stop;
+        let effects = plan(&run.model, &turn_at(run.now)).effects;
+        let promotes = effects
+            .iter()
+            .any(|it| matches!(it, Effect::Promote { .. }));
+        assert_eq!(promotes, stop.is_none(), "{stop:?}");
+    }
+}
+
+/// One that receives a large database applies nothing of the log until it has all of it.
+#[test]
+fn only_a_learner_that_receives_nothing_is_replaced() {
+    let mut run = with_a_learner();
     let silent = Err("it receives the database".into());
     run.model
         .seen_mut(TWO)

@@ -110,6 +110,30 @@ fn no_member_is_two_stages_ahead_of_a_learner() {
     }
 }
 
+/// The target wants another pod instead, whose learner could not call it.
+#[test]
+fn an_only_voter_gets_its_url_before_it_is_succeeded() {
+    let one = PodIndex(1);
+    let mut model = members([Prepared; 3], On);
+    model.target.members = 1;
+    model.record.seats.remove(PodIndex(2));
+    let next = model.record.seats.get_mut(PodIndex(0)).unwrap();
+    (next.membership, next.launch) = (Membership::Absent, None);
+    model.see(PodIndex(0), |it| it.probe = None);
+    let only = model.record.seats.get_mut(one).unwrap();
+    only.wish.recipe.as_mut().unwrap().tls = Peers;
+    for probe in model.observed.probes_mut() {
+        let answer = probe.answer.as_mut().unwrap();
+        (answer.members, answer.leader) = (vec![member_seen(1)], Some(member_id(1)));
+    }
+    let effects = decide(&model).effects;
+    let changes = effects.iter().find(|it| it.changes_members());
+    assert!(
+        matches!(changes, Some(Effect::ChangePeerUrl { pod, .. }) if *pod == one),
+        "{effects:?}"
+    );
+}
+
 /// The quorum was lost right after etcd had changed a peer URL, and before the scheduler knew it.
 #[test]
 fn without_a_quorum_a_member_starts_as_the_others_call_it() {
