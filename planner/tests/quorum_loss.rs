@@ -96,6 +96,12 @@ fn learn(model: &mut Model, index: u16, known: &str) {
             };
             model.apply(Event::TaskStatus(status), seconds(5));
         }
+        // Its last launch has failed, and Mesos has not told of the next one yet.
+        "tried-again" => {
+            let pod = model.record.seats.get_mut(PodIndex(index)).unwrap();
+            pod.failures.in_a_row = 4;
+            pod.launch.as_mut().unwrap().seen = false;
+        }
         "ended" => model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None,
         "lost" => {
             let pod = model.record.seats.get_mut(PodIndex(index)).unwrap();
@@ -151,6 +157,13 @@ fn what_is_said_of_voters_that_are_down() {
         &format!(
             "no quorum: 0 of 3 voters are up, and 2 are needed. Bring back 2 of: etcd-0 (not running), \
              etcd-1 (data lost), etcd-2 (not running){rest}"
+        ),
+    );
+    check(
+        "ended lost tried-again",
+        &format!(
+            "no quorum: 0 of 3 voters are up, and 2 are needed. Bring back 2 of: etcd-0 (not running), \
+             etcd-1 (data lost), etcd-2 (starts again after a failure){rest}"
         ),
     );
     // One proves a majority, so there is one, whatever the record says.

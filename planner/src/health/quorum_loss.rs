@@ -10,6 +10,7 @@ use etcd_launch::{LogPosition, PodIndex};
 use crate::health::quorum;
 use crate::health::serving::{self, Serving, Witness};
 use crate::model::Model;
+use crate::model::observed::TaskState;
 use crate::model::record::{Record, Restore};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -202,11 +203,28 @@ fn standing(draft: &Draft<'_>, index: PodIndex) -> Standing {
     match serving::of_member(model, index) {
         Serving::Seen(Witness::Refused) => Standing::RefusesUs,
         Serving::NotKnown(why) if is_lost => Standing::Down(why),
+        Serving::NotKnown(_) if is_tried_again(model, index) => {
+            Standing::Down("starts again after a failure".to_owned())
+        }
+        Serving::Absent(why) if is_tried_again(model, index) => Standing::Down(why),
         _ if !is_silent => Standing::Up,
         Serving::Seen(_) => Standing::Serves(why_silent(model, index)),
         Serving::Absent(why) => Standing::Down(why),
         Serving::NotKnown(why) => Standing::Silent(why),
     }
+}
+
+/// Whether a member has failed, and its etcd has not answered since its next launch. The advice
+/// for operators must not vanish at each attempt.
+fn is_tried_again(model: &Model, index: PodIndex) -> bool {
+    let Some(seat) = model.record.seats.get(index) else {
+        return false;
+    };
+    let starts = match model.task(index) {
+        Some(task) => matches!(task.state, TaskState::Staging | TaskState::Starting),
+        None => seat.running().is_some_and(|launch| !launch.seen),
+    };
+    seat.failures.in_a_row > 0 && starts
 }
 
 fn why_silent(model: &Model, index: PodIndex) -> String {
