@@ -177,12 +177,7 @@ fn is_misplaced(model: &Model, seat: &Seat) -> bool {
 fn begin_move(draft: &mut Draft<'_>, index: PodIndex, how: HowToReplace) {
     let now = draft.now();
     let seat = draft.seat_mut(index);
-    seat.wish.updating = Some(Updating {
-        since: now,
-        generation: seat.generation,
-        from: seat.wish.recipe.clone(),
-        needs: None,
-    });
+    seat.begin_update(now, seat.wish.recipe.clone(), None);
     replace::ask(draft, index, how, ReplaceCause::Update);
 }
 

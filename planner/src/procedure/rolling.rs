@@ -12,11 +12,11 @@ use super::trial::{self, Tried};
 use super::{Next, Procedure};
 use crate::floor::stopping;
 use crate::health::{alarms, member_list, quorum};
-use crate::members::newest_data;
+use crate::members::{newest_data, recipe};
 use crate::model::Model;
 use crate::model::observed::TaskState;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Failures, Record, Seat, StopCause, Updating};
+use crate::model::record::{Failures, Record, Seat, StopCause};
 use crate::model::target::Recipe;
 use crate::places::amounts;
 use crate::turn::draft::Draft;
@@ -95,18 +95,7 @@ fn restart(draft: &mut Draft<'_>, index: PodIndex, recipe: Option<Box<Recipe>>) 
     let seat = draft.seat_mut(index);
     seat.failures = Failures::default();
     let from = seat.wish.recipe.replace(*recipe);
-    // If the last update of this member did not become healthy, a rollback goes to the
-    // recipe before that update.
-    let (from, needs) = match seat.wish.updating.take() {
-        Some(last) => (last.from, last.needs.or(needs)),
-        None => (from, needs),
-    };
-    seat.wish.updating = Some(Updating {
-        since: now,
-        generation: seat.generation,
-        from,
-        needs,
-    });
+    seat.begin_update(now, from, needs);
 }
 
 /// Whether the pod's task is being stopped for one of these restarts.
@@ -176,8 +165,11 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
         return None;
     }
     let mut seats = draft.record.seats.iter();
+    // A move waits for a member that fails, which may need the new options to recover.
+    let fails = || recipe::failing(draft, next).is_some();
     let updating = seats.find(|(index, seat)| {
-        *index != next && seat.votes() && seat.wish.updating.is_some()
+        let is_updating = *index != next && seat.votes() && seat.wish.updating.is_some();
+        is_updating && !(seat.is_to_be_replaced() && fails())
     });
     if let Some((busy, _)) = updating {
         return Some(cause!(

@@ -3,7 +3,8 @@
 
 use etcd_planner::changes::replace;
 use etcd_planner::offer::{Bundle, Offer, OfferId};
-use etcd_planner::record::{HowToReplace, NewPlace};
+use etcd_planner::record::{HowToReplace, NewPlace, Updating};
+use etcd_planner::target::Recipe;
 
 use super::resizing::{Run, bundle, more_memory, whole};
 use super::*;
@@ -179,4 +180,43 @@ fn a_request_outlasts_a_port_that_is_taken() {
     }
     offers_elsewhere(&mut run, 3, "a", free);
     run.turn(1, JOINS_FIRST);
+}
+
+/// Its last update has not become healthy, so a rollback goes to the recipe before that.
+#[test]
+fn a_move_keeps_the_way_back() {
+    let mut run = Run::new(|target| target.user = "etcd".into());
+    fail(&mut run.model, 1);
+    let pod = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
+    let healthy = pod.wish.recipe.clone();
+    pod.wish.recipe.as_mut().unwrap().stop_grace_ms += 1;
+    pod.wish.updating = Some(updating(healthy.clone()));
+    let record = plan(&run.model, &turn_at(run.now)).record;
+    let pod = &record.seats[PodIndex(1)];
+    assert!(pod.duty.request().is_some(), "it is to move");
+    assert_eq!(pod.wish.updating.as_ref().unwrap().from, healthy);
+}
+
+/// The move waits until all are healthy, and the member may need the new options for that.
+#[test]
+fn a_member_that_fails_does_not_wait_for_a_move() {
+    let mut run = Run::new(|target| target.stop_grace_ms += 1);
+    let (pod, how) = (PodIndex(0), HowToReplace::default());
+    run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
+    let moves = run.model.record.seats.get_mut(pod).unwrap();
+    moves.wish.updating = Some(updating(moves.wish.recipe.clone()));
+    fail(&mut run.model, 1);
+    let fails = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
+    fails.failures.in_a_row = 3;
+    let record = plan(&run.model, &turn_at(run.now)).record;
+    assert!(run.model.target.is_recipe_of(&record.seats[PodIndex(1)]));
+}
+
+fn updating(from: Option<Recipe>) -> Updating {
+    Updating {
+        since: NOW,
+        generation: etcd_launch::PodGeneration::default(),
+        from,
+        needs: None,
+    }
 }

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Duty, Failures, HowToReplace, KeptBack, Launch, LaunchEnd, Membership, PlaceNotes,
-    Placement, Replace, ReplaceCause, TargetId, Wish,
+    Placement, Replace, ReplaceCause, TargetId, Updating, Wish,
 };
 use crate::model::offer::Hostname;
-use crate::model::target::Recipe;
+use crate::model::target::{Needs, Recipe};
 use crate::model::time::Timestamp;
 
 /// A pod has one seat, and two while a new member joins beside the old one.
@@ -111,6 +111,26 @@ impl Seat {
     pub(crate) fn is_told_to_stop(&self) -> bool {
         let launch = self.launch.as_ref();
         launch.is_some_and(|launch| launch.stop_asked.is_some())
+    }
+
+    /// Notes that an update begins, and what a rollback returns to. If the last update did not
+    /// become healthy, that is what the member had before that one.
+    pub(crate) fn begin_update(
+        &mut self,
+        since: Timestamp,
+        from: Option<Recipe>,
+        needs: Option<Needs>,
+    ) {
+        let (from, needs) = match self.wish.updating.take() {
+            Some(last) => (last.from, last.needs.or(needs)),
+            None => (from, needs),
+        };
+        self.wish.updating = Some(Updating {
+            since,
+            generation: self.generation,
+            from,
+            needs,
+        });
     }
 
     /// How the newest launch has ended. `None` while it runs.
