@@ -313,10 +313,11 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
     let why = why_replaced(draft.seat(index));
     let seat = draft.seat_mut(index);
     let stays_on_volume = how == Exchange::InPlace && seat.duty.request().is_some();
+    // A learner is of no use to a quorum.
     let returns = seat
         .membership
         .enrolled()
-        .filter(|_| stays_on_volume)
+        .filter(|_| stays_on_volume && seat.votes())
         .cloned();
     seat.launch = None;
     seat.down_since = None;

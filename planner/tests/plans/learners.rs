@@ -2,7 +2,7 @@
 
 use etcd_launch::{FORMAT, PodGeneration, RoomReport};
 use etcd_planner::Effect;
-use etcd_planner::record::StopCause;
+use etcd_planner::record::{Duty, Exchange, StopCause};
 
 use super::lost_hosts::take_turn;
 use super::resizing::Run;
@@ -53,6 +53,23 @@ fn a_learner_that_is_told_to_stop_is_not_promoted() {
             .iter()
             .any(|it| matches!(it, Effect::Promote { .. }));
         assert_eq!(promotes, stop.is_none(), "{stop:?}");
+    }
+}
+
+/// It would come back as a voter that etcd does not know.
+#[test]
+fn only_a_voter_that_has_left_may_return() {
+    for (mut run, is_voter) in [(Run::new(|_| {}), true), (with_a_learner(), false)] {
+        fail(&mut run.model, 2);
+        let pod = run.model.record.seats.get_mut(TWO).unwrap();
+        pod.launch.as_mut().unwrap().stop_asked = Some(StopCause::Replace);
+        pod.duty = Duty::Leave(Exchange::InPlace, Duty::handing_over(NOW).request());
+        take_turn(&mut run);
+        let membership = &run.model.record.seats[TWO].membership;
+        let Membership::Lost { may_return, .. } = membership else {
+            panic!("it has not left: {membership:?}");
+        };
+        assert_eq!(may_return.is_some(), is_voter);
     }
 }
 

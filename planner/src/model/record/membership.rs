@@ -28,7 +28,7 @@ pub enum Membership {
         member_id: MemberId,
         /// Why it is lost, for operators.
         why: String,
-        /// Set if it has only left for a new member on its volume, where its data is untouched.
+        /// Set if a voter has only left for a new member on its volume, where its data is untouched.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         may_return: Option<Enrolled>,
     },
