@@ -232,3 +232,19 @@ async fn answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer> {
             .collect(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn answers_come_together_and_none_waits_for_a_member_that_hangs() {
+        let mut others = JoinSet::new();
+        others.spawn(async { "second" });
+        others.spawn(std::future::pending());
+        let answers = with_others(Some("first"), &mut others);
+        let answers = tokio::time::timeout(Duration::from_secs(30), answers).await;
+        assert_eq!(answers.expect("it waits for all"), ["first", "second"]);
+        assert_eq!(others.len(), 1, "the last one may still answer");
+    }
+}
