@@ -24,7 +24,7 @@ help:
 	@echo 'make setup | build | steady | simulation | chaos | lint | deny | release | packages | bench | pictures'
 
 protoc:
-	@[ -e $(LOCAL) ] || echo 'First build: 5 to 11 minutes on 2 cores; later builds take seconds.'
+	@[ -e $(LOCAL) ] || echo 'First build: 6 to 11 minutes on 2 cores; later builds take seconds.'
 	@local/install-protoc
 
 # Mesos and etcd are fetched and built beside the rest of our programs. If that fails, whoever needs
@@ -96,8 +96,11 @@ lint:
 deny:
 	$(CARGO) deny check
 
+# A program is linked at its own level of optimisation. Below 3, zlib-rs gets no vector instructions
+# there, and a backup takes half as long again. The scheduler's library stays small.
 release: protoc
-	$(CARGO) build --release -p etcd-scheduler -p etcd-executor -p dcos-etcd -p etcd-universe
+	$(CARGO) build --release -p etcd-executor -p dcos-etcd -p etcd-universe
+	$(CARGO) rustc --release -p etcd-scheduler --bin etcd-scheduler -- -C opt-level=3
 
 packages: release
 	packages/build target/x86_64-unknown-linux-gnu/release target/packages
