@@ -47,23 +47,24 @@ pub(crate) fn of(plan: PlanName) -> &'static dyn Procedure {
     }
 }
 
-/// The plan for which a pod must be restarted now, if there is one. The first of several
-/// comes first.
-pub(crate) fn due(model: &Model, record: &Record, index: PodIndex) -> Option<PlanName> {
-    let seat = record.seats.get(index)?;
-    if update::is_spared(model, index) {
-        return None;
-    }
-    let is_due = |plan: &PlanName| {
-        !record.overrides.is_forced(*plan, index) && of(*plan).is_due(model, record, seat)
-    };
-    PlanName::ALL.into_iter().find(is_due)
+/// Whether a pod must be restarted for this plan, whatever other plans want of it.
+pub(crate) fn is_due(
+    model: &Model,
+    record: &Record,
+    plan: PlanName,
+    index: PodIndex,
+) -> bool {
+    let seat = record.seats.get(index);
+    seat.is_some_and(|seat| of(plan).is_due(model, record, seat))
+        && !record.overrides.is_forced(plan, index)
+        && !update::is_spared(model, index)
 }
 
-/// All pods that must be restarted now.
+/// All pods that must be restarted now, each for the first plan that wants it.
 pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
     let due = draft.record.seats.names().filter_map(|pod| {
-        let plan = due(draft.model, &draft.record, pod)?;
+        let mut plans = PlanName::ALL.into_iter();
+        let plan = plans.find(|plan| is_due(draft.model, &draft.record, *plan, pod))?;
         Some(Due {
             pod,
             plan,
@@ -86,7 +87,6 @@ pub(crate) fn is_done(
     };
     let stops = rolling::is_stopping(pod);
     let is_left = of(plan).is_left(model, record, index);
-    let is_left =
-        is_left.unwrap_or_else(|| stops || due(model, record, index) == Some(plan));
+    let is_left = is_left.unwrap_or_else(|| stops || is_due(model, record, plan, index));
     !is_left || record.overrides.is_forced(plan, index) && !stops
 }

@@ -30,14 +30,7 @@ fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[PodIndex]) {
 fn note_restarted(draft: &mut Draft<'_>) {
     let plan = PlanName::RollingRestart;
     let is_done = |index: PodIndex| {
-        // A member that also waits for an update is restarted with that, unless it is taken back.
-        let seat = draft.record.seats.get(index);
-        let is_old = seat.is_some_and(|seat| {
-            changes::of(plan).is_due(draft.model, &draft.record, seat)
-                && !draft.record.overrides.is_forced(plan, index)
-        });
-        !is_old
-            && changes::is_done(draft.model, &draft.record, plan, index)
+        changes::is_done(draft.model, &draft.record, plan, index)
             && quorum::is_healthy_voter_seen(draft.model, index)
     };
     let asked = draft.record.rolling_restart.as_ref();

@@ -266,6 +266,35 @@ fn a_rolling_restart_is_started_and_stopped() {
     );
 }
 
+/// The update may be taken back, and then the restarts are still to be made.
+#[test]
+fn a_rolling_restart_is_not_complete_because_an_update_comes_first() {
+    check(
+        changed(service(Parallel, 3), Serial),
+        "start rolling-restart",
+        "deploy (serial): COMPLETE
+          agents (parallel): COMPLETE: COMPLETE COMPLETE COMPLETE
+        rolling-restart (serial): IN_PROGRESS
+          agents (serial): IN_PROGRESS: PENDING STARTING PENDING
+        etcd-0: one_at_a_time
+        etcd-1: stopping
+        etcd-2: one_at_a_time",
+    );
+    check(
+        changed(service(Parallel, 3), Serial),
+        "interrupt update\nstart rolling-restart\ninterrupt rolling-restart",
+        "deploy (serial): COMPLETE
+          agents (parallel): COMPLETE: COMPLETE COMPLETE COMPLETE
+        update (serial): WAITING
+          agents (serial): PENDING: PENDING PENDING PENDING
+        rolling-restart (serial): WAITING
+          agents (serial): PENDING: PENDING PENDING PENDING
+        etcd-0: interrupted
+        etcd-1: interrupted
+        etcd-2: interrupted",
+    );
+}
+
 #[test]
 fn members_that_are_not_wanted_leave_the_last_first() {
     let smaller = || {

@@ -56,7 +56,7 @@ fn rolling_step(
         .and_then(|seat| recipe::kept_back(model, seat));
     let is_forced = record.overrides.is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
-    let is_due = changes::due(model, record, index) == Some(plan)
+    let is_due = changes::is_due(model, record, plan, index)
         && !seat.is_some_and(rolling::is_stopping);
     let idle = not_started(model, plan).is_some();
     let (status, said) = if let (Some(kept), false) = (kept_back, is_forced) {
