@@ -19,11 +19,19 @@ const VERSION_LIMIT: Duration = Duration::from_secs(10);
 ///
 /// Why it does not run, for example because it lacks a library.
 pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
-    let output = tokio::process::Command::new(etcd)
-        .arg("--version")
-        .env_clear()
-        .kill_on_drop(true)
-        .output();
+    let mut command = tokio::process::Command::new(etcd);
+    command.arg("--version").env_clear().kill_on_drop(true);
+    let output = async {
+        loop {
+            match command.output().await {
+                // A child that began while we copied the program holds it open for a moment.
+                Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                output => return output,
+            }
+        }
+    };
     let output = tokio::time::timeout(VERSION_LIMIT, output)
         .await
         .map_err(|_| format!("`--version` gave no answer within {VERSION_LIMIT:?}"))?
@@ -73,7 +81,7 @@ pub fn checksum(file: &File) -> io::Result<Sha256> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use etcd_launch::write_program;
 
     use super::*;
 
@@ -82,9 +90,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let etcd = directory.path().join("etcd");
         let check = async |script: &str, expected: &str| {
-            std::fs::write(&etcd, format!("#!/bin/sh\n{script}\n")).unwrap();
-            let mode = std::fs::Permissions::from_mode(0o755);
-            std::fs::set_permissions(&etcd, mode).unwrap();
+            write_program(&etcd, format!("#!/bin/sh\n{script}\n")).unwrap();
             let said = match version_of(&etcd).await {
                 Ok(version) => version.map_or("unknown".to_owned(), |it| it.to_string()),
                 Err(why) => why,
@@ -97,5 +103,16 @@ mod tests {
         std::fs::remove_file(&etcd).unwrap();
         let why = version_of(&etcd).await.unwrap_err();
         assert!(why.contains("No such file"), "{why}");
+    }
+
+    #[tokio::test]
+    async fn a_program_that_is_still_open_for_writing_is_waited_for() {
+        let directory = tempfile::tempdir().unwrap();
+        let etcd = directory.path().join("etcd");
+        write_program(&etcd, "#!/bin/sh\necho etcd Version: 3.5.30\n").unwrap();
+        let open = File::options().append(true).open(&etcd).unwrap();
+        // The question is polled first, and finds the file open.
+        let (version, ()) = tokio::join!(biased; version_of(&etcd), async { drop(open) });
+        assert_eq!(version, Ok(Some(EtcdVersion::new(3, 5, 30))));
     }
 }

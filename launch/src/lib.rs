@@ -19,6 +19,7 @@ pub mod certificates;
 pub mod guard;
 pub mod ids;
 mod private_file;
+mod program_file;
 pub mod report;
 pub mod room;
 #[cfg(feature = "sealing")]
@@ -31,6 +32,7 @@ pub mod version;
 pub use guard::Guard;
 pub use ids::{ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256};
 pub use private_file::write_private;
+pub use program_file::write_program;
 pub use report::{Phase, Refusal, Report};
 pub use room::{EtcdSigns, ExecutorMessage, OpenFiles, RoomReport};
 pub use spec::{

@@ -39,6 +39,7 @@ pub mod up;
 pub mod waiting;
 
 pub use cache::cache_directory;
+pub use etcd_launch::write_program;
 pub use rustix::process::Signal;
 
 /// A process that another test starts holds the files of this one until its program begins.

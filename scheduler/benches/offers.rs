@@ -10,8 +10,6 @@
     reason = "a measurement fails by panicking"
 )]
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -93,8 +91,7 @@ impl LoopUnderTest {
         let directory = tempfile::tempdir().unwrap();
         for program in ["etcd-executor", "etcd", "etcdctl"] {
             let path = directory.path().join(program);
-            std::fs::write(&path, program).unwrap();
-            std::fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
+            etcd_launch::write_program(&path, program).unwrap();
         }
         let artifacts = Artifacts::open(
             &ExecutorSource::File(directory.path().join("etcd-executor")),

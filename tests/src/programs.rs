@@ -1,7 +1,6 @@
 //! Where the programs under test are.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -71,7 +70,6 @@ pub fn etcd_that_refuses(directory: &Path) -> Result<PathBuf> {
         real.join("etcd").display()
     );
     let etcd = directory.join("etcd");
-    fs::write(&etcd, script)?;
-    fs::set_permissions(&etcd, fs::Permissions::from_mode(0o755))?;
+    etcd_local::write_program(&etcd, script)?;
     Ok(directory)
 }

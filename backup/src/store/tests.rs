@@ -1,6 +1,4 @@
 use std::collections::BTreeMap;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -242,8 +240,7 @@ async fn a_manifest_may_go_while_it_is_read() {
             lsjson*) echo "[{\"Path\": \"c1/1/manifest.json\", $file}]" ;;
             *) exit 3 ;;
         esac"#;
-    std::fs::write(&program, script).unwrap();
-    std::fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
+    etcd_launch::write_program(&program, script).unwrap();
     let setting = ("RCLONE".to_owned(), program.display().to_string());
     let store = Store::open("rclone://nas:", [setting], "etcd").unwrap();
     assert_eq!(store.list().await.unwrap(), []);

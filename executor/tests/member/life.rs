@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etcd_launch::{FORMAT, Guard, INITIALIZED_MARKER, Phase};
 
 use crate::executor::{Executor, wait_until};
-use crate::sandbox::{Sandbox, make_executable, three_members};
+use crate::sandbox::{Sandbox, three_members};
 
 /// The kernel kills etcd at once; the rest is a busy machine.
 const DIES_WITH_EXECUTOR: Duration = Duration::from_secs(5);
@@ -182,7 +182,8 @@ fn etcd_is_restarted_by_an_executor_whose_file_is_gone() {
     let sandbox = Sandbox::new();
     let spec = sandbox.spec("life-10");
     let program = sandbox.path().join("etcd-executor");
-    fs::copy(env!("CARGO_BIN_EXE_etcd-executor"), &program).unwrap();
+    let content = fs::read(env!("CARGO_BIN_EXE_etcd-executor")).unwrap();
+    etcd_launch::write_program(&program, content).unwrap();
     let log = sandbox.path().join("stderr");
     fs::File::create(&log).unwrap();
     let mut executor = Executor::start_with(&sandbox, &spec, &program, &log);
@@ -223,8 +224,7 @@ fn a_crash_loop_slows_down_and_can_be_stopped() {
     let spec = sandbox.spec("life-5");
     // Answers for its version and fails for the rest.
     let etcd = "#!/bin/sh\n[ \"$1\" = --version ] && exit 0\necho broken >&2\nexit 3\n";
-    let path = sandbox.replace_program("etcd", etcd.as_bytes());
-    make_executable(&path);
+    sandbox.replace_program("etcd", etcd.as_bytes());
     let mut executor = Executor::start(&sandbox, &spec);
     for (crashes, restart_in_ms) in [(1, 1000), (2, 2000)] {
         let expected = Phase::Crashed {

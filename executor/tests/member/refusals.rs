@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 
 use etcd_launch::{FORMAT, Refusal};
 
 use crate::etcd_program::{etcd_directory, sha256_of};
 use crate::executor::Executor;
-use crate::sandbox::{CLIENT_PORT, PEER_PORT, Sandbox, make_executable};
+use crate::sandbox::{CLIENT_PORT, PEER_PORT, Sandbox};
 
 #[test]
 fn checksums() {
@@ -57,7 +58,8 @@ fn a_listed_tool_is_missing() {
 fn etcd_is_not_executable() {
     let sandbox = Sandbox::new();
     let spec = sandbox.spec("refused-4");
-    sandbox.replace_program("etcd", b"#!/bin/sh\n");
+    let path = sandbox.replace_program("etcd", b"#!/bin/sh\n");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o644)).unwrap();
     let refusal = Executor::start(&sandbox, &spec).refusal();
     let expected = Refusal::ProgramNotExecutable {
         path: shown(&sandbox, "etcd"),
@@ -70,8 +72,7 @@ fn etcd_is_not_executable() {
 fn etcd_is_of_another_architecture() {
     let sandbox = Sandbox::new();
     let spec = sandbox.spec("refused-5");
-    let path = sandbox.replace_program("etcd", b"\x7fELF not for this machine");
-    make_executable(&path);
+    sandbox.replace_program("etcd", b"\x7fELF not for this machine");
     let refusal = Executor::start(&sandbox, &spec).refusal();
     assert!(
         matches!(refusal, Refusal::ProgramNotExecutable { .. }),
@@ -112,8 +113,7 @@ fn etcd_does_not_run_here() {
     let sandbox = Sandbox::new();
     let spec = sandbox.spec("refused-10");
     let etcd = b"#!/bin/sh\necho 'a library is missing' >&2\nexit 127\n";
-    let path = sandbox.replace_program("etcd", etcd);
-    make_executable(&path);
+    sandbox.replace_program("etcd", etcd);
     let refusal = Executor::start(&sandbox, &spec).refusal();
     let expected = Refusal::ProgramNotExecutable {
         path: shown(&sandbox, "etcd"),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -185,7 +184,7 @@ impl Sandbox {
     pub(crate) fn replace_program(&self, name: &str, contents: &[u8]) -> PathBuf {
         let path = self.path().join(name);
         fs::remove_file(&path).unwrap();
-        fs::write(&path, contents).unwrap();
+        etcd_launch::write_program(&path, contents).unwrap();
         path
     }
 
@@ -257,11 +256,6 @@ pub(crate) fn three_members(sandboxes: &[Sandbox; 3], token: &str) -> [LaunchSpe
     [0, 1, 2].map(|pod: u16| {
         sandboxes[usize::from(pod)].spec_of(token, PodIndex(pod), peers.clone())
     })
-}
-
-/// Lets everybody execute a file.
-pub(crate) fn make_executable(path: &Path) {
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
 /// What a later launch spec says of a member that will never run again.

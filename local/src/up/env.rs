@@ -95,8 +95,6 @@ fn shell_function(within: &[OsString], etcdctl: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::os::unix::fs::PermissionsExt;
     use std::process::Command;
 
     use super::*;
@@ -106,8 +104,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("it's etcdctl");
         let script = "#!/bin/sh\necho \"$ETCDCTL_ENDPOINTS,$ETCDCTL_CACERT,$*\"\n";
-        fs::write(&program, script).unwrap();
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+        etcd_launch::write_program(&program, script).unwrap();
         let function = shell_function(&["env".into()], &program);
         let check = |line: &str, expected: &str| {
             let text = format!("{function}{line}; echo $ETCDCTL_ENDPOINTS");

@@ -163,10 +163,8 @@ impl Service {
 }
 
 fn write_program(directory: &TempDir, name: &str) {
-    use std::os::unix::fs::PermissionsExt;
     let path = directory.path().join(name);
-    std::fs::write(&path, format!("this is {name}")).unwrap();
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    etcd_launch::write_program(&path, format!("this is {name}")).unwrap();
 }
 
 fn healthy() -> Service {

@@ -254,9 +254,7 @@ async fn an_etcd_that_does_not_run_is_explained() {
     let broken = service.root().join("programs");
     std::fs::create_dir(&broken).unwrap();
     for name in ["etcd", "etcdctl"] {
-        std::fs::write(broken.join(name), "not a program\n").unwrap();
-        let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        std::fs::set_permissions(broken.join(name), executable).unwrap();
+        etcd_local::write_program(&broken.join(name), "not a program\n").unwrap();
     }
     service.set_option("scheduler", "etcd_dir", serde_json::json!(broken));
     service.start_scheduler(None).unwrap();

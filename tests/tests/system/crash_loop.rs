@@ -2,7 +2,6 @@
 //! later, that can be seen, and `pod restart` begins anew.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,8 +21,7 @@ fn now_ms() -> u64 {
 /// does who mends a host with a tool that does not ask.
 fn spoil(program: &Path) {
     let new = program.with_extension("new");
-    fs::write(&new, "#!/bin/sh\necho spoiled >&2\nexit 7\n").unwrap();
-    fs::set_permissions(&new, fs::Permissions::from_mode(0o755)).unwrap();
+    etcd_local::write_program(&new, "#!/bin/sh\necho spoiled >&2\nexit 7\n").unwrap();
     fs::rename(new, program).unwrap();
 }
 

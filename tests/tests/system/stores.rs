@@ -1,9 +1,7 @@
 //! Stores for backups that only `rclone` reaches, and its S3 server. No service is needed for that.
 
 use std::ffi::OsStr;
-use std::fs::Permissions;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -169,8 +167,7 @@ pub(crate) fn rclone_without_delete(directory: &Path) -> PathBuf {
          exec \"{}\" \"$@\"\n",
         rclone().display()
     );
-    std::fs::write(&program, script).unwrap();
-    std::fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
+    etcd_local::write_program(&program, script).unwrap();
     program
 }
 

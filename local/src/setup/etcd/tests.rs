@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 
 fn script(path: &Path, text: &str) {
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(path, text).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    etcd_launch::write_program(path, text).unwrap();
 }
 
 /// A server that prints a version, with the client beside it.

@@ -1,7 +1,6 @@
 //! What is preview without a scheduler that runs, with programs that are scripts.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 
 use clap::Parser;
 use etcd_launch::PodIndex;
@@ -51,9 +50,7 @@ impl Service {
 
     fn put_program(&self, name: &str, content: &str) {
         let path = self.directory.path().join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, format!("#!/bin/sh\n{content}\n")).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        etcd_launch::write_program(&path, format!("#!/bin/sh\n{content}\n")).unwrap();
     }
 
     fn put_etcd(&self, directory: &str, version: &str) {

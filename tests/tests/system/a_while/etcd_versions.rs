@@ -1,7 +1,6 @@
 //! Another etcd, and another executor, go through a live cluster on real Mesos.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -209,8 +208,7 @@ fn etcd_that_ends(root: &Path, version: &str, real: &Path) -> PathBuf {
         real.join("etcd").display()
     );
     let etcd = directory.join("etcd");
-    fs::write(&etcd, script).unwrap();
-    fs::set_permissions(&etcd, Permissions::from_mode(0o755)).unwrap();
+    etcd_local::write_program(&etcd, script).unwrap();
     directory
 }
 
@@ -238,8 +236,7 @@ async fn another_executor_rolls_and_an_etcd_that_ends_goes_no_further() {
     let mut bytes = fs::read(&executor).unwrap();
     bytes.extend_from_slice(b"another release");
     let other = service.root().join("etcd-executor-of-another-release");
-    fs::write(&other, &bytes).unwrap();
-    fs::set_permissions(&other, Permissions::from_mode(0o755)).unwrap();
+    etcd_local::write_program(&other, &bytes).unwrap();
     service.kill_scheduler().unwrap();
     service.set_option("scheduler", "executor", json!(other));
     service.start_scheduler(None).unwrap();
