@@ -17,7 +17,9 @@ use crate::table::{self, Cell};
 use crate::terminal::progress;
 use crate::utc;
 
-/// Between two looks at a backup that is under way.
+/// Between two looks at a backup that is being taken. A small one takes no longer.
+const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(100);
+/// Between two looks at anything else.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often a broken download is resumed.
 const TRIES: u32 = 5;
@@ -80,7 +82,7 @@ async fn create(client: &Client) -> Result<Backup, Failure> {
             mb(backup.copied_bytes),
             mb(backup.database_bytes)
         ));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(LOOK_AT_COPY_EVERY).await;
         backup = client.read(&request).await?;
     }
     progress("");

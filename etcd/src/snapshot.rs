@@ -52,11 +52,14 @@ impl SnapshotSum {
     /// Adds the next part.
     pub fn feed(&mut self, piece: &[u8]) {
         self.length += piece.len() as u64;
-        self.tail.extend_from_slice(piece);
-        if let Some(surely_data) = self.tail.len().checked_sub(SUM_LENGTH) {
-            self.database.0.update(&self.tail[..surely_data]);
-            self.tail.drain(..surely_data);
-        }
+        // Only what may be the checksum is copied.
+        let (data, last) = piece.split_at(piece.len().saturating_sub(SUM_LENGTH));
+        let pushed_out = (self.tail.len() + last.len()).saturating_sub(SUM_LENGTH);
+        self.database
+            .0
+            .update(self.tail.drain(..pushed_out).as_slice());
+        self.database.0.update(data);
+        self.tail.extend_from_slice(last);
     }
 
     /// The number of received bytes, including the checksum.

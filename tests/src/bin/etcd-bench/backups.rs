@@ -16,7 +16,9 @@ use crate::gaps::at_rest;
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
 use crate::{Build, Goal, Row, median, shown};
 
-const ROUNDS: usize = 3;
+/// One round differs from the next by a fifth.
+const ROUNDS: usize = 7;
+const ROUNDS_UNDER_WRITES: usize = 3;
 const PUTS: usize = 1_000;
 
 /// A service with 1 GB, at rest, and the client URLs of its leader and of a follower.
@@ -55,7 +57,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let most = resident_at_most(pid)? - at_rest;
 
     let (mut idle, mut busy) = (vec![], vec![]);
-    for _ in 0..ROUNDS {
+    for _ in 0..ROUNDS_UNDER_WRITES {
         put(&leader, &mut idle).await?;
         let backup = tokio::spawn({
             let operator = service.command_line()?;
