@@ -1,7 +1,7 @@
 //! The release before goes on from the state of this one, and the other way round. To run these tests,
 //! build that release with its number in `Cargo.toml`, and name the directory of its programs:
 //! `ETCD_PREVIOUS_PROGRAMS=DIR cargo test --workspace --test system previous_release -- --ignored`.
-//! That also runs the upgrades by apt and by the `dcos` client.
+//! That also runs the upgrades by apt and by the `dcos` client, for which `etcd-universe` must be there too.
 
 use std::path::PathBuf;
 
