@@ -47,7 +47,11 @@ pub(crate) fn ask_about_tasks(draft: &mut Draft<'_>) {
 /// Whether Mesos no longer knows how the pod's task is. Its agent may return with another
 /// id, which only offers show.
 pub(crate) fn is_out_of_sight(draft: &Draft<'_>, index: PodIndex) -> bool {
-    draft.seat(index).runs() && !draft.is_reachable(index)
+    // A new master says nothing for ten minutes, if it still expects the agent with the old id.
+    let asked = draft.model.session().and_then(|session| session.reconciled);
+    let is_unanswered =
+        asked.is_some_and(|(_, times)| times > 1) && draft.model.task(index).is_none();
+    draft.seat(index).runs() && (is_unanswered || !draft.is_reachable(index))
 }
 
 fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {

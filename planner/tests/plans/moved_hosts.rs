@@ -86,6 +86,26 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
     assert!(!model.record.seats[PodIndex(1)].runs());
 }
 
+/// For ten minutes it waits for the agents that it knows, and tells nothing of their tasks.
+#[test]
+fn a_new_master_that_is_silent_about_a_task_is_asked_for_offers() {
+    let wants_offers = |asked: u32, is_silent: bool| {
+        let mut model = service(Parallel, 3);
+        changes::settle(&mut model);
+        if is_silent {
+            model.see(PodIndex(1), |it| it.task = None);
+        }
+        if let MesosLink::Connected(session) = &mut model.observed.mesos {
+            session.reconciled = Some((NOW, asked));
+        }
+        let decision = plan(&model, &turn_at(NOW));
+        decision.effects.contains(&Effect::Revive)
+    };
+    assert!(!wants_offers(1, true), "the answer is on its way");
+    assert!(wants_offers(2, true));
+    assert!(!wants_offers(2, false), "it has answered");
+}
+
 /// Nobody finds anybody. The newest data has all that clients were told to be written.
 #[test]
 fn after_a_move_of_all_hosts_the_newest_data_goes_on() {

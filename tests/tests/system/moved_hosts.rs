@@ -65,7 +65,15 @@ async fn all_return_from_a_power_cut_with_new_ids() {
     }
     let master = service.cluster.master();
     master.wait_until_ended(PATIENCE).await.unwrap();
-    master.start_again().unwrap();
+    let is_cut_off = |status: &ServiceStatus| status.mesos.offers_suppressed.is_none();
+    service.wait_for("it is cut off", is_cut_off).await.unwrap();
+    service.cluster.master().start_again().unwrap();
+    // The agents come last, so that no offer shows them by chance.
+    let is_subscribed = |status: &ServiceStatus| !is_cut_off(status);
+    service
+        .wait_for("it is subscribed", is_subscribed)
+        .await
+        .unwrap();
     for agent in service.cluster.agents() {
         agent.start_again().unwrap();
     }
