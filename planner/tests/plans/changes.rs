@@ -2,6 +2,7 @@
 
 use etcd_launch::TrialVerdict;
 use etcd_planner::observed::Trial;
+use etcd_planner::record::{Duty, HowToReplace, Replace, ReplaceCause};
 
 use super::*;
 
@@ -234,6 +235,40 @@ fn an_update_that_fails() {
         etcd-1: stopping
         etcd-2: one_at_a_time",
     );
+}
+
+/// As long as the failure counts, its successor would not get the wanted options.
+#[test]
+fn an_update_is_tried_again_though_it_failed_on_a_member_that_leaves() {
+    let mut model = changed(service(Parallel, 3), Serial);
+    let asked = Replace {
+        since: NOW,
+        how: HowToReplace::default(),
+        cause: ReplaceCause::Operator,
+    };
+    let old = model.record.seats.get_mut(PodIndex(1)).unwrap();
+    old.duty = Duty::HandOver(asked, NOW);
+    old.wish.kept_back = Some(KeptBack {
+        target: model.target_id.clone(),
+        why: "3 launches failed in a row".into(),
+        went_back: true,
+    });
+    model.record.seats.insert(PodIndex(1), Seat::default());
+    let has_failed = |model: &Model| {
+        let all = plans(model, &BTreeMap::new());
+        let update = all.iter().find(|plan| plan.name == "update");
+        !update.unwrap().errors.is_empty()
+    };
+    assert!(has_failed(&model));
+
+    let command = PlanCommand {
+        verb: PlanVerb::Restart,
+        part: PlanPart::plan(PlanName::Update),
+        by: "alice".into(),
+    };
+    plan_commands::judge(&model, &command).unwrap();
+    model.apply(Event::PlanCommand(command), NOW);
+    assert!(!has_failed(&model));
 }
 
 #[test]

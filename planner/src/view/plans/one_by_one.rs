@@ -51,9 +51,11 @@ fn rolling_step(
 ) -> StepView {
     let record = &model.record;
     let seat = record.seats.get(index);
-    let kept_back = seat
-        .filter(|_| plan == PlanName::Update)
-        .and_then(|seat| recipe::kept_back(model, seat));
+    let kept_back = record
+        .seats
+        .values()
+        .filter(|seat| plan == PlanName::Update && seat.pod == index)
+        .find_map(|seat| recipe::kept_back(model, seat));
     let is_forced = record.overrides.is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
     let is_due = changes::is_due(model, record, plan, index)
