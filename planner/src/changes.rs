@@ -56,7 +56,7 @@ pub(crate) fn is_due(
 ) -> bool {
     let seat = record.seats.get(index);
     seat.is_some_and(|seat| of(plan).is_due(model, record, seat))
-        && !record.overrides.is_forced(plan, index)
+        && !record.overrides.is_forced(plan, index.successor())
         && !update::is_spared(model, index)
 }
 

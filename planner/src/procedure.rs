@@ -6,7 +6,7 @@ use etcd_launch::PodIndex;
 
 use crate::model::Model;
 use crate::model::plan_command::{PlanCommand, PlanRefusal};
-use crate::model::record::{Failures, Record, Seat};
+use crate::model::record::{Failures, Record, Seat, Seats};
 use crate::model::target::{Recipe, Target};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -79,9 +79,11 @@ pub(crate) trait Procedure {
     }
 
     /// Does the step of a pod again.
-    fn repeat(&self, seat: &mut Seat) {
-        seat.failures = Failures::default();
-        seat.wish.restart_asked = seat.runs();
+    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
+        if let Some(seat) = seats.get_mut(step) {
+            seat.failures = Failures::default();
+            seat.wish.restart_asked = seat.runs();
+        }
     }
 
     // What operators see.

@@ -5,7 +5,7 @@
 use etcd_launch::PodIndex;
 
 use crate::members::{giving_up, removal};
-use crate::model::record::{Fate, Membership, Record, RestoreSource, Seat};
+use crate::model::record::{Fate, Membership, Record, RestoreSource, Seats};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -14,7 +14,7 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     /// Who has left does not leave again.
-    fn repeat(&self, _pod: &mut Seat) {}
+    fn repeat(&self, _: &mut Seats, _: PodIndex) {}
 }
 
 /// Pods that the target does not want. The next one to leave is first.

@@ -1,11 +1,12 @@
 //! The plans that start members: `deploy` for the first time, `recovery` from then on.
 
 use etcd_config::DeployStrategy;
+use etcd_launch::PodIndex;
 
 use crate::floor::plan_order;
 use crate::model::Model;
 use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
-use crate::model::record::{Record, Seat};
+use crate::model::record::{Record, Seats};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::words::WaitingReason;
@@ -27,9 +28,11 @@ impl Procedure for Plan {
         };
     }
 
-    fn repeat(&self, seat: &mut Seat) {
-        seat.deployed = false;
-        Recovery.repeat(seat);
+    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
+        if let Some(seat) = seats.get_mut(step) {
+            seat.deployed = false;
+        }
+        Recovery.repeat(seats, step);
     }
 
     fn strategy(&self, target: &Target) -> DeployStrategy {

@@ -13,7 +13,7 @@ use crate::changes::update;
 use crate::health::quorum;
 use crate::members::recipe;
 use crate::model::Model;
-use crate::model::record::{Record, Seat};
+use crate::model::record::{Record, Seat, Seats};
 use crate::model::target::Recipe;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -80,8 +80,8 @@ impl Procedure for Plan {
         true
     }
 
-    fn repeat(&self, seat: &mut Seat) {
-        update::Plan.repeat(seat);
+    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
+        update::Plan.repeat(seats, step);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::{
-    Failures, HowToReplace, Record, ReplaceCause, Seat, Updating,
+    Failures, HowToReplace, Record, ReplaceCause, Seat, Seats, Updating,
 };
 use crate::model::target::{Recipe, Target};
 use crate::places::amounts;
@@ -100,7 +100,7 @@ impl Procedure for Plan {
             seat.launch.is_some() && has_recipe && !differs(model, seat)
         };
         let is_next = |(index, seat): (PodIndex, &Seat)| {
-            let is_forced = record.overrides.is_forced(PlanName::Update, index);
+            let is_forced = record.overrides.is_forced(PlanName::Update, seat.pod);
             differs(model, seat) && !is_forced && !is_spared(model, index)
         };
         let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
@@ -114,15 +114,13 @@ impl Procedure for Plan {
 
     /// Tries the update again with the present target. Members that have it already are not
     /// restarted.
-    fn repeat(&self, seat: &mut Seat) {
-        seat.failures = Failures::default();
-        if seat
-            .wish
-            .kept_back
-            .take()
-            .is_some_and(|kept| !kept.went_back)
-        {
-            seat.wish.restart_asked = seat.runs();
+    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
+        for seat in seats.values_mut().filter(|seat| seat.pod == step) {
+            seat.failures = Failures::default();
+            let failure = seat.wish.kept_back.take();
+            if failure.is_some_and(|it| !it.went_back) {
+                seat.wish.restart_asked = seat.runs();
+            }
         }
     }
 

@@ -248,14 +248,6 @@ fn restart(record: &mut Record, plan: PlanName, pods: &[PodIndex]) {
             .overrides
             .forced
             .remove(&ForcedStep { plan, pod: *pod });
-        if let Some(seat) = record.seats.get_mut(*pod) {
-            changes::of(plan).repeat(seat);
-        }
-        // An old member is not restarted. But its failure would keep the options from its successor.
-        if plan == PlanName::Update
-            && let Some(old) = record.seats.get_mut(pod.leaving())
-        {
-            old.wish.kept_back = None;
-        }
+        changes::of(plan).repeat(&mut record.seats, *pod);
     }
 }

@@ -112,10 +112,9 @@ pub(crate) fn failed<'r>(
     record: &'r Record,
 ) -> Option<(PodIndex, &'r str)> {
     let seats = record.seats.iter();
-    let is_forced = |index| record.overrides.is_forced(PlanName::Update, index);
     seats
-        .filter(|(index, _)| !is_forced(*index))
-        .find_map(|(index, pod)| Some((index, kept_back(model, pod)?.why.as_str())))
+        .filter(|(_, seat)| !record.overrides.is_forced(PlanName::Update, seat.pod))
+        .find_map(|(index, seat)| Some((index, kept_back(model, seat)?.why.as_str())))
 }
 
 /// Whether a voter has this etcd already.

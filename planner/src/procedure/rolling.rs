@@ -127,7 +127,7 @@ fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: PodIndex) {
 /// missing approval.
 fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
     let overrides = &draft.record.overrides;
-    if let Some(found) = overrides.interruption_over(due.plan, due.pod) {
+    if let Some(found) = overrides.interruption_over(due.plan, due.pod.successor()) {
         return Some(found.into());
     }
     // An operator works in the pod's container.

@@ -239,7 +239,7 @@ fn an_update_that_fails() {
 
 /// As long as the failure counts, its successor would not get the wanted options.
 #[test]
-fn an_update_is_tried_again_though_it_failed_on_a_member_that_leaves() {
+fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
     let mut model = changed(service(Parallel, 3), Serial);
     let asked = Replace {
         since: NOW,
@@ -261,14 +261,14 @@ fn an_update_is_tried_again_though_it_failed_on_a_member_that_leaves() {
     };
     assert!(has_failed(&model));
 
-    let command = PlanCommand {
-        verb: PlanVerb::Restart,
-        part: PlanPart::plan(PlanName::Update),
-        by: "alice".into(),
-    };
-    plan_commands::judge(&model, &command).unwrap();
-    model.apply(Event::PlanCommand(command), NOW);
-    assert!(!has_failed(&model));
+    for verb in [PlanVerb::Restart, PlanVerb::ForceComplete] {
+        let mut model = model.clone();
+        let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());
+        let command = PlanCommand { verb, part, by };
+        plan_commands::judge(&model, &command).unwrap();
+        model.apply(Event::PlanCommand(command), NOW);
+        assert!(!has_failed(&model), "{verb:?}");
+    }
 }
 
 #[test]
