@@ -98,7 +98,6 @@ fn give_up(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     let cause = std::mem::take(&mut seat.duty)
         .request()
         .map(|replace| replace.cause);
-    seat.wish.updating = None;
     if cause == Some(ReplaceCause::Drain) && can_stop {
         agents::stop(seat, "`agent drain`", now);
     } else {

@@ -175,7 +175,7 @@ fn is_misplaced(model: &Model, seat: &Seat) -> bool {
 fn begin_move(draft: &mut Draft<'_>, index: PodIndex, how: HowToReplace) {
     let now = draft.now();
     let seat = draft.seat_mut(index);
-    seat.begin_update(now, seat.wish.recipe.clone(), None);
+    seat.begin_update(now, seat.wish.recipe.clone(), None).moves = true;
     replace::ask(draft, index, how, ReplaceCause::Update);
 }
 
@@ -193,8 +193,27 @@ fn cancel_unneeded_moves(draft: &mut Draft<'_>) {
         if is_for_update && suits && replace::judge_cancel(draft.model, successor).is_ok()
         {
             replace::cancel(&mut draft.record, successor);
-            draft.seat_mut(index).wish.updating = None;
         }
+    }
+}
+
+/// Ends an update whose member goes on as it was.
+fn end_if_taken_back(draft: &mut Draft<'_>, index: PodIndex) {
+    let seat = draft.seat(index);
+    let (Some(updating), Some(launch)) = (&seat.wish.updating, &seat.launch) else {
+        return;
+    };
+    if launch.generation > updating.generation || seat.duty.request().is_some() {
+        return;
+    }
+    if updating.moves && seat.votes() {
+        // The replacement was cancelled or given up.
+        draft.seat_mut(index).wish.updating = None;
+    } else if seat.runs() && !seat.is_told_to_stop() {
+        // The other members lost quorum without this one. It is updated later.
+        amounts::set_resize(draft, index, None);
+        let wish = &mut draft.seat_mut(index).wish;
+        wish.recipe = wish.updating.take().and_then(|it| it.from);
     }
 }
 
@@ -202,34 +221,32 @@ fn cancel_unneeded_moves(draft: &mut Draft<'_>) {
 pub(crate) fn watch(draft: &mut Draft<'_>) {
     cancel_unneeded_moves(draft);
     let limit = Duration::from_millis(draft.model.target.update_timeout_ms);
-    let is_formed = draft.record.cluster.is_formed();
+    let (now, is_formed) = (draft.now(), draft.record.cluster.is_formed());
     for index in draft.seat_names() {
-        let seat = draft.seat(index);
-        let Some(updating) = seat.wish.updating.clone() else {
-            continue;
-        };
-        let goes_on = seat.running().is_some_and(|launch| {
-            launch.generation <= updating.generation && launch.stop_asked.is_none()
-        });
-        if goes_on && seat.duty.request().is_none() {
-            // The stop was taken back, since the other members lost quorum without this
-            // one. It is updated later.
-            amounts::set_resize(draft, index, None);
-            let seat = draft.seat_mut(index);
-            (seat.wish.recipe, seat.wish.updating) = (updating.from, None);
-            continue;
-        }
+        end_if_taken_back(draft, index);
+        let seat = draft.seat_mut(index);
         if !is_formed && !rolling::is_stopping(seat) {
             // Founders become healthy only together.
-            draft.seat_mut(index).wish.updating = None;
+            seat.wish.updating = None;
+        }
+        let votes = seat.votes();
+        let Some(updating) = &mut seat.wish.updating else {
+            continue;
+        };
+        let is_to_move = updating.moves && seat.duty.request().is_some();
+        // Finding a place and copying the database do not count towards the limit. Coarse
+        // steps spare the store.
+        if (is_to_move || !votes) && now.since(updating.since) > limit / 10 {
+            updating.since = now;
         }
         // A member that does not vote yet has no recipe to return to.
-        if !is_formed || !draft.seat(index).votes() {
+        if !is_formed || !votes {
             continue;
         }
-        let launch = draft.seat(index).launch.as_ref();
+        let updating = updating.clone();
+        let launch = seat.launch.as_ref();
         let is_new = launch.is_some_and(|it| it.generation > updating.generation);
-        if is_new && member_list::is_settled(draft, index) {
+        if is_new && !is_to_move && member_list::is_settled(draft, index) {
             draft.seat_mut(index).wish.updating = None;
             continue;
         }

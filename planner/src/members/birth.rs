@@ -318,7 +318,6 @@ pub(crate) fn clear_failed_birth(draft: &mut Draft<'_>) {
         }
         seat.membership = Membership::Absent;
         seat.launch = None;
-        seat.wish.restart_asked = false;
         seat.generation = seat.generation.next();
     }
     draft.record.cluster = Cluster::Unborn;

@@ -32,8 +32,8 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             continue;
         };
         match end.kind {
-            EndKind::Asked => seat.wish.restart_asked = false,
-            EndKind::Failed
+            EndKind::Asked
+            | EndKind::Failed
             | EndKind::Gone
             | EndKind::TooLittleMemory { .. }
             | EndKind::DataBehind

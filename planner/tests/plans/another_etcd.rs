@@ -292,6 +292,7 @@ fn going_back_takes_a_program() {
             generation: etcd_launch::PodGeneration::default(),
             from,
             needs: None,
+            moves: false,
         });
         let turn = turn_at(NOW);
         says(&mut model, PodIndex(1), |answer| answer.leader = None);

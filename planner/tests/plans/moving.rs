@@ -3,7 +3,7 @@
 
 use etcd_planner::changes::replace;
 use etcd_planner::offer::{Bundle, Offer, OfferId};
-use etcd_planner::record::{HowToReplace, NewPlace, Updating};
+use etcd_planner::record::{Exchange, HowToReplace, NewPlace, Updating};
 use etcd_planner::target::Recipe;
 
 use super::resizing::{Run, bundle, more_memory, whole};
@@ -212,11 +212,71 @@ fn a_member_that_fails_does_not_wait_for_a_move() {
     assert!(run.model.target.is_recipe_of(&record.seats[PodIndex(1)]));
 }
 
+/// The member runs with the recipe of an update that was not through when the move began.
+#[test]
+fn a_move_that_is_cancelled_leaves_the_recipe_as_it_is() {
+    let mut run = Run::new(|_| {});
+    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
+    let seat = run.model.record.seats.get_mut(pod).unwrap();
+    let mut earlier = seat.wish.recipe.clone();
+    earlier.as_mut().unwrap().stop_grace_ms += 1;
+    seat.wish.updating = Some(Updating {
+        moves: true,
+        ..updating(earlier)
+    });
+    run.model.apply(Event::ReplaceCanceled { pod }, run.now);
+    let record = plan(&run.model, &turn_at(run.now)).record;
+    let seat = &record.seats[pod];
+    assert_eq!(seat.wish.updating, None);
+    assert!(run.model.target.is_recipe_of(seat));
+}
+
+/// Finding a place and copying a large database may take longer than an update may.
+#[test]
+fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
+    let mut run = Run::new(|_| {});
+    let pod = PodIndex(1);
+    let seat = run.model.record.seats.get_mut(pod).unwrap();
+    seat.wish.updating = Some(updating(seat.wish.recipe.clone()));
+    seat.generation = seat.generation.next();
+    seat.launch.as_mut().unwrap().generation = seat.generation;
+    seat.membership = Membership::Learner(seat.membership.enrolled().unwrap().clone());
+    run.model.see(pod, |seen| seen.probe = None);
+    // The others tell of its vote before it answers itself.
+    let mut has_failed_after = |seconds, is_learner| {
+        run.wait(seconds);
+        for probe in run.model.observed.probes_mut() {
+            probe.answer.as_mut().unwrap().members[1].is_learner = is_learner;
+        }
+        run.model.record = plan(&run.model, &turn_at(run.now)).record;
+        let seat = &run.model.record.seats[pod];
+        assert_eq!(matches!(seat.membership, Membership::Voter(_)), !is_learner);
+        seat.wish.kept_back.is_some()
+    };
+    assert!(!has_failed_after(700, true));
+    assert!(!has_failed_after(500, false));
+    assert!(has_failed_after(200, false));
+}
+
+/// The old member stays if the replacement is cancelled.
+#[test]
+fn a_restart_is_not_forgotten_when_a_successor_comes() {
+    let mut run = Run::new(|_| {});
+    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
+    let seat = run.model.record.seats.get_mut(pod).unwrap();
+    seat.duty.choose(Exchange::JoinFirst);
+    run.model.apply(Event::RestartAsked { pod }, run.now);
+    assert!(run.model.record.seats[pod.leaving()].wish.restart_asked);
+}
+
 fn updating(from: Option<Recipe>) -> Updating {
     Updating {
         since: NOW,
         generation: etcd_launch::PodGeneration::default(),
         from,
         needs: None,
+        moves: false,
     }
 }

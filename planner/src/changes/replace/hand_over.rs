@@ -33,14 +33,13 @@ fn begin(model: &mut Model, pod: PodIndex, asked: Replace) {
         return;
     };
     old.duty = Duty::HandOver(asked, model.clock);
-    old.wish.restart_asked = false;
-    let mut new = Seat {
+    let new = Seat {
+        wish: old.wish.pass_on(),
         generation: old.generation.next(),
         // A pod that was deployed once belongs to the plan `recovery`, not to `deploy`.
         deployed: old.deployed,
         ..Seat::default()
     };
-    new.wish.updating = old.wish.updating.take();
     model.record.seats.insert(pod, new);
 }
 
@@ -82,9 +81,8 @@ fn go_back(model: &mut Model, pod: PodIndex) {
     }
     if let Duty::HandOver(asked, _) = std::mem::take(&mut old.duty) {
         old.duty = Duty::Replace(asked);
-        old.wish.updating = new.wish.updating;
     }
-    old.wish.paused = old.wish.paused.or(new.wish.paused);
+    old.wish.take_back(new.wish, old.is_to_be_replaced());
     // etcd must never reuse the member ids of the successor.
     old.superseded.extend(new.superseded);
     seats.insert(pod, old);

@@ -5,7 +5,7 @@ use etcd_launch::PodIndex;
 use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::Model;
-use crate::model::record::{Duty, HowToReplace, NewPlace, Record, ReplaceCause, Seat};
+use crate::model::record::{Duty, HowToReplace, NewPlace, Record, Seat};
 use crate::model::target::Network;
 use crate::places::placing;
 use crate::words::WouldLoseQuorum;
@@ -146,10 +146,6 @@ pub(crate) fn cancel(record: &mut Record, index: PodIndex) {
         old.duty = Duty::Stay(asked);
     }
     if let Some(seat) = record.seats.get_mut(index) {
-        let cause = seat.duty.request().map(|replace| replace.cause);
-        if cause == Some(ReplaceCause::Update) {
-            seat.wish.updating = None;
-        }
         seat.duty.serve();
     }
 }

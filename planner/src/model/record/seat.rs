@@ -120,17 +120,18 @@ impl Seat {
         since: Timestamp,
         from: Option<Recipe>,
         needs: Option<Needs>,
-    ) {
+    ) -> &mut Updating {
         let (from, needs) = match self.wish.updating.take() {
             Some(last) => (last.from, last.needs.or(needs)),
             None => (from, needs),
         };
-        self.wish.updating = Some(Updating {
+        self.wish.updating.insert(Updating {
             since,
             generation: self.generation,
             from,
             needs,
-        });
+            moves: false,
+        })
     }
 
     /// How the newest launch has ended. `None` while it runs.

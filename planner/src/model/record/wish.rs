@@ -23,10 +23,28 @@ pub struct Wish {
     pub kept_back: Option<KeptBack>,
 }
 
+impl Wish {
+    /// The wish of a second seat. An update is meant for the pod, so it goes on there.
+    pub(crate) fn pass_on(&mut self) -> Wish {
+        Wish {
+            updating: self.updating.take(),
+            ..Wish::default()
+        }
+    }
+
+    /// The second seat is given up. Its pause stays with the pod, and so does its update if
+    /// another seat will follow.
+    pub(crate) fn take_back(&mut self, second: Wish, another_follows: bool) {
+        let updating = second.updating.filter(|_| another_follows);
+        self.updating = self.updating.take().or(updating);
+        self.paused = self.paused.take().or(second.paused);
+    }
+}
+
 /// An update of one pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Updating {
-    /// Since when the new recipe applies.
+    /// When its time limit began.
     pub since: Timestamp,
     /// The pod's generation at that time. Later launches use the new recipe.
     pub generation: PodGeneration,
@@ -35,6 +53,9 @@ pub struct Updating {
     /// The amounts of resources before, if they change in place.
     #[serde(default)]
     pub needs: Option<Needs>,
+    /// Whether it waits for a new member at another place. The old one keeps its recipe.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moves: bool,
 }
 
 /// A target that failed on a pod and is not tried there again.
