@@ -3,7 +3,9 @@
 
 use etcd_planner::changes::replace;
 use etcd_planner::offer::{Bundle, Offer, OfferId};
-use etcd_planner::record::{Exchange, HowToReplace, NewPlace, Updating};
+use etcd_planner::record::{
+    Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
+};
 use etcd_planner::target::Recipe;
 
 use super::resizing::{Run, bundle, more_memory, whole};
@@ -180,6 +182,32 @@ fn a_request_outlasts_a_port_that_is_taken() {
     }
     offers_elsewhere(&mut run, 3, "a", free);
     run.turn(1, JOINS_FIRST);
+}
+
+/// An earlier update has reserved the memory that the new member needs on the same agent.
+#[test]
+fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
+    let mut run = Run::new(|target| {
+        more_memory(target);
+        target.user = "etcd".into();
+    });
+    let agents = (0..3).map(super::lost_hosts::facts).collect();
+    run.model.apply(Event::Agents(agents), run.now);
+    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
+    let seat = run.model.record.seats.get_mut(pod).unwrap();
+    seat.placement.as_mut().unwrap().resize = Some(Resize {
+        to: run.model.target.needs,
+        stage: ResizeStage::Reserved,
+        missing_since: None,
+    });
+    run.wait(1);
+    let disk = run.model.target.needs.total_disk();
+    let free = Bundle { disk, ..bundle(0) };
+    run.offers(1, free, bundle(512), false);
+    let decision = plan(&run.model, &turn_at(run.now));
+    let way = decision.record.seats[pod].duty.way();
+    assert_eq!(way, Some(Exchange::LeaveFirst), "{:?}", decision.waiting);
 }
 
 /// Its last update has not become healthy, so a rollback goes to the recipe before that.

@@ -9,6 +9,7 @@ use crate::model::Model;
 use crate::model::offer::{AgentId, Offer};
 use crate::model::record::{Placement, Record};
 use crate::model::refusal::OfferRefusal;
+use crate::places::amounts;
 use crate::places::constraints;
 use crate::places::constraints::Spot;
 use crate::turn::draft::Draft;
@@ -72,6 +73,12 @@ pub(crate) fn could_stay(
     for offer in offers.filter(|offer| offer.agent_id == own.agent_id) {
         let mut offer = offer.clone();
         offer.free = offer.free.with(&own.amounts());
+        // An earlier update may have reserved more for it, such as another port.
+        if let Some(reserved) = offer.reserved.get(&own.reservation_id) {
+            let (seat, has_volume) = (draft.seat(index), !reserved.volumes.is_empty());
+            let more = amounts::extra(seat, &reserved.resources, has_volume);
+            offer.free = offer.free.with(&more);
+        }
         let Some(refusal) = rules.first_refusal(&offer) else {
             return Ok(());
         };
