@@ -105,9 +105,13 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     let changes = draft.effects.iter().any(Effect::changes_members)
         || member_list::is_changing(draft.model);
     let outdated = outdated(draft, index).map(|(it, url)| (it.peer_url.clone(), url));
+    let known = known_to_others(draft, index);
+    let is_stale = outdated.is_some()
+        && known.is_some()
+        && !member_list::last_change_has_shown(draft.model);
     match outdated {
         // The change may be of this very URL.
-        _ if !is_known || has_quorum && changes => {
+        _ if !is_known || has_quorum && changes || !has_quorum && is_stale => {
             let why = Cause::ChangeNotShown;
             draft.wait(index, WaitingReason::MembershipUnsettled { why });
             true
@@ -117,7 +121,7 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
             true
         }
         Some((old_url, _)) => {
-            let url = known_to_others(draft, index).unwrap_or(old_url);
+            let url = known.unwrap_or(old_url);
             if let Some(recipe) = &mut draft.seat_mut(index).wish.recipe {
                 recipe.tls = recipe.tls.at_peer_url(&url);
             }

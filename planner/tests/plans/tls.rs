@@ -162,6 +162,22 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
     }
 }
 
+/// An answer from before the change has the old URL in any case.
+#[test]
+fn without_a_quorum_an_old_answer_does_not_choose_the_scheme() {
+    let zero = PodIndex(0);
+    let mut model = members([Prepared; 3], On);
+    let seat = model.record.seats.get_mut(zero).unwrap();
+    seat.wish.recipe.as_mut().unwrap().tls = Peers;
+    fail(&mut model, 0);
+    fail(&mut model, 2);
+    model.observed.membership_asked = Some(NOW);
+    model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
+    let seat = &decide(&model).record.seats[zero];
+    assert_eq!(seat.wish.recipe.as_ref().unwrap().tls, Peers);
+    assert!(!seat.runs());
+}
+
 #[test]
 fn clients_are_asked_before_they_lose_a_scheme() {
     check(
