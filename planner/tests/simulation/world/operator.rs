@@ -5,7 +5,7 @@ use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{
-    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Seat,
+    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Placement, Seat,
 };
 use etcd_planner::{WaitingReason, versions};
 
@@ -666,7 +666,14 @@ impl World {
             else {
                 continue;
             };
-            let placed = before.placement.is_none() && after.placement.is_some();
+            // An old member that gets its pod back brings its place along.
+            let old = self.stored.seats.get(index.leaving());
+            let is_new = |place: &Placement| {
+                let old = old.and_then(|old| old.placement.as_ref());
+                old.is_none_or(|old| old.reservation_id != place.reservation_id)
+            };
+            let placed = before.placement.is_none()
+                && after.placement.as_ref().is_some_and(is_new);
             let added = before.membership == Membership::Absent
                 && matches!(after.membership, Membership::Adding { .. });
             if placed || added {
