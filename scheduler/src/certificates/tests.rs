@@ -277,7 +277,9 @@ fn ask(
 }
 
 fn has(certificate: &str, part: &[u8]) -> bool {
-    let lines = certificate.lines().take_while(|line| !line.contains("END"));
+    let lines = certificate
+        .lines()
+        .take_while(|line| !line.starts_with("-----END"));
     let lines = lines.filter(|line| !line.starts_with('-'));
     let issued = BASE64.decode(lines.collect::<String>()).unwrap();
     issued.windows(part.len()).any(|found| found == part)
