@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use futures_util::TryStreamExt;
 use object_store::buffered::BufWriter;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use sha2::{Digest, Sha256};
 use tokio::io::AsyncWriteExt;
 
 use crate::archive::Packer;
@@ -33,7 +33,7 @@ pub struct Writing {
     archive: BufWriter,
     packer: Packer,
     encrypting: Option<Encrypting>,
-    sum: Sha256,
+    sum: Context,
     /// The size of the archive, and what the store has of it. Encryption adds to it.
     written: u64,
     stored: u64,
@@ -56,7 +56,7 @@ impl Writing {
             archive: archive.with_max_concurrency(PARTS_AT_ONCE),
             packer,
             encrypting,
-            sum: Sha256::new(),
+            sum: Context::new(&SHA256),
             written: 0,
             stored: 0,
         }
@@ -110,7 +110,7 @@ impl Writing {
         let manifest = Manifest {
             is_encrypted,
             archive_bytes: self.written,
-            archive_sha256: hex::encode(self.sum.clone().finalize()),
+            archive_sha256: hex::encode(self.sum.clone().finish()),
             ..manifest
         };
         let put = put_manifest(&*self.store, &self.folder, &manifest).await;

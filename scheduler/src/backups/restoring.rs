@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use etcd_admin::MemberClient;
 use etcd_admin::pages::{Contents, Pages};
 use etcd_admin::snapshot::SnapshotSum;
@@ -17,7 +18,6 @@ use etcd_planner::alarms::megabytes;
 use etcd_planner::programs::{EtcdVersion, Programs};
 use etcd_planner::record::RestoreSource;
 use futures_util::TryStreamExt;
-use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -205,7 +205,7 @@ async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, N
         why => why.into(),
     };
     let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
-    let (mut archive, mut snapshot) = (Sha256::new(), SnapshotSum::default());
+    let (mut archive, mut snapshot) = (Context::new(&SHA256), SnapshotSum::default());
     let (mut unpacker, mut pages) = (Unpacker::for_agents(), Pages::default());
     loop {
         let piece = pieces.try_next().await.map_err(not_read)?;
@@ -221,7 +221,7 @@ async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, N
             None => break,
         }
     }
-    if hex::encode(archive.finalize()) != manifest.archive_sha256 {
+    if hex::encode(archive.finish()) != manifest.archive_sha256 {
         return Err(damaged("the archive has another checksum".to_owned()));
     }
     snapshot.finish().map_err(damaged)?;

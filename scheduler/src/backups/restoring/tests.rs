@@ -7,6 +7,7 @@ use etcd_planner::record::Membership;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
+use sha2::{Digest, Sha256};
 
 use super::super::Upload;
 use super::*;
