@@ -15,11 +15,12 @@ use std::collections::BTreeMap;
 
 use etcd_launch::PodIndex;
 
-use crate::changes;
+use crate::changes::{self, decommission};
 use crate::model::Model;
+use crate::model::offer::ReservationId;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{AbandonedPlacement, Fate, Record};
+use crate::model::record::{Fate, Record};
 use crate::model::time::Timestamp;
 use crate::view::plans;
 use crate::view::plans::{PhaseView, PlanView, Status, StepView};
@@ -58,7 +59,7 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
         PlanVerb::Continue => {
             !held_below(record, part).is_empty()
                 || awaits_approval(model, part)
-                || record.abandoned.iter().any(|place| is_kept(place, part))
+                || !kept(record, part).is_empty()
         }
         PlanVerb::Restart => {
             is_interrupted || steps.iter().any(|step| !is_to_be_done(record, step))
@@ -197,10 +198,12 @@ fn awaits_approval(model: &Model, part: &PlanPart) -> bool {
     part.step.is_none() && awaited.is_some()
 }
 
-/// Whether an old place waits for an operator to continue this part of a plan.
-fn is_kept(place: &AbandonedPlacement, part: &PlanPart) -> bool {
-    place.fate == Fate::KeepForOperator
-        && part.contains(PlanName::Decommission, place.pod)
+/// The old places that wait for an operator to continue this part of a plan.
+fn kept(record: &Record, part: &PlanPart) -> Vec<ReservationId> {
+    decommission::kept(record)
+        .filter(|place| part.contains(PlanName::Decommission, place.pod))
+        .map(|place| place.placement.reservation_id.clone())
+        .collect()
 }
 
 /// Ends the widest interruption of this part. Returns whether there was one.
@@ -218,8 +221,9 @@ fn go_on(model: &mut Model, part: &PlanPart) {
     if resume(&mut model.record, part) {
         return;
     }
+    let kept = kept(&model.record, part);
     for place in &mut model.record.abandoned {
-        if is_kept(place, part) {
+        if kept.contains(&place.placement.reservation_id) {
             place.fate = Fate::GiveBack;
         }
     }

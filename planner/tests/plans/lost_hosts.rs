@@ -376,3 +376,26 @@ fn a_forced_step_ends_with_its_pod() {
     let pods: Vec<PodIndex> = forced.iter().map(|step| step.pod).collect();
     assert_eq!(pods, [TWO]);
 }
+
+/// It may be the volume of a voter, since a pod had more volumes than seats.
+#[test]
+fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
+    for (cluster_id, expected) in [(0, Fate::KeepForOperator), (1, Fate::GiveBack)] {
+        let mut model = service(Parallel, 3);
+        if let Cluster::Formed(incarnation) = &mut model.record.cluster {
+            incarnation.cluster_id = ClusterId(cluster_id);
+        }
+        let (place, fate) = (pod(7).placement.unwrap(), Fate::KeepForOperator);
+        let place = AbandonedPlacement::new(PodIndex(1), place, NOW, "left over", fate);
+        model.record.abandoned.push(place);
+        let command = PlanCommand {
+            verb: PlanVerb::Continue,
+            part: PlanPart::plan(PlanName::Decommission),
+            by: "alice".into(),
+        };
+        let is_taken = plan_commands::judge(&model, &command).is_ok();
+        assert_eq!(is_taken, expected == Fate::GiveBack);
+        model.apply(Event::PlanCommand(command), NOW);
+        assert_eq!(model.record.abandoned[0].fate, expected);
+    }
+}

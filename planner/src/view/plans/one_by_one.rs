@@ -13,7 +13,7 @@ use crate::health::quorum;
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::record::{Fate, Seat};
+use crate::model::record::Seat;
 use crate::procedure::rolling;
 use crate::words::WaitingReason;
 
@@ -131,11 +131,7 @@ pub(super) fn decommissioning(
         };
         (pod, status, waiting.get(&pod).cloned())
     });
-    let kept = record
-        .abandoned
-        .iter()
-        .filter(|place| place.fate == Fate::KeepForOperator);
-    let kept = kept.map(|place| {
+    let kept = decommission::kept(record).map(|place| {
         let hostname = place.placement.hostname.clone();
         let reason = waits!(
             volume_kept,
