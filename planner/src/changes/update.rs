@@ -197,7 +197,7 @@ fn cancel_unneeded_moves(draft: &mut Draft<'_>) {
     }
 }
 
-/// Ends an update whose member goes on as it was.
+/// Ends an update if the stop or the move of its member was cancelled.
 fn end_if_taken_back(draft: &mut Draft<'_>, index: PodIndex) {
     let seat = draft.seat(index);
     let (Some(updating), Some(launch)) = (&seat.wish.updating, &seat.launch) else {

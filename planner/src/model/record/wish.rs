@@ -24,7 +24,7 @@ pub struct Wish {
 }
 
 impl Wish {
-    /// The wish of a second seat. An update is meant for the pod, so it goes on there.
+    /// The wish of a second seat. That seat takes over an unfinished update.
     pub(crate) fn pass_on(&mut self) -> Wish {
         Wish {
             updating: self.updating.take(),
