@@ -14,3 +14,4 @@ pub(crate) mod reached;
 pub(crate) mod recipe;
 pub(crate) mod reconciling;
 pub(crate) mod removal;
+mod third_volumes;

@@ -20,8 +20,8 @@ use etcd_launch::{
 };
 
 use crate::health::quorum;
-use crate::members::newest_data;
 use crate::members::peer_url::is_same_address;
+use crate::members::{newest_data, third_volumes};
 use crate::model::Model;
 use crate::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use crate::model::observed::{MemberAnswer, MemberSeen};
@@ -166,28 +166,21 @@ fn start_again(
         incarnation.token = token(answer.cluster_id);
     }
     for place in &found.places {
-        let (address, port) = (&place.placement.address, place.placement.needs.peer_port);
-        let member = MemberSeen {
-            member_id,
-            name: place.pod.task_name(),
-            peer_urls: vec![format!("{}://{address}:{port}", target.tls.peer_scheme())],
-            is_learner: false,
-        };
         let task = task_in(found, place);
-        let mut seat = seat(&member, Some(place.clone()), task, (target_id, target), now);
+        let mut seat = unknown_seat(place.clone(), task, (target_id, target), now);
         // An etcd that has answered may serve clients. One that starts may found a new cluster.
         seat.wish.paused = newest_data::pause(now)
             .filter(|_| task.is_none_or(|task| !task.has_answered));
-        // A member that was being replaced has a successor. More volumes wait for what a quorum says.
+        // A member that was being replaced has a successor.
         if record.seats.has(place.pod) {
             seat.duty = Duty::handing_over(now);
         }
         match record.seats.has(place.pod.leaving()) {
             false => drop(record.seats.insert(place.pod, seat)),
-            true => record.abandoned.push(AbandonedPlacement {
-                fate: Fate::KeepForOperator,
-                ..left_over(place.clone(), now)
-            }),
+            true => {
+                let third = third_volumes::without_seat(place.clone(), now);
+                record.abandoned.push(third);
+            }
         }
     }
     let wanted = (0..target.members).map(PodIndex);
@@ -212,6 +205,23 @@ fn start_again(
         record.seats.insert(index, pod);
     }
     Ok(record)
+}
+
+/// The seat of whichever member the volume names.
+pub(super) fn unknown_seat(
+    place: PlaceFound,
+    task: Option<&TaskFound>,
+    (target_id, target): (&TargetId, &Target),
+    now: Timestamp,
+) -> Seat {
+    let (address, port) = (&place.placement.address, place.placement.needs.peer_port);
+    let member = MemberSeen {
+        member_id: UNKNOWN.1,
+        name: place.pod.task_name(),
+        peer_urls: vec![format!("{}://{address}:{port}", target.tls.peer_scheme())],
+        is_learner: false,
+    };
+    seat(&member, Some(place), task, (target_id, target), now)
 }
 
 /// A member that can never start again.
@@ -248,9 +258,10 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         .abandoned
         .iter()
         .map(|it| (it.pod, it.placement.clone()));
-    let places = places
-        .chain(left)
-        .map(|(pod, placement)| PlaceFound { pod, placement });
+    let places = places.chain(left).map(|(pod, mut placement)| {
+        placement.notes.holds = None;
+        PlaceFound { pod, placement }
+    });
     let mut learned = old.clone();
     learned.cluster = formed(answer.cluster_id, now);
     seat_members(
@@ -421,7 +432,7 @@ fn enter(record: &mut Record, index: PodIndex, mut members: Vec<Seat>, now: Time
 }
 
 /// A place without a member. It may be kept for a pod that has none.
-fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
+pub(super) fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
     let why = cause!("found without a member").to_string();
     AbandonedPlacement {
         superseded: BTreeSet::from([SupersededIdentity::ANY]),

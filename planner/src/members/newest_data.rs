@@ -11,8 +11,9 @@ use etcd_launch::{ClusterId, Phase, PodIndex};
 
 use crate::floor::stopping;
 use crate::health::quorum;
+use crate::members::third_volumes;
 use crate::model::observed::TaskState;
-use crate::model::record::{Cluster, Paused, Record, Seat, StopCause};
+use crate::model::record::{Cluster, Holds, Paused, Record, Seat, StopCause};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -50,23 +51,18 @@ pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
     })
 }
 
-/// What an executor tells of a volume.
-#[derive(Clone, Copy)]
-struct Found {
-    cluster_id: ClusterId,
-    started_ms: u64,
-    members: Option<usize>,
+/// Volumes without data are not waited for, and neither are hosts that are gone for good.
+pub(super) fn may_have_data(seat: &Seat) -> bool {
+    seat.membership.enrolled().is_some() && !seat.notes().host_gone
 }
 
 /// Lets the members of the newest cluster start.
 pub(crate) fn choose(draft: &mut Draft<'_>) {
+    let making_way = third_volumes::take_turns(draft, chosen_before(&draft.record));
     let pods = draft.seat_names().into_iter();
     let pods = pods.filter(|index| is_compared(draft.seat(*index)));
-    // Volumes without data are not waited for, and neither are hosts that are gone for good.
-    let (compared, empty): (Vec<PodIndex>, Vec<PodIndex>) = pods.partition(|index| {
-        let seat = draft.seat(*index);
-        seat.membership.enrolled().is_some() && !seat.notes().host_gone
-    });
+    let (compared, empty): (Vec<PodIndex>, Vec<PodIndex>) =
+        pods.partition(|index| may_have_data(draft.seat(*index)));
     let unknown = draft.record.is_cluster_unknown();
     let Some(since) = draft.record.adopted.filter(|_| unknown) else {
         for index in compared.into_iter().chain(empty) {
@@ -74,7 +70,7 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
         }
         return;
     };
-    let told: Vec<(PodIndex, Found)> = compared
+    let told: Vec<(PodIndex, Holds)> = compared
         .iter()
         .filter_map(|index| Some((*index, found(draft, *index)?)))
         .collect();
@@ -83,21 +79,26 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
         Some(cluster_id) => cluster_id,
         None => {
             let wanted = usize::from(draft.model.target.members);
-            let until = since.plus(ALL_WITHIN);
-            let is_enough = told.len() == compared.len()
-                || told.len() + empty.len() >= quorum::majority(wanted)
+            let thirds = || third_volumes::all(&draft.record);
+            let last_turn = thirds().map(|it| it.since).fold(since, Timestamp::max);
+            let until = last_turn.plus(ALL_WITHIN);
+            let of_thirds = thirds().filter_map(|it| it.placement.notes.holds);
+            let all: Vec<Holds> = told.iter().map(|it| it.1).chain(of_thirds).collect();
+            let is_enough = all.len() == compared.len() + thirds().count()
+                || all.len() + empty.len() >= quorum::majority(wanted)
                     && draft.now() >= until;
-            let Some(newest) = newest(&told, wanted) else {
+            let Some(newest) = newest(&all, wanted) else {
                 return;
             };
-            if !is_enough {
+            if !is_enough || !making_way.is_empty() {
                 draft.wake_at(until.max(draft.now().plus(Duration::from_secs(1))));
                 return;
             }
             newest
         }
     };
-    for (index, _) in told.iter().filter(|(_, it)| it.cluster_id == chosen) {
+    let staying = told.iter().filter(|(index, _)| !making_way.contains(index));
+    for (index, _) in staying.filter(|(_, it)| it.cluster_id == chosen) {
         draft.seat_mut(*index).wish.paused = None;
         stopping::stop_now(draft, *index, StopCause::Pause);
     }
@@ -107,10 +108,10 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
 }
 
 /// The newest cluster whose volumes are enough for a quorum. If there is none, the newest one.
-fn newest(told: &[(PodIndex, Found)], usual_members: usize) -> Option<ClusterId> {
-    let all = || told.iter().map(|(_, found)| found);
-    let last_start = |found: &&Found| found.started_ms;
-    let can_serve = |found: &&Found| {
+fn newest(told: &[Holds], usual_members: usize) -> Option<ClusterId> {
+    let all = || told.iter();
+    let last_start = |found: &&Holds| found.started_ms;
+    let can_serve = |found: &&Holds| {
         let own = || all().filter(|it| it.cluster_id == found.cluster_id);
         let members = own().max_by_key(last_start).and_then(|it| it.members);
         // One of an even number was leaving.
@@ -130,7 +131,11 @@ fn chosen_before(record: &Record) -> Option<ClusterId> {
     (id != ClusterId(0)).then_some(id)
 }
 
-fn found(draft: &Draft<'_>, index: PodIndex) -> Option<Found> {
+/// What is on a seat's volume, if an executor has told it.
+pub(super) fn found(draft: &Draft<'_>, index: PodIndex) -> Option<Holds> {
+    if let Some(noted) = draft.seat(index).notes().holds {
+        return Some(noted);
+    }
     let report = draft.model.task(index)?.report.as_ref()?;
     match report.phase {
         Phase::Holds {
@@ -138,7 +143,7 @@ fn found(draft: &Draft<'_>, index: PodIndex) -> Option<Found> {
             started_ms,
             members,
             ..
-        } => Some(Found {
+        } => Some(Holds {
             cluster_id,
             started_ms,
             members,

@@ -41,7 +41,7 @@ pub use maintenance::{
 };
 pub use membership::{Enrolled, Membership};
 pub use placement::{
-    AbandonedPlacement, AvoidedAgent, Fate, PlaceNotes, Placement, PlacementStage,
+    AbandonedPlacement, AvoidedAgent, Fate, Holds, PlaceNotes, Placement, PlacementStage,
     Resize, ResizeStage,
 };
 pub use restore::{Restore, RestoreSource, RestoreStage};

@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use etcd_launch::PodIndex;
+use etcd_launch::{ClusterId, FORMAT, Phase, PodIndex, Report};
 use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use etcd_planner::changes::replace;
-use etcd_planner::observed::{MemberSeen, Probe};
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::observed::{MemberSeen, Probe, TaskState};
 use etcd_planner::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
 use etcd_planner::programs::{EtcdVersion, ExecutorProgram};
-use etcd_planner::record::{HowToReplace, Membership, Record, TargetId};
+use etcd_planner::record::{HowToReplace, Launch, Membership, Record, Seat, TargetId};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 
 use super::lost_hosts::facts;
+use super::resizing::Run;
 use super::{NOW, Parallel, member_id, pod, service, target, turn_at};
 
 /// Three members at rest.
@@ -245,6 +247,97 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
         recipe.tuning, own.tuning,
         "new options are not tried on all members"
     );
+}
+
+/// Lets the executors of paused pods tell what is on the volumes of their agents, for a minute.
+/// Returns the agents whose members may start then.
+fn compare(volumes: &[(u16, u64, u64, usize)]) -> Vec<u16> {
+    let mut run = Run::new(|_| {});
+    let mut found = found();
+    (found.places, found.tasks, found.answers) = Default::default();
+    for (agent, (of_pod, ..)) in (0..).zip(volumes) {
+        add_place(&mut found, *of_pod, agent, false);
+    }
+    run.model.record = adopted(&found, &run.model.target).unwrap();
+    let agent_of = |seat: &Seat| -> u16 {
+        let agent = &seat.placement.as_ref().unwrap().agent_id.0;
+        agent["agent-".len()..].parse().unwrap()
+    };
+    for second in 0..59 {
+        run.wait(1);
+        let seats: Vec<Seat> = run.model.record.seats.values().cloned().collect();
+        for seat in seats.iter().filter(|seat| seat.wish.paused.is_some()) {
+            let (agent, name) = (agent_of(seat), seat.name());
+            let is_stopped = seat.running().is_some_and(|it| it.stop_asked.is_some());
+            if is_stopped {
+                run.ends(name.0);
+            } else if !seat.runs() {
+                let (_, cluster, started_ms, members) = volumes[usize::from(agent)];
+                let phase = Phase::Holds {
+                    cluster_id: ClusterId(cluster),
+                    member_id: member_id(agent),
+                    started_ms,
+                    members: Some(members),
+                };
+                let task_id = TaskId(format!("task-{agent}-{second}"));
+                let launch = pod(agent).launch.map(|launch| Launch {
+                    task_id: task_id.clone(),
+                    generation: seat.generation,
+                    paused: true,
+                    ..launch
+                });
+                run.model.record.seats.get_mut(name).unwrap().launch = launch;
+                let status = TaskStatus {
+                    task_id,
+                    agent_id: None,
+                    verdict: TaskVerdict::Alive(TaskState::Running),
+                    words: "TASK_RUNNING".into(),
+                    report: Some(Report {
+                        format: FORMAT,
+                        pod: name,
+                        generation: seat.generation,
+                        phase,
+                    }),
+                };
+                run.model.apply(Event::TaskStatus(status), run.now);
+            }
+        }
+        let decision = plan(&run.model, &turn_at(run.now));
+        run.model.absorb(decision, run.now);
+    }
+    let record = &run.model.record;
+    assert_eq!(
+        record.seats.names().count() + record.abandoned.len(),
+        volumes.len(),
+        "no volume is forgotten"
+    );
+    let seats = record.seats.values();
+    let starting = seats.filter(|seat| seat.wish.paused.is_none());
+    let agents: BTreeSet<u16> = starting.map(agent_of).collect();
+    agents.into_iter().collect()
+}
+
+/// A volume is its pod, its cluster, when etcd was started there, and how many members there were.
+#[test]
+fn a_pod_with_more_volumes_than_seats_has_all_of_them_compared() {
+    let others = [(1, 1, 10, 3), (2, 1, 10, 3)];
+    let check = |of_pod_0: &[(u16, u64, u64, usize)], expected: &[u16]| {
+        assert_eq!(
+            compare(&[&others, of_pod_0].concat()),
+            expected,
+            "{of_pod_0:?}"
+        );
+    };
+    let (old, older) = ((0, 1, 10, 3), (0, 1, 5, 3));
+    // A backup was restored with one member.
+    let restored = (0, 2, 20, 1);
+    check(&[old, older, restored], &[4]);
+    check(&[restored, old, older], &[2]);
+    check(&[old, older, older, restored], &[5]);
+    // Two earlier members of the pod have been removed.
+    check(&[older, (0, 1, 4, 3), old], &[0, 1, 2, 4]);
+    // Newer clusters have not formed, so the old one gets its seat back.
+    check(&[old, (0, 2, 20, 3), (0, 3, 30, 3)], &[0, 1, 2]);
 }
 
 /// The newer one goes on, since its data may be newer, too.

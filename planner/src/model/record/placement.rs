@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use etcd_launch::{PodIndex, SupersededIdentity};
+use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
 use super::formats::StoredFate;
 use crate::model::offer::{
@@ -77,6 +77,20 @@ pub struct PlaceNotes {
     pub host_gone: bool,
     /// The begin of the planned maintenance for which the member was moved or stopped.
     pub left_for: Option<Timestamp>,
+    /// What is on the volume, noted before it has to give up its seat after the loss of the record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holds: Option<Holds>,
+}
+
+/// What an executor tells of the data on a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holds {
+    /// The cluster.
+    pub cluster_id: ClusterId,
+    /// When etcd was last started with the data, by the clock of the host.
+    pub started_ms: u64,
+    /// How many members the cluster had then, if that is known.
+    pub members: Option<usize>,
 }
 
 /// A change to other amounts of resources for a place.
