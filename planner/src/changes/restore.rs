@@ -16,7 +16,7 @@
 mod judging;
 
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
-use judging::{nobody_is_served, who_serves, why_unreachable};
+use judging::{may_bring_quorum_back, nobody_is_served, who_serves, why_unreachable};
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -438,6 +438,13 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         .or_else(|| why_not_lost(draft.model, &restore));
     if let Some(why) = why.filter(|_| is_formed) {
         restore.stage = RestoreStage::Failed { why };
+    } else if let Some(pod) = may_bring_quorum_back(draft, &restore) {
+        draft.service_waiting = Some(waits!(
+            quorum_may_return,
+            "{pod} has just been started, and may bring the quorum back. The present \
+             data is not saved, so the restore waits some seconds"
+        ));
+        draft.wake_in(Duration::from_secs(1));
     } else {
         if is_formed && !restore.deletes_old {
             restore.before = data_from_before(draft);

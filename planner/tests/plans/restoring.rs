@@ -1,5 +1,7 @@
 //! Back to a backup, or to the data of the last member.
 
+use std::time::Duration;
+
 use etcd_launch::{
     ClusterId, FORMAT, LogPosition, Phase, PodGeneration, Report, RoomReport,
     SupersededIdentity,
@@ -164,6 +166,47 @@ fn prepared(since: Timestamp) -> Event {
         },
         is_saved: true,
     }
+}
+
+/// etcd-0 is down, etcd-1 has no quorum, and etcd-2 is launched again while the backup is checked.
+#[test]
+fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
+    let after = |launched: u64, seconds: u64, has_quorum: bool| {
+        let mut run = Run::new(|_| {});
+        run.model.apply(asked("latest"), NOW);
+        let mut unsaved = prepared(NOW);
+        if let Event::RestorePrepared { is_saved, .. } = &mut unsaved {
+            *is_saved = false;
+        }
+        run.model.apply(unsaved, NOW);
+        (0..3).for_each(|pod| run.runs(pod));
+        run.ends(0);
+        let asked = run.now;
+        run.model.record.restore.as_mut().unwrap().since = asked;
+        let two = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
+        two.launch.as_mut().unwrap().issued = asked.plus(Duration::from_secs(launched));
+        run.wait(seconds);
+        for probe in run.model.observed.probes_mut() {
+            probe.answer.as_mut().unwrap().linearizable = has_quorum;
+        }
+        let decision = plan(&run.model, &turn_at(run.now));
+        match (
+            decision.record.cluster,
+            decision.record.restore.unwrap().stage,
+        ) {
+            (Cluster::Formed(_), RestoreStage::Failed { .. }) => "ends",
+            (Cluster::Formed(_), _) => decision.service_waiting.unwrap().code(),
+            _ => "goes on",
+        }
+    };
+    assert_eq!(after(0, 9, false), "quorum_may_return");
+    assert_eq!(after(0, 9, true), "ends");
+    assert_eq!(after(0, 10, false), "goes on");
+    assert_eq!(
+        after(29, 30, false),
+        "goes on",
+        "launches may fail for ever"
+    );
 }
 
 #[test]

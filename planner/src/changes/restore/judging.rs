@@ -4,15 +4,20 @@ use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex};
 
+use crate::floor::stopping;
 use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
-use crate::model::record::{Cluster, RestoreStage, Seat};
+use crate::model::record::{Cluster, Restore, RestoreStage, Seat};
+use crate::turn::draft::Draft;
 
 use super::has_formed;
 
 /// Members that restore a backup form a cluster within seconds.
 const USUAL_START: Duration = Duration::from_secs(60);
+
+/// After a launch, members have usually elected a leader within this time, if they can.
+const ELECTS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why data is not restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -111,6 +116,33 @@ pub(super) fn who_serves(model: &Model) -> Option<String> {
         .filter(|voter| matches!(serving::of_member(model, *voter), Serving::Seen(_)));
     let names: Vec<String> = seen.map(|voter| voter.to_string()).collect();
     (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// A voter that was just launched, and makes a majority with those that run. That the others have seen no
+/// quorum says nothing about the next second.
+pub(super) fn may_bring_quorum_back(
+    draft: &Draft<'_>,
+    restore: &Restore,
+) -> Option<PodIndex> {
+    let (record, now) = (&draft.record, draft.now());
+    // Launches that keep failing must not hold up a restore for ever.
+    let is_late = now.since(restore.since) >= 3 * ELECTS_WITHIN;
+    if restore.is_saved || !record.cluster.is_formed() || is_late {
+        return None;
+    }
+    let mut voters = quorum::voters(record);
+    voters.retain(|voter| record.seats[*voter].votes());
+    let majority = quorum::majority(voters.len());
+    voters.retain(|voter| {
+        !restore.fenced.contains(voter)
+            && !stopping::runs_no_etcd(draft.model, record, *voter)
+    });
+    let is_new = |voter: &&PodIndex| {
+        let launch = record.seats[**voter].running();
+        launch.is_some_and(|it| now.since(it.issued) < ELECTS_WITHIN)
+    };
+    let new = voters.iter().find(is_new).copied();
+    new.filter(|_| voters.len() >= majority)
 }
 
 /// Members that serve clients while the scheduler cannot save their data.
