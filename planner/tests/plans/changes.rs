@@ -237,10 +237,8 @@ fn an_update_that_fails() {
     );
 }
 
-/// As long as the failure counts, its successor would not get the wanted options.
-#[test]
-fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
-    let mut model = changed(service(Parallel, 3), Serial);
+/// Gives etcd-1 a second seat.
+fn hand_over(model: &mut Model) {
     let asked = Replace {
         since: NOW,
         how: HowToReplace::default(),
@@ -248,12 +246,20 @@ fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
     };
     let old = model.record.seats.get_mut(PodIndex(1)).unwrap();
     old.duty = Duty::HandOver(asked, NOW);
+    model.record.seats.insert(PodIndex(1), Seat::default());
+}
+
+/// As long as the failure counts, its successor would not get the wanted options.
+#[test]
+fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
+    let mut model = changed(service(Parallel, 3), Serial);
+    hand_over(&mut model);
+    let old = model.record.seats.get_mut(PodIndex(1).leaving()).unwrap();
     old.wish.kept_back = Some(KeptBack {
         target: model.target_id.clone(),
         why: "3 launches failed in a row".into(),
         went_back: true,
     });
-    model.record.seats.insert(PodIndex(1), Seat::default());
     let has_failed = |model: &Model| {
         let all = plans(model, &BTreeMap::new());
         let update = all.iter().find(|plan| plan.name == "update");
@@ -269,6 +275,23 @@ fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
         model.apply(Event::PlanCommand(command), NOW);
         assert!(!has_failed(&model), "{verb:?}");
     }
+}
+
+/// The new options may be what a failing member needs, so it gets them although it leaves.
+#[test]
+fn a_paused_step_of_an_update_also_holds_the_member_that_leaves() {
+    let mut model = changed(service(Parallel, 3), Serial);
+    fail(&mut model, 1);
+    hand_over(&mut model);
+    let is_updated = |model: &Model| {
+        let record = plan(model, &turn_at(NOW)).record;
+        record.seats[PodIndex(1).leaving()].wish.updating.is_some()
+    };
+    assert!(is_updated(&model));
+    let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());
+    let verb = PlanVerb::Interrupt;
+    model.apply(Event::PlanCommand(PlanCommand { verb, part, by }), NOW);
+    assert!(!is_updated(&model));
 }
 
 #[test]

@@ -388,12 +388,17 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         let (place, fate) = (pod(7).placement.unwrap(), Fate::KeepForOperator);
         let place = AbandonedPlacement::new(PodIndex(1), place, NOW, "left over", fate);
         model.record.abandoned.push(place);
+        let host = Hostname("10.0.0.7".into());
+        let advice = agents::judge_deletion(&model, &host)
+            .unwrap_err()
+            .to_string();
         let command = PlanCommand {
             verb: PlanVerb::Continue,
             part: PlanPart::plan(PlanName::Decommission),
             by: "alice".into(),
         };
         let is_taken = plan_commands::judge(&model, &command).is_ok();
+        assert_eq!(advice.contains("`plan resume"), is_taken, "{advice}");
         assert_eq!(is_taken, expected == Fate::GiveBack);
         model.apply(Event::PlanCommand(command), NOW);
         assert_eq!(model.record.abandoned[0].fate, expected);
