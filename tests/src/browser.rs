@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
@@ -16,7 +16,6 @@ use crate::scheduler::{LOOK_AGAIN, PATIENCE};
 
 /// The name under which WebDriver gives an element.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
-const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
 /// A window of the browser. It ends when it is dropped.
 pub struct Browser {
@@ -53,11 +52,15 @@ impl Browser {
         }
         let mut browser = Browser {
             driver,
-            client: reqwest::Client::builder().timeout(ANSWERS_WITHIN).build()?,
+            client: reqwest::Client::builder().timeout(PATIENCE).build()?,
             session: format!("http://127.0.0.1:{port}/session"),
             _profile: profile,
         };
-        let options = json!({"goog:chromeOptions": {"args": arguments}});
+        let options = json!({
+            "goog:chromeOptions": {"args": arguments},
+            // The driver's own 30 s are too few for a long script beside other clusters.
+            "timeouts": {"script": PATIENCE.as_millis()},
+        });
         let wanted = json!({"capabilities": {"alwaysMatch": options}});
         let session = browser.ask(Method::POST, "", &wanted).await?;
         let id = session["sessionId"].as_str().context("no session")?;

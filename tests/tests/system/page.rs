@@ -166,7 +166,8 @@ async fn heartbeat(service: &Service) -> String {
 async fn is_for_everyone(browser: &Browser, rules: &Path) {
     let rules = std::fs::read_to_string(rules).unwrap();
     browser.run(&rules).await.unwrap();
-    let script = "return axe.run().then((found) => found.violations
+    let script =
+        "return axe.run({resultTypes: ['violations']}).then((found) => found.violations
         .filter((it) => ['serious', 'critical'].includes(it.impact))
         .map((it) => it.id + ': ' + it.nodes.map((node) => node.html).join(' ')))";
     let found = browser.run(script).await.unwrap();
@@ -183,8 +184,12 @@ async fn picture(browser: &Browser, name: &str, scheme: &str, width: u32, height
     std::fs::write(file, browser.picture().await.unwrap()).unwrap();
 }
 
-/// A scheduler that is away must not look as if all was well.
-async fn a_lost_scheduler_is_noticed(browser: &Browser, service: &mut Service) {
+/// A scheduler that is away must not look as if all was well. What it said last can still be read.
+async fn a_lost_scheduler_is_noticed(
+    browser: &Browser,
+    service: &mut Service,
+    rules: &Path,
+) {
     service.kill_scheduler().unwrap();
     let killed = Instant::now();
     browser
@@ -192,6 +197,7 @@ async fn a_lost_scheduler_is_noticed(browser: &Browser, service: &mut Service) {
         .await
         .unwrap();
     assert!(killed.elapsed() < PATIENCE / 4, "{:?}", killed.elapsed());
+    is_for_everyone(browser, rules).await;
     service.start_scheduler(None).unwrap();
     browser.wait_for(HEALTHY).await.unwrap();
     let script = "return document.getElementById('lost').hidden";
@@ -240,7 +246,7 @@ async fn at_the_address_of_the_scheduler() {
     go_back_to_the_previous_options(&browser, &mut service).await;
     back_up(&browser).await;
     picture(&browser, "page", "light", 1180, 1250).await;
-    a_lost_scheduler_is_noticed(&browser, &mut service).await;
+    a_lost_scheduler_is_noticed(&browser, &mut service, &rules).await;
     browser.click("Options").await.unwrap();
     browser.wait_for("Show what would change").await.unwrap();
     is_for_everyone(&browser, &rules).await;
