@@ -22,7 +22,7 @@ use crate::words::WaitingReason;
 const SEARCH: &str = "the search for the newest data";
 
 /// A majority of the volumes is enough after this time. The hosts of the others may be lost.
-const ALL_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const ALL_WITHIN: Duration = Duration::from_secs(60);
 
 /// The pause of a pod whose volume is compared.
 pub(crate) fn pause(since: Timestamp) -> Option<Paused> {
@@ -58,7 +58,7 @@ pub(super) fn may_have_data(seat: &Seat) -> bool {
 
 /// Lets the members of the newest cluster start.
 pub(crate) fn choose(draft: &mut Draft<'_>) {
-    let making_way = third_volumes::take_turns(draft, chosen_before(&draft.record));
+    let making_way = third_volumes::take_turns(draft);
     let pods = draft.seat_names().into_iter();
     let pods = pods.filter(|index| is_compared(draft.seat(*index)));
     let (compared, empty): (Vec<PodIndex>, Vec<PodIndex>) =
@@ -124,7 +124,7 @@ fn newest(told: &[Holds], usual_members: usize) -> Option<ClusterId> {
 }
 
 /// A choice stays, even if volumes of another cluster turn up later.
-fn chosen_before(record: &Record) -> Option<ClusterId> {
+pub(super) fn chosen_before(record: &Record) -> Option<ClusterId> {
     let token = &record.cluster.incarnation()?.token;
     let id = token.0.strip_prefix(super::adoption::TOKEN_PREFIX)?;
     let id: ClusterId = id.parse().ok()?;

@@ -4,7 +4,9 @@
 //! from the others, and only an executor in a seat can read that. In the end, the seats have the two
 //! volumes with the newest data.
 
-use etcd_launch::{ClusterId, PodIndex};
+use std::cmp::Reverse;
+
+use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
 use crate::members::{adoption, newest_data};
@@ -13,20 +15,38 @@ use crate::model::record::{AbandonedPlacement, Fate, Holds, Record, Seat, StopCa
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
-/// How much a volume needs a seat.
+/// How much a volume needs a seat, the weakest claim first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     NoData,
-    Data { is_chosen: bool, started_ms: u64 },
+    Read {
+        is_chosen: bool,
+        started_ms: u64,
+    },
     NotRead,
+    /// The chosen cluster waits no longer for a volume whose host may be lost.
+    Overdue {
+        started_ms: u64,
+    },
 }
 
-impl Claim {
-    fn of(holds: Holds, chosen: Option<ClusterId>) -> Claim {
-        Claim::Data {
-            is_chosen: Some(holds.cluster_id) == chosen,
-            started_ms: holds.started_ms,
-        }
+fn claim(draft: &Draft<'_>, holds: Option<Holds>) -> Claim {
+    let Some(Holds {
+        cluster_id,
+        started_ms,
+        ..
+    }) = holds
+    else {
+        return Claim::NotRead;
+    };
+    let is_chosen = Some(cluster_id) == newest_data::chosen_before(&draft.record);
+    let is_late = |since| draft.now().since(since) >= newest_data::ALL_WITHIN;
+    match is_chosen && draft.record.adopted.is_some_and(is_late) {
+        true => Claim::Overdue { started_ms },
+        false => Claim::Read {
+            is_chosen,
+            started_ms,
+        },
     }
 }
 
@@ -47,51 +67,41 @@ pub(super) fn all(record: &Record) -> impl Iterator<Item = &AbandonedPlacement> 
 
 /// Gives each pod's weakest seat to a volume with a better claim. Returns the seats where that is
 /// under way.
-pub(super) fn take_turns(
-    draft: &mut Draft<'_>,
-    chosen: Option<ClusterId>,
-) -> Vec<PodIndex> {
-    let claim = |third: &AbandonedPlacement| {
-        let holds = third.placement.notes.holds;
-        holds.map_or(Claim::NotRead, |holds| Claim::of(holds, chosen))
-    };
-    let mut thirds: Vec<AbandonedPlacement> = all(&draft.record).cloned().collect();
-    thirds.sort_by_key(|it| (it.pod, std::cmp::Reverse(claim(it))));
-    thirds.dedup_by_key(|it| it.pod);
+pub(super) fn take_turns(draft: &mut Draft<'_>) -> Vec<PodIndex> {
+    let mut thirds: Vec<(Claim, AbandonedPlacement)> = all(&draft.record)
+        .map(|it| (claim(draft, it.placement.notes.holds), it.clone()))
+        .collect();
+    thirds.sort_by_key(|(claim, it)| (it.pod, Reverse(*claim)));
+    thirds.dedup_by_key(|(_, it)| it.pod);
     let mut making_way = Vec::new();
-    for third in thirds {
+    for (claim, third) in thirds {
         let seats = [third.pod.leaving(), third.pod].into_iter();
-        let known = seats.filter_map(|it| Some((claim_of_seat(draft, it, chosen)?, it)));
-        let weakest = known.min().filter(|(own, _)| *own < claim(&third));
-        let Some((_, index)) = weakest else {
+        let known = seats.filter_map(|it| Some((claim_of_seat(draft, it)?, it)));
+        let Some((_, index)) = known.min().filter(|(own, _)| *own < claim) else {
             continue;
         };
         let holds = newest_data::found(draft, index);
         draft.seat_mut(index).note(|place| place.holds = holds);
-        if draft.seat(index).runs() || draft.accept_in_flight(index) {
-            stopping::stop_now(draft, index, StopCause::Pause);
-        } else {
-            trade(draft, index, third);
+        // A task on a lost agent is killed if the agent returns, since no seat has it then.
+        match draft.has_task_to_stop(index) || draft.accept_in_flight(index) {
+            true => stopping::stop_now(draft, index, StopCause::Pause),
+            false => trade(draft, index, third),
         }
         making_way.push(index);
     }
     making_way
 }
 
-/// `None` if the seat cannot be had: its member may start, or its volume is not read yet.
-fn claim_of_seat(
-    draft: &Draft<'_>,
-    index: PodIndex,
-    chosen: Option<ClusterId>,
-) -> Option<Claim> {
+/// `None` if the seat cannot be had, since its etcd may run.
+fn claim_of_seat(draft: &Draft<'_>, index: PodIndex) -> Option<Claim> {
     let seat = draft.record.seats.get(index)?;
-    if !newest_data::is_compared(seat) || seat.runs() && !draft.is_reachable(index) {
+    if !newest_data::is_compared(seat) || seat.running().is_some_and(|it| !it.paused) {
         return None;
     }
-    match newest_data::may_have_data(seat) {
-        true => Some(Claim::of(newest_data::found(draft, index)?, chosen)),
-        false => Some(Claim::NoData),
-    }
+    Some(match newest_data::may_have_data(seat) {
+        true => claim(draft, newest_data::found(draft, index)),
+        false => Claim::NoData,
+    })
 }
 
 fn trade(draft: &mut Draft<'_>, index: PodIndex, third: AbandonedPlacement) {

@@ -249,9 +249,15 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     );
 }
 
-/// Lets the executors of paused pods tell what is on the volumes of their agents, for a minute.
-/// Returns the agents whose members may start then.
-fn compare(volumes: &[(u16, u64, u64, usize)]) -> Vec<u16> {
+/// Its pod, its cluster, when etcd was started there, and how many members there were.
+type Volume = (u16, u64, u64, usize);
+
+/// A volume of etcd-0 whose host does not come back.
+const SILENT: Volume = (0, 0, 0, 0);
+
+/// Lets the executors of paused pods tell what is on the volumes, each on an agent of its own.
+/// Returns the agents whose members may start in the end.
+fn compare(volumes: &[Volume]) -> Vec<u16> {
     let mut run = Run::new(|_| {});
     let mut found = found();
     (found.places, found.tasks, found.answers) = Default::default();
@@ -263,7 +269,7 @@ fn compare(volumes: &[(u16, u64, u64, usize)]) -> Vec<u16> {
         let agent = &seat.placement.as_ref().unwrap().agent_id.0;
         agent["agent-".len()..].parse().unwrap()
     };
-    for second in 0..59 {
+    for second in 0..90 {
         run.wait(1);
         let seats: Vec<Seat> = run.model.record.seats.values().cloned().collect();
         for seat in seats.iter().filter(|seat| seat.wish.paused.is_some()) {
@@ -271,7 +277,7 @@ fn compare(volumes: &[(u16, u64, u64, usize)]) -> Vec<u16> {
             let is_stopped = seat.running().is_some_and(|it| it.stop_asked.is_some());
             if is_stopped {
                 run.ends(name.0);
-            } else if !seat.runs() {
+            } else if !seat.runs() && volumes[usize::from(agent)] != SILENT {
                 let (_, cluster, started_ms, members) = volumes[usize::from(agent)];
                 let phase = Phase::Holds {
                     cluster_id: ClusterId(cluster),
@@ -317,11 +323,10 @@ fn compare(volumes: &[(u16, u64, u64, usize)]) -> Vec<u16> {
     agents.into_iter().collect()
 }
 
-/// A volume is its pod, its cluster, when etcd was started there, and how many members there were.
 #[test]
 fn a_pod_with_more_volumes_than_seats_has_all_of_them_compared() {
     let others = [(1, 1, 10, 3), (2, 1, 10, 3)];
-    let check = |of_pod_0: &[(u16, u64, u64, usize)], expected: &[u16]| {
+    let check = |of_pod_0: &[Volume], expected: &[u16]| {
         assert_eq!(
             compare(&[&others, of_pod_0].concat()),
             expected,
@@ -338,6 +343,8 @@ fn a_pod_with_more_volumes_than_seats_has_all_of_them_compared() {
     check(&[older, (0, 1, 4, 3), old], &[0, 1, 2, 4]);
     // Newer clusters have not formed, so the old one gets its seat back.
     check(&[old, (0, 2, 20, 3), (0, 3, 30, 3)], &[0, 1, 2]);
+    // Both members of the pod may be needed for a quorum.
+    check(&[old, older, SILENT], &[0, 1, 2, 3]);
 }
 
 /// The newer one goes on, since its data may be newer, too.
