@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Context;
 use etcd_admin::SnapshotSum;
 use etcd_launch::sealed_snapshot::Opening;
 use tokio::fs::File;
@@ -14,6 +15,9 @@ const SILENT_AT_MOST: Duration = Duration::from_secs(60);
 
 /// Each write to a file goes to another thread, so only large ones are worth it.
 const WRITTEN_AT_ONCE: usize = 1 << 20;
+
+const NO_AUTHORITIES: &str =
+    "the agent has no certificate authorities for HTTPS. Install ca-certificates there";
 
 /// Writes what is at the URL into the file. A scheduler with a key in its URL encrypts what it sends.
 ///
@@ -38,15 +42,26 @@ pub(crate) async fn download_snapshot(url: &str, into: &Path) -> Result<(), Stri
     sum.finish()
 }
 
+/// An agent may have no certificate authorities, and plain HTTP must still work there. Where it has
+/// some, such a URL may redirect to HTTPS.
+fn client_for(url: &str) -> anyhow::Result<reqwest::Client> {
+    let builder = || {
+        reqwest::Client::builder()
+            .connect_timeout(SILENT_AT_MOST)
+            .read_timeout(SILENT_AT_MOST)
+    };
+    match builder().build() {
+        Err(_) if url.starts_with("http:") => Ok(builder().tls_certs_only([]).build()?),
+        client => client.context(NO_AUTHORITIES),
+    }
+}
+
 async fn write(
     url: &str,
     into: &Path,
     mut look_at: impl FnMut(&[u8]),
 ) -> anyhow::Result<()> {
-    let client = reqwest::Client::builder()
-        .connect_timeout(SILENT_AT_MOST)
-        .read_timeout(SILENT_AT_MOST)
-        .build()?;
+    let client = client_for(url)?;
     let (url, mut opening) = match Opening::ask(url)? {
         Some((url, opening)) => (url, Some(opening)),
         None => (url.to_owned(), None),

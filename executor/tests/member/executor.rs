@@ -20,6 +20,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two looks at something that is waited for.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
+/// As on an agent without the package `ca-certificates`.
+pub(crate) const NO_AUTHORITIES: [(&str, &str); 2] = [
+    ("SSL_CERT_FILE", "/dev/null"),
+    ("SSL_CERT_DIR", "/nonexistent"),
+];
+
 /// A running executor. Killed when dropped, and etcd with it.
 pub(crate) struct Executor {
     child: Child,
@@ -53,6 +59,7 @@ impl Executor {
             .arg(&file)
             // etcd would take this for a flag; nothing of it may reach etcd.
             .env("ETCD_NAME", "from-the-environment")
+            .envs(NO_AUTHORITIES)
             .current_dir(sandbox.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

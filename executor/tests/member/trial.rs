@@ -12,6 +12,7 @@ use etcd_launch::{
 };
 
 use crate::etcd_program::{etcd_directory, sha256_of};
+use crate::executor::NO_AUTHORITIES;
 use crate::sandbox::Sandbox;
 
 /// Has an executor try a recipe.
@@ -34,6 +35,7 @@ fn try_recipe(sandbox: &Sandbox, spec: &LaunchSpec, recipe: TrialRecipe) -> Tria
         .arg(spec_file)
         .arg("--request")
         .arg(request_file)
+        .envs(NO_AUTHORITIES)
         .current_dir(sandbox.path())
         .output()
         .unwrap();
@@ -251,5 +253,8 @@ fn what_cannot_be_had_is_said() {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap();
     let uri = format!("http://{}/etcd", nobody.local_addr().unwrap());
     drop(nobody);
+    let secure = uri.replace("http", "https");
     check_program(program(uri), "not had: ");
+    let advice = "not had: the agent has no certificate authorities for HTTPS. Install";
+    check_program(program(secure), advice);
 }
