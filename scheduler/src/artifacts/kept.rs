@@ -15,7 +15,7 @@ use etcd_launch::Sha256;
 /// The directory of the copies, in the state directory.
 const KEPT_DIRECTORY: &str = "programs";
 
-/// What a copy is called until it is whole.
+/// What a copy is called until it is whole. Earlier releases put its checksum before that.
 const UNFINISHED: &str = ".unfinished";
 
 /// Large enough to keep a disk busy, small enough to hold in memory for each of
@@ -62,18 +62,16 @@ impl KeptPrograms {
     }
 
     /// Keeps a copy of what this file holds, and opens it.
+    /// Returns also its checksum, which is computed once: that is most of a scheduler's start.
     ///
     /// # Errors
     ///
     /// When the system refuses, or the file changes meanwhile.
-    pub fn keep(&self, source: &File, sha256: &Sha256) -> io::Result<File> {
-        // Another checksum would take many times as long.
-        if let Ok(copy) = File::open(self.path(sha256))
-            && have_same_content(source, &copy).unwrap_or(false)
-        {
-            return Ok(copy);
+    pub fn keep(&self, source: &File) -> io::Result<(File, Sha256)> {
+        if let Some(kept) = self.copy_of(source)? {
+            return Ok(kept);
         }
-        let unfinished = self.path(sha256).with_extension(&UNFINISHED[1..]);
+        let unfinished = self.directory.join(UNFINISHED);
         let mut copy = OpenOptions::new()
             .create(true)
             .truncate(true)
@@ -81,14 +79,27 @@ impl KeptPrograms {
             // The scheduler itself asks etcd for its version.
             .mode(0o755)
             .open(&unfinished)?;
-        let copied = copy_and_sum(source, &mut copy)?;
-        if copied != *sha256 {
+        let sha256 = copy_and_sum(source, &mut copy)?;
+        copy.sync_all()?;
+        let copy = File::open(&unfinished)?;
+        if !have_same_content(source, &copy)? {
             return Err(io::Error::other("the file changed while it was copied"));
         }
-        copy.sync_all()?;
-        fs::rename(&unfinished, self.path(sha256))?;
+        fs::rename(&unfinished, self.path(&sha256))?;
         File::open(&self.directory)?.sync_all()?;
-        File::open(self.path(sha256))
+        Ok((copy, sha256))
+    }
+
+    /// The undamaged copy with the same content, if there is one.
+    fn copy_of(&self, source: &File) -> io::Result<Option<(File, Sha256)>> {
+        let mut entries = fs::read_dir(&self.directory)?.flatten();
+        Ok(entries.find_map(|entry| {
+            let sha256: Sha256 = entry.file_name().to_str()?.parse().ok()?;
+            let copy = File::open(self.path(&sha256)).ok()?;
+            let is_copy =
+                have_same_content(source, &copy).ok()? && checksum(&copy).ok()? == sha256;
+            is_copy.then_some((copy, sha256))
+        }))
     }
 
     /// Removes unused copies and returns their names.
@@ -105,7 +116,7 @@ impl KeptPrograms {
             let sum = name.strip_suffix(UNFINISHED).unwrap_or(&name);
             let is_needed = match sum.parse::<Sha256>() {
                 Ok(sum) => name == sum.as_str() && needed.contains(&sum),
-                Err(_) => true,
+                Err(_) => name != UNFINISHED,
             };
             if !is_needed {
                 fs::remove_file(entry.path())?;
@@ -138,6 +149,8 @@ fn have_same_content(one: &File, other: &File) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
 
     fn kept() -> (tempfile::TempDir, KeptPrograms) {
@@ -158,8 +171,11 @@ mod tests {
     fn copies_outlive_their_sources() {
         let (directory, kept) = kept();
         let (file, sum) = source(directory.path(), "one");
-        kept.keep(&file, &sum).unwrap();
-        kept.keep(&file, &sum).unwrap();
+        assert_eq!(kept.keep(&file).unwrap().1, sum);
+        let written = || fs::metadata(kept.path(&sum)).unwrap().ino();
+        let first = written();
+        assert_eq!(kept.keep(&file).unwrap().1, sum);
+        assert_eq!(written(), first, "it was copied again");
         fs::remove_file(directory.path().join("source")).unwrap();
         assert_eq!(checksum(&kept.open(&sum).unwrap()).unwrap(), sum);
         assert_eq!(fs::read(kept.path(&sum)).unwrap(), b"one");
@@ -169,30 +185,42 @@ mod tests {
     fn damaged_copies_are_none_and_are_made_anew() {
         let (directory, kept) = kept();
         let (file, sum) = source(directory.path(), "one");
-        kept.keep(&file, &sum).unwrap();
+        kept.keep(&file).unwrap();
         fs::write(kept.path(&sum), "onf").unwrap();
         let error = kept.open(&sum).unwrap_err();
         assert_eq!(error.to_string(), "the copy is damaged");
-        kept.keep(&file, &sum).unwrap();
+        kept.keep(&file).unwrap();
         assert!(kept.open(&sum).is_ok());
     }
 
     #[test]
     fn a_source_that_changes_is_not_kept() {
+        let (_directory, kept) = kept();
+        // It has another content at each reading.
+        let file = File::open("/proc/sys/kernel/random/uuid").unwrap();
+        let error = kept.keep(&file).unwrap_err();
+        assert_eq!(error.to_string(), "the file changed while it was copied");
+        let left = kept.remove_all_but(&BTreeSet::new()).unwrap();
+        assert_eq!(left, [UNFINISHED]);
+    }
+
+    #[test]
+    fn a_new_program_that_was_written_over_a_copy_gets_its_own_checksum() {
         let (directory, kept) = kept();
-        let (file, sum) = source(directory.path(), "one");
-        fs::write(directory.path().join("source"), "two").unwrap();
-        assert!(kept.keep(&file, &sum).is_err());
-        assert!(kept.open(&sum).is_err());
+        let (file, one) = source(directory.path(), "one");
+        kept.keep(&file).unwrap();
+        fs::write(kept.path(&one), "two").unwrap();
+        let (file, two) = source(directory.path(), "two");
+        assert_eq!(kept.keep(&file).unwrap().1, two);
     }
 
     #[test]
     fn what_nobody_needs_goes() {
         let (directory, kept) = kept();
         let (file, one) = source(directory.path(), "one");
-        kept.keep(&file, &one).unwrap();
+        kept.keep(&file).unwrap();
         let (file, two) = source(directory.path(), "two");
-        kept.keep(&file, &two).unwrap();
+        kept.keep(&file).unwrap();
         let unfinished = format!("{one}{UNFINISHED}");
         fs::write(kept.directory.join(&unfinished), "o").unwrap();
         fs::write(kept.directory.join("README"), "x").unwrap();

@@ -31,13 +31,13 @@ impl Program {
         hint: &'static str,
         kept: &KeptPrograms,
     ) -> Result<(Self, Sha256), ArtifactError> {
-        let (file, sha256) = open_source(what, source, hint)?;
+        let file = open_source(what, source, hint)?;
         let not_kept = |error| ArtifactError::NotKept {
             what: what.to_owned(),
-            path: kept.path(&sha256),
+            path: kept.directory().to_owned(),
             source: error,
         };
-        let copy = kept.keep(&file, &sha256).map_err(not_kept)?;
+        let (copy, sha256) = kept.keep(&file).map_err(not_kept)?;
         let program = Program::of(copy, kept.path(&sha256)).map_err(not_kept)?;
         Ok((program, sha256))
     }
@@ -48,7 +48,8 @@ impl Program {
         source: &Path,
         hint: &'static str,
     ) -> Result<Sha256, ArtifactError> {
-        open_source(what, source, hint).map(|(_, sha256)| sha256)
+        let file = open_source(what, source, hint)?;
+        checksum(&file).map_err(|error| unreadable(what, source, hint, error))
     }
 
     /// Opens the copy with this checksum.
@@ -110,18 +111,13 @@ impl Program {
     }
 }
 
-/// Opens what somebody has put in place, if it is a program, and takes its checksum.
+/// Opens what somebody has put in place, if it is a program.
 fn open_source(
     what: &str,
     source: &Path,
     hint: &'static str,
-) -> Result<(File, Sha256), ArtifactError> {
-    let unreadable = |error| ArtifactError::Unreadable {
-        what: what.to_owned(),
-        path: source.to_owned(),
-        source: error,
-        hint,
-    };
+) -> Result<File, ArtifactError> {
+    let unreadable = |error| unreadable(what, source, hint, error);
     let no_program = |why| ArtifactError::NotAProgram {
         what: what.to_owned(),
         path: source.to_owned(),
@@ -139,6 +135,19 @@ fn open_source(
     if metadata.mode() & 0o111 == 0 {
         return Err(no_program("is not executable"));
     }
-    let sha256 = checksum(&file).map_err(unreadable)?;
-    Ok((file, sha256))
+    Ok(file)
+}
+
+fn unreadable(
+    what: &str,
+    path: &Path,
+    hint: &'static str,
+    source: io::Error,
+) -> ArtifactError {
+    ArtifactError::Unreadable {
+        what: what.to_owned(),
+        path: path.to_owned(),
+        source,
+        hint,
+    }
 }
