@@ -141,6 +141,11 @@ impl Published {
         }
     }
 
+    /// Whether a pod or the service waits for anything. If not, the service is at rest.
+    pub fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty() || self.service_waiting.is_some()
+    }
+
     /// Every pod that is wanted or recorded, by number.
     pub fn pods(&self) -> BTreeSet<PodIndex> {
         let is_kept = self.record.uninstall.is_none();

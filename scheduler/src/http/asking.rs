@@ -37,6 +37,7 @@ async fn send(
     command: Command,
     is_preview: bool,
 ) -> Result<Option<String>, Refusal> {
+    state.agent_list.renew().await;
     let (reply, answered) = oneshot::channel();
     let order = Order {
         by,

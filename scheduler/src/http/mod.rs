@@ -73,6 +73,7 @@ use crate::certificates::Certificates;
 use crate::cycle::commands::Order;
 use crate::cycle::published::{Published, PublishedReceiver};
 use crate::members::reading::Readers;
+use crate::mesos::agents::ListAge;
 use crate::options::options_in_use::Started;
 use crate::store::{Store, StoreError};
 use crate::told::events::EventLog;
@@ -116,6 +117,8 @@ pub struct ApiState {
     pub artifacts: Arc<Artifacts>,
     /// The Mesos master, once the scheduler knows how to ask it.
     pub master: Arc<OnceLock<OperatorClient>>,
+    /// Commands are judged by a young list of agents.
+    pub agent_list: ListAge,
     /// Who may do what.
     pub access: Arc<Access>,
     /// The options that hold.

@@ -103,6 +103,7 @@ impl Service {
                 )),
                 tls: None,
                 master: Arc::default(),
+                agent_list: ListAge::default(),
                 store,
                 artifacts: Arc::new(artifacts),
                 access: Arc::new(Access::from_file(&tokens).unwrap()),
@@ -206,6 +207,28 @@ fn recovering() -> Model {
     model.see(pod, |it| it.task = None);
     model.see(pod, |it| it.probe = None);
     model
+}
+
+#[tokio::test]
+async fn commands_have_the_master_asked_first() {
+    for (method, path) in [
+        ("POST", "/v1/pod/etcd-0/restart"),
+        ("GET", "/v1/agents/host/may-delete"),
+        ("PUT", "/v1/configurations/target?dry_run=true"),
+    ] {
+        let mut service = healthy();
+        let mut published = service.state.published.clone();
+        let list = &service.state.agent_list;
+        tokio::select! {
+            biased;
+            () = list.rest(&mut published, Duration::from_secs(300)) => {}
+            answer = service.ask(method, path, Some(WRITE)) => panic!("{path}: {}", answer.body),
+        }
+        assert!(
+            service.commands.try_recv().is_err(),
+            "{path} has not waited"
+        );
+    }
 }
 
 #[tokio::test]

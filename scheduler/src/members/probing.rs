@@ -61,8 +61,7 @@ pub async fn probe_members(
             let known = clients.remove(&pod).filter(is_usable);
             rounds.spawn(ask(pod, url, known, needs_entry));
         }
-        let busy = !now.waiting.is_empty() || now.service_waiting.is_some();
-        let pause = match busy {
+        let pause = match now.is_waiting() {
             true => ROUND_WHILE_BUSY,
             false => ROUND_AT_REST,
         };

@@ -159,6 +159,7 @@ async fn prepare(
         store,
         artifacts,
         master: Arc::default(),
+        agent_list: Default::default(),
         access,
         options: Arc::new(options.clone()),
         backups: Arc::new(backups),

@@ -47,6 +47,7 @@ pub(super) async fn subscribe(
     tokio::spawn(agents::ask_for_agents(
         OperatorClient::new(masters.clone(), &access)?,
         options.service.name.as_str().to_owned(),
+        api.agent_list.clone(),
         api.published.clone(),
         results.clone(),
     ));

@@ -123,6 +123,7 @@ pub(in crate::http) async fn change(
         let code = "managed_elsewhere";
         return Err(refused(StatusCode::CONFLICT, code, about_all(reason)));
     }
+    state.agent_list.renew().await;
     for _ in 0..ATTEMPTS {
         let published = state.published();
         if !matches(headers, &published.target_id) {
