@@ -108,11 +108,14 @@ pub(crate) async fn put(
 /// Downloads to a file. Gives up when nothing comes for as long as `stall` says; there
 /// is no other limit, since a slow network is no reason to begin anew.
 async fn download(url: &str, target: &Path, stall: Duration) -> Result<()> {
-    let client = reqwest::Client::builder()
+    let mut client = reqwest::Client::builder()
         .connect_timeout(stall)
-        .read_timeout(stall)
-        .build()?;
-    let response = client.get(url).send().await?.error_for_status()?;
+        .read_timeout(stall);
+    // Reading the authorities of the machine costs as much as a program's download.
+    if url.starts_with("http://127.") {
+        client = client.tls_certs_only([]);
+    }
+    let response = client.build()?.get(url).send().await?.error_for_status()?;
     let mut file = tokio::fs::File::create(target).await?;
     let mut chunks = response.bytes_stream();
     while let Some(chunk) = chunks.next().await {

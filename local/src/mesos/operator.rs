@@ -55,6 +55,7 @@ impl OperatorApi {
             .default_headers(HeaderMap::from_iter(headers))
             .timeout(CALL_LIMIT)
             .no_proxy()
+            .tls_certs_only([])
             // A master that does not lead redirects to the one that does.
             .redirect(reqwest::redirect::Policy::none())
             .build()?;

@@ -129,6 +129,7 @@ impl Wanted {
 fn client() -> Result<reqwest::Client> {
     let client = reqwest::Client::builder()
         .no_proxy()
+        .tls_certs_only([])
         .timeout(GATEWAY_WITHIN);
     Ok(client.build()?)
 }
