@@ -5,6 +5,7 @@
 //! (`make setup`); `make test` sees to both. A missing part is a failure, never
 //! a skipped test.
 
+pub mod admission;
 pub mod browser;
 pub mod command_line;
 pub mod dcos_enterprise;

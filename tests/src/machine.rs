@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, bail};
 use etcd_local::addresses::Lease;
 
-use crate::programs;
+use crate::{admission, programs};
 
 /// What `make up` makes, in a directory and a network of its own. Whatever is left there ends
 /// with the test.
@@ -19,6 +19,7 @@ pub struct Machine {
 impl Machine {
     /// Nothing runs yet.
     pub fn new(name: &str) -> Result<Self> {
+        admission::wait_for_room();
         let lease = Lease::take()?;
         let [a, b, c, _] = lease.address(1, 0).ip().octets();
         let name = format!("{name}-{}", std::process::id());

@@ -11,8 +11,8 @@ use etcd_local::cluster::{ClusterOptions, LocalCluster};
 use mesos_v1::{Access, OperatorClient, v1};
 use rustix::process::{Pid, Signal};
 
-use crate::etcd;
 use crate::scheduler::{LOOK_AGAIN, Scheduler};
+use crate::{admission, etcd};
 
 pub use crate::scheduler::PATIENCE;
 
@@ -49,6 +49,7 @@ impl Service {
 
     /// Mesos as described; the scheduler is not started yet.
     pub async fn on(options: ClusterOptions) -> Result<Self> {
+        admission::wait_for_room();
         let cluster = LocalCluster::start(options).await?;
         let scheduler = Scheduler::new(&cluster, cluster.root(), 0)?;
         Ok(Service { scheduler, cluster })

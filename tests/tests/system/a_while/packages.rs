@@ -10,7 +10,7 @@ use etcd_api::status::ServiceStatus;
 use etcd_local::cluster::{ClusterOptions, LocalCluster};
 use etcd_tests::service::{PATIENCE, member_ids, task_ids};
 use etcd_tests::witness::Witness;
-use etcd_tests::{etcd, programs};
+use etcd_tests::{admission, etcd, programs};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -77,7 +77,9 @@ impl Debian {
 
     /// Installs both packages. Without a flag, apt takes only a newer version.
     fn install(&self, version: &str, flags: &str) {
-        let line = format!("apt-get install -y {flags} /tmp/*_{version}_*.deb");
+        // What is recommended would come from the internet.
+        let install = "apt-get install -y --no-install-recommends";
+        let line = format!("{install} {flags} /tmp/*_{version}_*.deb");
         self.succeed(&["sh", "-c", &line]);
         let installed =
             self.succeed(&["dpkg-query", "--show", "dcos-etcd", "etcd-mesos"]);
@@ -151,6 +153,7 @@ struct Installed {
 impl Installed {
     /// `previous` has the programs of that release.
     async fn with(previous: &Path) -> Self {
+        admission::wait_for_room();
         let cluster = LocalCluster::start(ClusterOptions::with_agents(3))
             .await
             .unwrap();
