@@ -5,9 +5,7 @@
 use etcd_launch::PodIndex;
 
 use crate::members::{giving_up, removal};
-use crate::model::record::{
-    AbandonedPlacement, Fate, Membership, Record, RestoreSource, Seats,
-};
+use crate::model::record::{Fate, Membership, Record, RestoreSource, Seats};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -17,13 +15,6 @@ pub(crate) struct Plan;
 impl Procedure for Plan {
     /// Who has left does not leave again.
     fn repeat(&self, _: &mut Seats, _: PodIndex) {}
-}
-
-/// The volumes that an operator may give up. After the loss of the record, one of them may have a
-/// voter's data, until a quorum has told who the members are.
-pub(crate) fn kept(record: &Record) -> impl Iterator<Item = &AbandonedPlacement> {
-    let places = record.abandoned.iter();
-    places.filter(|it| it.fate == Fate::KeepForOperator && !record.is_cluster_unknown())
 }
 
 /// Pods that the target does not want. The next one to leave is first.

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use etcd_launch::PodIndex;
 
-use crate::changes::{self, decommission};
+use crate::changes;
 use crate::model::Model;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
@@ -200,7 +200,8 @@ fn awaits_approval(model: &Model, part: &PlanPart) -> bool {
 
 /// The old places that wait for an operator to continue this part of a plan.
 fn kept(record: &Record, part: &PlanPart) -> Vec<ReservationId> {
-    decommission::kept(record)
+    record
+        .kept_for_operator()
         .filter(|place| part.contains(PlanName::Decommission, place.pod))
         .map(|place| place.placement.reservation_id.clone())
         .collect()

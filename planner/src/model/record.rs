@@ -195,6 +195,13 @@ impl Record {
         cluster.is_some_and(|it| it.cluster_id == ClusterId(0))
     }
 
+    /// The volumes that an operator may give up. After the loss of the record, one of them may have a
+    /// voter's data, until a quorum has told who the members are.
+    pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &AbandonedPlacement> {
+        let places = self.abandoned.iter();
+        places.filter(|it| it.fate == Fate::KeepForOperator && !self.is_cluster_unknown())
+    }
+
     /// Whether the pod runs as it was found, and its options are not known.
     pub fn runs_as_found(&self, seat: &Seat) -> bool {
         let launch = seat.running();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId, PortRange, ReservationId, ReservedFor};
-use crate::model::record::{Cluster, Fate, Record};
+use crate::model::record::{Cluster, Record};
 use crate::model::refusal::{self, OfferRefusal};
 use crate::turn::draft::Draft;
 use crate::words::{OffersRefused, PortCause};
@@ -97,8 +97,7 @@ fn own_place(record: &Record, id: &ReservationId) -> Option<PortCause> {
     let old = abandoned.find(|old| old.placement.reservation_id == *id)?;
     Some(PortCause::Kept {
         pod: old.pod,
-        awaits_approval: old.fate == Fate::KeepForOperator
-            && !record.is_cluster_unknown(),
+        awaits_approval: record.kept_for_operator().any(|it| it == old),
     })
 }
 

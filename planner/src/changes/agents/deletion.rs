@@ -4,7 +4,6 @@
 use etcd_launch::PodIndex;
 
 use super::{is_on, is_on_its_way, leaves_agent, pods_on};
-use crate::changes::decommission;
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, Hostname, ReservationId};
 use crate::model::record::{Record, Seat};
@@ -107,7 +106,7 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
     }
     let mut old = record.abandoned.iter();
     if let Some(old) = old.find(|old| is_on(&old.placement, host)) {
-        return Err(match decommission::kept(record).any(|it| it == old) {
+        return Err(match record.kept_for_operator().any(|it| it == old) {
             true => HostNeeded::HasKeptVolume(old.pod),
             false => HostNeeded::HasOldVolume(old.pod),
         });

@@ -131,7 +131,7 @@ pub(super) fn decommissioning(
         };
         (pod, status, waiting.get(&pod).cloned())
     });
-    let kept = decommission::kept(record).map(|place| {
+    let kept = record.kept_for_operator().map(|place| {
         let hostname = place.placement.hostname.clone();
         let reason = waits!(
             volume_kept,
