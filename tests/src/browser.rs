@@ -209,8 +209,10 @@ const STICKING_OUT: &str = "
     folded.forEach((part) => { part.open = false; });
     return found.map((part) => part.outerHTML.slice(0, 200));";
 
-const ARGUMENTS: [&str; 8] = [
+const ARGUMENTS: [&str; 9] = [
     "--headless",
+    // The browser ends when this pipe closes, however its driver has ended.
+    "--remote-debugging-pipe",
     "--disable-gpu",
     "--disable-quic",
     "--no-first-run",
@@ -222,7 +224,6 @@ const ARGUMENTS: [&str; 8] = [
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The driver ends its browser when it is told to stop.
         let pid = rustix::process::Pid::from_child(&self.driver);
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         let _ = self.driver.wait();
