@@ -60,7 +60,7 @@ build-tests: protoc
 	$(call build_and_setup,--profile test --bins --tests,--profile test --test options_page,--for-tests)
 	@$(LOCAL) setup --for-tests >/dev/null
 
-# Most tests wait for Mesos and etcd: four at once keep one core busy.
+# Most tests wait for Mesos and etcd: at most four for each core, and fewer while the cores are busy.
 TEST = RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$((4 * $$(nproc)))}" \
 	ETCD_TEST_BIN_DIR="$$($(LOCAL) setup)" $(CARGO) test --workspace --no-fail-fast
 
