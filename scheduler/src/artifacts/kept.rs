@@ -61,8 +61,8 @@ impl KeptPrograms {
         }
     }
 
-    /// Keeps a copy of what this file holds, and opens it.
-    /// Returns also its checksum, which is computed once: that is most of a scheduler's start.
+    /// Keeps a copy of what this file holds, and opens it. Returns also its checksum. That is
+    /// computed only once, since it takes most of a scheduler's start.
     ///
     /// # Errors
     ///
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn a_source_that_changes_is_not_kept() {
         let (_directory, kept) = kept();
-        // It has another content at each reading.
+        // Its length is 0, and its copy is longer: as if it was emptied meanwhile.
         let file = File::open("/proc/sys/kernel/random/uuid").unwrap();
         let error = kept.keep(&file).unwrap_err();
         assert_eq!(error.to_string(), "the file changed while it was copied");
