@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use etcd_api::backups::{Backup, BackupList};
+use etcd_api::backups::{Backup, BackupList, BackupState};
 use etcd_api::status::ServiceStatus;
 use etcd_client::DeleteOptions;
 use etcd_tests::command_line::CommandLine;
@@ -14,10 +14,15 @@ use serde_json::{Value, json};
 
 use crate::stores::{rclone, rclone_without_delete};
 
-async fn ids(operator: &CommandLine) -> Vec<String> {
+/// Also the backup that is under way, or the last one if it failed.
+async fn listed(operator: &CommandLine) -> Vec<Backup> {
     let text = operator.succeed("backup list --json").await.unwrap();
     let list: BackupList = serde_json::from_str(&text).unwrap();
-    list.backups.into_iter().map(|it| it.id).collect()
+    list.backups
+}
+
+async fn ids(operator: &CommandLine) -> Vec<String> {
+    listed(operator).await.into_iter().map(|it| it.id).collect()
 }
 
 /// Old backups are deleted after a new one is complete.
@@ -162,15 +167,18 @@ async fn a_backup_from_the_future_holds_up_no_schedule() {
     fs::write(new.join("manifest.json"), manifest.to_string()).unwrap();
 
     wait_for_warning(&mut service, &format!("type `backup delete {ID}`")).await;
-    let known = ids(&operator).await.len();
+    let known = ids(&operator).await;
+    let is_new =
+        |it: &Backup| it.state == BackupState::Complete && !known.contains(&it.id);
     let started = Instant::now();
-    while ids(&operator).await.len() == known {
+    while !listed(&operator).await.iter().any(is_new) {
         assert!(started.elapsed() < PATIENCE, "{}", service.end_of_log());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let latest = operator.succeed("backup show latest --json").await.unwrap();
     let latest: Backup = serde_json::from_str(&latest).unwrap();
     assert_ne!(latest.id, ID);
+    assert!(is_new(&latest) && latest.by == "the schedule", "{latest:?}");
     let status = service.status().await.unwrap();
     assert_eq!(status.newest_backup_at_ms, Some(latest.begun_at_ms));
     operator
