@@ -124,9 +124,11 @@ impl Backups {
     ///
     /// If the store does not answer.
     pub async fn list(self: &Arc<Self>) -> Result<BackupList, NoBackup> {
+        // The look may miss a backup that ends meanwhile.
+        let before = self.attempt();
         let store = self.store().await?;
         let manifests = self.listed().await?;
-        let attempt = self.attempt();
+        let attempt = self.attempt().or(before);
         let attempt =
             attempt.filter(|it| manifests.iter().all(|known| known.id != it.id));
         let next = self.due(self.newest());

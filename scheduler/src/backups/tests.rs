@@ -43,6 +43,22 @@ async fn never_two_at_once() {
     assert!(why.contains("there is no complete backup latest"), "{why}");
 }
 
+/// The look has passed its folder before its manifest was there.
+#[tokio::test]
+async fn a_backup_that_ends_during_a_look_is_listed() {
+    let state = tempfile::tempdir().unwrap();
+    let published = samples::published(&samples::healthy_model());
+    let backups = backups(state.path(), published);
+    let begun = backups.enter("alice").unwrap();
+    let look = backups.looking.lock().await;
+    let ends = async {
+        backups.forget(&begun.id);
+        drop(look);
+    };
+    let (list, ()) = tokio::join!(biased; backups.list(), ends);
+    assert_eq!(list.unwrap().backups, [begun]);
+}
+
 #[tokio::test]
 async fn a_backup_that_was_missed_is_taken_at_once() {
     let state = tempfile::tempdir().unwrap();
