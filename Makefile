@@ -25,7 +25,7 @@ help:
 
 protoc:
 	@[ -e $(LOCAL) ] || echo 'First build: 6 to 11 minutes on 2 cores; later builds take seconds.'
-	@local/install-protoc
+	@crates/local/install-protoc
 
 # Mesos and etcd are fetched and built beside the rest of our programs. If that fails, whoever needs
 # them says why.

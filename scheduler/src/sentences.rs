@@ -604,7 +604,7 @@ fn with_those_in_place(
     name: &str,
     paragraph: usize,
 ) -> Vec<String> {
-    let planner = Path::new(env!("CARGO_MANIFEST_DIR")).join("../planner/src");
+    let planner = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/planner/src");
     let all: Vec<String> = samples.chain(written_in_place(&planner, name)).collect();
     let page = source("src/sentences.txt");
     let old = page.split("\n\n").nth(paragraph).unwrap().lines();
@@ -620,8 +620,8 @@ fn with_those_in_place(
 fn page() -> String {
     let (reasons, causes, answers) = (reasons(), causes(), answers());
     check_that_all_are_here(&answers, "src/http/refusal.rs");
-    check_that_all_are_here(&reasons, "../planner/src/words.rs");
-    check_that_all_are_here(&causes, "../planner/src/words/cause.rs");
+    check_that_all_are_here(&reasons, "../crates/planner/src/words.rs");
+    check_that_all_are_here(&causes, "../crates/planner/src/words/cause.rs");
     let parts = [
         (
             "Why a pod or the service waits",

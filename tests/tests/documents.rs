@@ -125,7 +125,7 @@ fn parts(command: &str) -> (String, Vec<&str>) {
 #[test]
 fn every_command_is_run_by_a_test() {
     let mut tests = String::new();
-    for directory in ["tests/tests/system", "tests/src", "cli/tests"] {
+    for directory in ["tests/tests/system", "tests/src", "crates/cli/tests"] {
         for file in files(&root().join(directory), "rs") {
             tests.push_str(&fs::read_to_string(file).unwrap());
         }

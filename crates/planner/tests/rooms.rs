@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// The rooms from the top.
 fn rooms() -> Vec<String> {
-    let text = fs::read_to_string("../ARCHITECTURE.md").unwrap();
+    let text = fs::read_to_string("../../ARCHITECTURE.md").unwrap();
     let section = text.split("## The planner's rooms").nth(1).unwrap();
     let section = section.split("\n## ").next().unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 #[test]
 fn the_checked_in_document_is_what_the_types_say() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/openapi.json");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/openapi.json");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         let text = etcd_api::openapi::text();
         std::fs::write(&path, text).expect("docs/openapi.json written");

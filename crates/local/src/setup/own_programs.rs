@@ -12,7 +12,7 @@ use crate::cache::make_once;
 const PROGRAMS: [&str; 3] = ["etcd-scheduler", "etcd-executor", "dcos-etcd"];
 
 /// Where this program was built.
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// Below Cargo's target directory, by the source's own settings.
 const BUILT: &str = "x86_64-unknown-linux-gnu/debug";
@@ -33,13 +33,13 @@ pub(crate) fn ensure(
          again with `cargo install --force`"
     );
     // Cargo keeps each revision in a directory of its own.
-    let revision = source.components().rev().nth(2);
+    let revision = source.components().rev().nth(4);
     let revision = revision.context("the source has no directory")?.as_os_str();
     let target = cache.join("own-programs").join(revision);
     let built = target.join(BUILT);
     let build = || {
         progress("building scheduler, executor and command line (about 4 minutes, once)");
-        run(source, Command::new(source.join("local/install-protoc")))?;
+        run(source, Command::new(source.join("crates/local/install-protoc")))?;
         let mut cargo = Command::new("cargo");
         cargo
             .args(["build", "--locked", "--workspace", "--target-dir"])
