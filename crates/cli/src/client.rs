@@ -1,6 +1,11 @@
 //! HTTP requests to the scheduler: one attempt each, with limits of time and size.
 
+pub(crate) mod address;
+pub(crate) mod dcos_config;
+pub(crate) mod event_stream;
 mod proxy;
+pub(crate) mod refusal;
+pub(crate) mod request;
 
 use std::error::Error;
 use std::path::Path;
@@ -12,11 +17,12 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
 use reqwest::{Certificate, Identity, Method, Response, Url, redirect};
 use serde::de::DeserializeOwned;
 
-use crate::address::{Address, Secret, Through, Trust};
 use crate::arguments::Common;
+use crate::client::address::{Address, Secret, Through, Trust};
+use crate::client::refusal::Answered;
+use crate::client::request::Request;
 use crate::failure::Failure;
-use crate::refusal::{self, Answered};
-use crate::request::Request;
+pub(crate) use crate::output::answer::Answer;
 use proxy::Proxy;
 
 /// A host that accepts no connection by then is treated as down.
@@ -89,25 +95,6 @@ impl Download {
         };
         let url = self.url();
         Err(broken(url, why))
-    }
-}
-
-/// A successful answer.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    /// The URL of the request.
-    pub(crate) url: String,
-    /// The body.
-    pub(crate) body: String,
-}
-
-impl Answer {
-    /// Parses the body.
-    pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        serde_json::from_str(&self.body).map_err(|error| Failure::NotUnderstood {
-            url: self.url.clone(),
-            why: error.to_string(),
-        })
     }
 }
 

@@ -1,66 +1,28 @@
 //! `dcos-etcd`: the `dcos etcd` subcommand, usable by itself.
 //!
-//! What is typed is a row of `etcd_api::asks`. Most rows are [`plain`]: one [`request`], whose answer is
+//! What is typed is a row of `etcd_api::asks`. Most rows are plain: one request, whose answer is
 //! printed as operators of DC/OS SDK services know it. [`carry_out`] names those that need more.
 
-mod address;
-mod agents;
 mod arguments;
-mod backup;
 mod called_as;
 mod client;
-mod cosmos;
-mod dcos_config;
-mod diagnostic;
-mod event_stream;
-mod events;
+mod commands;
 mod failure;
 mod foreign;
-mod health;
-mod json_layout;
-mod key_lines;
-mod keys;
-mod logs;
-mod news;
 mod output;
-mod overview;
-mod partial_restore;
-mod plain;
-mod refusal;
-mod request;
-mod reservations;
-mod restore;
 #[cfg(test)]
+#[path = "../tests/fixtures/samples.rs"]
 mod samples;
-mod snapshot;
-mod table;
-mod terminal;
-mod tls;
-mod tree;
-mod update;
-mod usage;
-mod utc;
-mod version;
-mod wait;
-mod watch;
-mod wish;
 
-use std::fs;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use etcd_api::asks::Given;
-use etcd_api::configurations::ConfigurationOptions;
 
-use crate::arguments::{Common, completion, grammar, understand};
+use crate::arguments::understand;
 use crate::called_as::Call;
-use crate::client::Client;
+use crate::commands::{carry_out, variable};
 use crate::failure::{Failure, exit};
-use crate::output::{Output, one_line, pretty};
-use crate::request::Request;
-use crate::snapshot::cannot_write;
-use crate::wait::Waiting;
+use crate::output::{Output, one_line};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -79,11 +41,6 @@ async fn main() -> ExitCode {
     output.json = common.json || common.output.as_deref() == Some("json");
     let done = carry_out(&common, &given, &call, &output).await;
     ended(&call, output.json, done)
-}
-
-/// An environment variable. An empty one counts as not set.
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// `--help` and `--version` are answers. Everything else is an error.
@@ -143,185 +100,4 @@ fn ended(call: &Call, json: bool, done: Result<(), Failure>) -> ExitCode {
         _ if call.module.is_some() => exit::REFUSED.into(),
         code => code.into(),
     }
-}
-
-/// A client for the scheduler that the arguments or the environment name.
-fn connect(common: &Common, call: &Call) -> Result<Client, Failure> {
-    let settings = dcos_config::variables(&variable);
-    let settings = |name: &str| variable(name).or_else(|| settings.get(name).cloned());
-    let address = address::find(common, call, &settings)?;
-    let identity = settings("ETCDFW_CERT_FILE").map(PathBuf::from);
-    Client::new(address, identity.as_deref(), common)
-}
-
-async fn carry_out(
-    common: &Common,
-    given: &Given,
-    call: &Call,
-    output: &Output,
-) -> Result<(), Failure> {
-    let client = || connect(common, call);
-    let waiting = Waiting {
-        plan: given.ask.plan,
-        at_most: common.timeout,
-        json: output.json,
-        ends: None,
-    };
-    let words = match (given.ask.words, given.text("name")) {
-        // As with etcdctl.
-        ("endpoints <name>", word @ ("health" | "status")) => word,
-        (words, _) => words,
-    };
-    match words {
-        "status" => show_status(&client()?, output, common.verbose).await,
-        "health" => show_health(&client()?, output).await,
-        "member list" => {
-            let status = client()?.read(&status_request()).await?;
-            let drawn = |_: &_| overview::members(&status, output.paint);
-            output.data(&overview::member_list(&status), drawn)
-        }
-        "plan watch" => watch::plan(&client()?, given, output).await,
-        "agent gone" => agents::gone(&client()?, given, output).await,
-        "agent drain" if given.is("wait") => {
-            agents::drain(&client()?, given, &waiting, output).await
-        }
-        "tls issue" => tls::issue(&client()?, given, output).await,
-        "tls export-ca" => tls::export(&client()?, given, output).await,
-        "events" if given.is("follow") => events::follow(&client()?, given, output).await,
-        "events" => events::list(&client()?, given, output).await,
-        "logs" => logs::show(&client()?, given, output).await,
-        "backup create" | "backup import" | "backup verify" => {
-            backup::run(&client()?, given, output).await
-        }
-        "backup download" | "backup save" => {
-            backup::save(&client()?, given, output).await
-        }
-        "restore" => restore::restore(&client()?, given, &waiting, output).await,
-        "backup keys" | "backup get" | "backup diff" => {
-            keys::look(client, given, output).await
-        }
-        "restore --prefix" => partial_restore::run(&client()?, given, output).await,
-        "partial-restore status" | "partial-restore stop" => {
-            let restore = client()?.read(&Request::of(given)).await?;
-            output.data(&restore, partial_restore::drawn)
-        }
-        "usage" => usage::show(&client()?, given, output).await,
-        "reseed" => restore::reseed(&client()?, given, output).await,
-        "snapshot save" => snapshot::save(client, given, output).await,
-        "describe" => describe(&client()?, given.is("all"), output).await,
-        "update start" | "update cancel" => {
-            let named = common.name.as_ref().map(|name| format!(" --name={name}"));
-            change_options(&client()?, given, call, named, waiting, output).await
-        }
-        "update package-versions" => package_versions(&client()?, output).await,
-        "diagnostic" => diagnostic::save(&client()?, given, output).await,
-        "uninstall" => {
-            agree_to_uninstall(given)?;
-            plain::run(&client()?, given, &waiting, output).await
-        }
-        "debug reservations" => reservations::run(&client()?, given, output).await,
-        "debug state refresh_cache" => output.print(&pretty(&serde_json::json!({
-            "message": "This scheduler has no cache: it reads its state from its store."
-        }))?),
-        "version" => version::show(client(), output).await,
-        "completion" => output.print(&completion(given.text("shell"))?),
-        "manual" => {
-            let directory = given.file("directory");
-            let made = fs::create_dir_all(directory);
-            let written =
-                made.and_then(|()| clap_mangen::generate_to(grammar(), directory));
-            written.map_err(|why| cannot_write(directory, why))
-        }
-        _ => plain::run(&client()?, given, &waiting, output).await,
-    }
-}
-
-async fn show_status(
-    client: &Client,
-    output: &Output,
-    verbose: bool,
-) -> Result<(), Failure> {
-    let answer = client.ask(&status_request()).await?;
-    output.answer(&answer, |status| {
-        overview::status(&status, output.paint, verbose)
-    })
-}
-
-async fn show_health(client: &Client, output: &Output) -> Result<(), Failure> {
-    let report = health::judge(&client.read(&status_request()).await?);
-    output.data(&report, |report| health::drawn(report, output.paint))?;
-    match report.healthy {
-        true => Ok(()),
-        false => Err(Failure::NotHealthy),
-    }
-}
-
-/// Changes the options of the service. `named` repeats how the service was named.
-async fn change_options(
-    client: &Client,
-    given: &Given,
-    call: &Call,
-    named: Option<String>,
-    mut waiting: Waiting,
-    output: &Output,
-) -> Result<(), Failure> {
-    if let Some(service) = client.dcos_service() {
-        let typed = call.typed() + &named.unwrap_or_default();
-        if given.is("wait") {
-            waiting.ends = wait::connected_since(client).await;
-        }
-        let restarts = cosmos::update(client, service, given, &typed, output).await?;
-        waiting.ends = waiting.ends.filter(|_| restarts);
-    } else {
-        let answer = client.ask(&update::request(given)?).await?;
-        output.answer(&answer, |change| {
-            update::told(&change, &call.typed(), output.paint)
-        })?;
-    }
-    match given.is("wait") {
-        true => wait::until_complete(client, &waiting).await,
-        false => Ok(()),
-    }
-}
-
-async fn describe(client: &Client, all: bool, output: &Output) -> Result<(), Failure> {
-    if let Some(service) = client.dcos_service()
-        && let Ok(known) = cosmos::describe(client, service).await
-        && let Some(set) = known.user_provided_options
-    {
-        let mut shown = known.resolved_options.filter(|_| all).unwrap_or(set);
-        cosmos::hide_passwords(&mut shown);
-        return output.print(&pretty(&shown)?);
-    }
-    let request = Request::get(&["v1", "configurations", "target", "options"]);
-    let options: ConfigurationOptions = client.read(&request).await?;
-    let shown = options.given.filter(|_| !all).unwrap_or(options.options);
-    output.print(&pretty(&shown)?)
-}
-
-async fn package_versions(client: &Client, output: &Output) -> Result<(), Failure> {
-    let Some(service) = client.dcos_service() else {
-        return Err(Failure::Usage(
-            "Only services that DC/OS installed have package versions.".to_owned(),
-        ));
-    };
-    output.print(&cosmos::versions(&cosmos::describe(client, service).await?))
-}
-
-/// Asks before everything is deleted. Scripts go on as they did before there was a question.
-fn agree_to_uninstall(given: &Given) -> Result<(), Failure> {
-    if given.is("yes") || !terminal::can_ask() {
-        return Ok(());
-    }
-    let service = given.text("service");
-    let loses = format!(
-        "All members of {service} stop, and their data is deleted. This cannot be cancelled.\n\
-         To keep the data, run `backup save FILE` first."
-    );
-    terminal::confirm(&loses, &format!("Uninstall {service}?"))
-}
-
-/// Most of our own commands use this answer.
-pub(crate) fn status_request() -> Request {
-    Request::get(&["v1", "status"])
 }

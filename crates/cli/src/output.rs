@@ -1,14 +1,22 @@
 //! What is written where: plain text for pipes, colours for terminals.
 
+pub(crate) mod answer;
+pub(crate) mod json_layout;
+pub(crate) mod news;
+pub(crate) mod overview;
+pub(crate) mod table;
+pub(crate) mod terminal;
+pub(crate) mod tree;
+pub(crate) mod utc;
+
 use std::io::{self, IsTerminal, Write};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::Answer;
+use self::answer::Answer;
 use crate::failure::Failure;
-use crate::json_layout;
 
 /// Whether colours are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The request that each command line leads to.
 
 use super::*;
-use crate::request::Request;
+use crate::client::request::Request;
 
 fn understood<'a>(words: impl Iterator<Item = &'a str>) -> Result<Given, clap::Error> {
     let words = std::iter::once("dcos-etcd").chain(words);
@@ -214,7 +214,9 @@ fn times_and_options_are_understood() {
 
     let typed = "update start --set node.count=5 --set service.role=a-role";
     let arguments = given(typed);
-    let (text, _) = crate::update::options(&arguments).unwrap().unwrap();
+    let (text, _) = crate::commands::update::options(&arguments)
+        .unwrap()
+        .unwrap();
     let expected = r#"{"node":{"count":5},"service":{"role":"a-role"}}"#;
     assert_eq!(text, expected);
 
@@ -222,7 +224,9 @@ fn times_and_options_are_understood() {
     std::io::Write::write_all(&mut file, br#"{"node": 3}"#).unwrap();
     let typed = format!("{typed} --options={}", file.path().display());
     let arguments = given(&typed);
-    let why = crate::update::options(&arguments).unwrap_err().to_string();
+    let why = crate::commands::update::options(&arguments)
+        .unwrap_err()
+        .to_string();
     assert!(why.contains("node is no section"), "{why}");
 }
 

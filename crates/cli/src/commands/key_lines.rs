@@ -3,10 +3,10 @@
 use etcd_api::keys::KeyLine;
 
 use crate::client::Client;
+use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::one_line;
-use crate::request::Request;
-use crate::terminal::progress;
+use crate::output::terminal::progress;
 
 /// Asks, shows what the answer waits for, and hands on all other lines.
 pub(crate) async fn ask(

@@ -1,34 +1,21 @@
 //! `plan watch`: shows a plan until it is complete.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use etcd_api::PlanInfo;
 use etcd_api::asks::Given;
 
 use crate::arguments::seconds;
 use crate::client::Client;
+use crate::client::refusal::{COMPLETE, NOT_STARTED};
+use crate::client::request::Request;
+use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS, is_all_done};
 use crate::failure::Failure;
-use crate::news::News;
+use crate::output::news::News;
+use crate::output::terminal::Size;
+use crate::output::tree;
+use crate::output::utc;
 use crate::output::{Output, Paint, Tone, one_line};
-use crate::request::Request;
-use crate::terminal::Size;
-use crate::wait::is_all_done;
-use crate::{tree, utc};
-
-/// Time between two requests. The scheduler answers from memory.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(250);
-
-/// A new command shows in the plans some milliseconds after its answer. So a plan counts
-/// as complete, or as not started, only when it was seen so this many times.
-pub(crate) const SAME_LOOKS: u32 = 2;
-
-/// A restart of the scheduler takes less time.
-pub(crate) const AWAY_FOR: Duration = Duration::from_secs(120);
-
-pub(crate) const COMPLETE: &str = "COMPLETE";
-
-/// How the scheduler's reason begins if no operator has started a plan.
-pub(crate) const NOT_STARTED: &str = "not started";
 
 /// Shows a plan until it is complete: as a live tree on a terminal, else with one line for
 /// each change.

@@ -6,9 +6,9 @@ use etcd_api::asks::Given;
 use etcd_api::logs::Log;
 
 use crate::client::Client;
+use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::request::Request;
 
 /// Between two questions while there is nothing new.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -11,12 +11,12 @@ use etcd_api::tls::{ClientCertificate, ClientRequest, LATE_DAYS, TlsStatus};
 use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
 
 use crate::client::Client;
+use crate::client::request::Request;
+use crate::commands::snapshot::cannot_write;
 use crate::failure::Failure;
+use crate::output::table::{self, Cell};
+use crate::output::utc;
 use crate::output::{Output, Paint, Tone};
-use crate::request::Request;
-use crate::snapshot::cannot_write;
-use crate::table::{self, Cell};
-use crate::utc;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 

@@ -193,6 +193,11 @@ impl fmt::Display for Request {
     }
 }
 
+/// Most of our own commands use this answer.
+pub(crate) fn status_request() -> Request {
+    Request::get(&["v1", "status"])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

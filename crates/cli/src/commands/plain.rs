@@ -6,13 +6,19 @@ use etcd_api::asks::Given;
 use etcd_api::backups::Backup;
 use etcd_api::configurations::ConfigurationDiff;
 
+use crate::client::refusal;
+use crate::client::request::Request;
 use crate::client::{Answer, Client, NOTHING_TO_DO};
+use crate::commands::agents;
+use crate::commands::backup;
+use crate::commands::tls;
+use crate::commands::update;
+use crate::commands::wait::{self, Waiting};
+use crate::commands::wish::Wish;
 use crate::failure::Failure;
+use crate::output::tree;
+use crate::output::utc;
 use crate::output::{Output, laid_out, one_line};
-use crate::request::Request;
-use crate::wait::{self, Waiting};
-use crate::wish::Wish;
-use crate::{agents, backup, refusal, tls, tree, update, utc};
 
 /// Asks, shows the answer, and with `--wait` follows the plan of the row.
 pub(crate) async fn run(

@@ -9,17 +9,18 @@ use etcd_api::backups::{Backup, BackupList};
 use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
 use etcd_api::{Message, PlanInfo, ServiceStatus};
 
-use crate::backup::{import, is_elsewhere, path};
 use crate::client::Client;
+use crate::client::request::Request;
+use crate::client::request::status_request;
+use crate::commands::backup::{import, is_elsewhere, path};
+use crate::commands::wait::{self, Waiting};
+use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
 use crate::failure::Failure;
-use crate::news::Told;
+use crate::output::news::Told;
+use crate::output::table::{self, Cell};
+use crate::output::terminal::{confirm, progress};
+use crate::output::utc;
 use crate::output::{Output, Paint, one_line};
-use crate::request::Request;
-use crate::table::{self, Cell};
-use crate::terminal::{confirm, progress};
-use crate::wait::{self, Waiting};
-use crate::watch::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
-use crate::{status_request, utc};
 
 /// The plan that restores data.
 const PLAN: &str = "restore";

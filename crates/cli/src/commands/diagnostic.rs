@@ -9,10 +9,10 @@ use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
 use crate::client::Client;
+use crate::client::request::Request;
+use crate::commands::snapshot::{Part, cannot_write};
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::request::Request;
-use crate::snapshot::{Part, cannot_write};
 
 /// Options whose values are secret, or lead to a secret.
 const SECRET: [&str; 6] = [

@@ -9,13 +9,13 @@ use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Scratch, Wanted, looks, text};
 use tokio::runtime::Handle;
 
-use crate::backup::is_elsewhere;
+use crate::client::request::Request;
 use crate::client::{Client, Download};
+use crate::commands::backup::is_elsewhere;
+use crate::commands::key_lines;
 use crate::failure::Failure;
-use crate::key_lines;
+use crate::output::terminal::progress;
 use crate::output::{Output, Paint, Tone, one_line, pretty};
-use crate::request::Request;
-use crate::terminal::progress;
 
 /// Bytes that temporary files leave to others.
 const STAYS_FREE: u64 = 64 << 20;

@@ -4,11 +4,11 @@ use etcd_api::asks::Given;
 use etcd_api::keys::{KeyLine, PrefixUsage, Usage, size};
 
 use crate::client::Client;
+use crate::client::request::Request;
+use crate::commands::key_lines;
 use crate::failure::Failure;
-use crate::key_lines;
+use crate::output::table::{self, Cell};
 use crate::output::{Output, Paint};
-use crate::request::Request;
-use crate::table::{self, Cell};
 
 /// Columns of a bar for 100 %.
 const BAR: f64 = 20.0;

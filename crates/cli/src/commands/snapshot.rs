@@ -13,10 +13,10 @@ use rustix::io::Errno;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
+use crate::client::request::Request;
 use crate::client::{Client, Download};
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::request::Request;
 
 /// etcd appends the database's SHA-256, so many bytes.
 const SUM_LENGTH: usize = 32;

@@ -10,11 +10,11 @@ use etcd_config::load::{Origin, read_document};
 use serde_json::{Value, json};
 
 use crate::client::Client;
+use crate::client::request::{DRY_RUN, Request};
 use crate::failure::Failure;
+use crate::output::table::{self, Cell};
+use crate::output::tree;
 use crate::output::{Paint, one_line};
-use crate::request::{DRY_RUN, Request};
-use crate::table::{self, Cell};
-use crate::tree;
 
 /// As in the SDK, these names mean the standard input.
 const STANDARD_INPUT: [&str; 2] = ["stdin", "-"];

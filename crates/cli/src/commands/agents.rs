@@ -6,13 +6,13 @@ use etcd_api::agents::{Agent, AgentCommandResult, AgentState, MAY_PASS};
 use etcd_api::asks::Given;
 
 use crate::client::Client;
+use crate::client::request::{DRY_RUN, Request};
+use crate::commands::wait::{self, Look, Waiting};
 use crate::failure::{Failure, Refusal};
+use crate::output::table::{self, Cell};
+use crate::output::terminal::confirm;
+use crate::output::utc;
 use crate::output::{Output, Paint, Tone, one_line};
-use crate::request::{DRY_RUN, Request};
-use crate::table::{self, Cell};
-use crate::terminal::confirm;
-use crate::utc;
-use crate::wait::{self, Look, Waiting};
 
 /// The table of `agent list`.
 pub(crate) fn drawn(agents: &[Agent], paint: Paint) -> String {

@@ -4,12 +4,12 @@ use etcd_api::asks::Given;
 use etcd_api::debug::UnusedReservation;
 
 use crate::client::Client;
+use crate::client::request::Request;
 use crate::failure::Failure;
+use crate::output::table::{self, Cell};
+use crate::output::terminal::confirm;
+use crate::output::utc;
 use crate::output::{Output, Paint, laid_out};
-use crate::request::Request;
-use crate::table::{self, Cell};
-use crate::terminal::confirm;
-use crate::utc;
 
 const UNUSED: &str = "No service uses these reservations:";
 

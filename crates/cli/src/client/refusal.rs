@@ -5,11 +5,15 @@ use etcd_api::configurations::ChangeRefused;
 use etcd_api::{PlanInfo, Problem};
 use serde::Deserialize;
 
-use crate::address::Through;
+use crate::client::address::Through;
+use crate::client::request::Request;
 use crate::failure::Refusal;
 use crate::output::one_line;
-use crate::request::Request;
-use crate::watch::{COMPLETE, NOT_STARTED};
+
+pub(crate) const COMPLETE: &str = "COMPLETE";
+
+/// How the scheduler's reason begins if no operator has started a plan.
+pub(crate) const NOT_STARTED: &str = "not started";
 
 /// A longer answer is a web page and no message.
 const LONGEST_SENTENCE: usize = 2000;

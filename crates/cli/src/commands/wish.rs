@@ -5,8 +5,8 @@ use etcd_api::asks::Given;
 use etcd_api::status::PodStatus;
 
 use crate::client::Client;
+use crate::client::request::status_request;
 use crate::failure::Failure;
-use crate::status_request;
 
 /// What has to become of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,14 +8,14 @@ use etcd_api::summary::bytes as mb;
 use sha2::{Digest, Sha256};
 
 use crate::client::Client;
+use crate::client::request::Request;
+use crate::commands::snapshot::{Part, Sums};
 use crate::failure::Failure;
 use crate::foreign;
+use crate::output::table::{self, Cell};
+use crate::output::terminal::progress;
+use crate::output::utc;
 use crate::output::{Output, Paint, Tone};
-use crate::request::Request;
-use crate::snapshot::{Part, Sums};
-use crate::table::{self, Cell};
-use crate::terminal::progress;
-use crate::utc;
 
 /// Between two looks at a backup that is being taken. A small one takes no longer.
 const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(100);

@@ -7,10 +7,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::client::Client;
+use crate::client::request::{DRY_RUN, Request};
+use crate::commands::update;
 use crate::failure::Failure;
+use crate::output::tree;
 use crate::output::{Output, laid_out};
-use crate::request::{DRY_RUN, Request};
-use crate::{tree, update};
 
 /// What Cosmos tells of a service.
 #[derive(Deserialize)]

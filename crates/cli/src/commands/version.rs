@@ -6,9 +6,9 @@ use etcd_api::ServiceStatus;
 use serde::Serialize;
 
 use crate::client::Client;
+use crate::client::request::status_request;
 use crate::failure::Failure;
 use crate::output::{Output, pretty};
-use crate::status_request;
 
 #[derive(Debug, Serialize)]
 struct Versions {

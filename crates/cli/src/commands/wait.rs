@@ -7,14 +7,24 @@ use std::time::{Duration, Instant};
 use etcd_api::{PlanInfo, ServiceStatus};
 
 use crate::client::Client;
+use crate::client::request::Request;
+use crate::client::request::status_request;
+use crate::commands::wish::Wish;
 use crate::failure::Failure;
-use crate::news::Told;
+use crate::output::news::Told;
 use crate::output::one_line;
-use crate::request::Request;
-use crate::terminal::progress;
-use crate::watch::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
-use crate::wish::Wish;
-use crate::{status_request, utc};
+use crate::output::terminal::progress;
+use crate::output::utc;
+
+/// Time between two requests. The scheduler answers from memory.
+pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// A new command shows in the plans some milliseconds after its answer. So a plan counts
+/// as complete, or as not started, only when it was seen so this many times.
+pub(crate) const SAME_LOOKS: u32 = 2;
+
+/// A restart of the scheduler takes less time.
+pub(crate) const AWAY_FOR: Duration = Duration::from_secs(120);
 
 /// The plan that takes changes through the members. Until there is one, a scheduler
 /// takes the name for that of the deployment.

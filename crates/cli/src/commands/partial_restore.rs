@@ -7,16 +7,16 @@ use etcd_api::asks::{self, Given};
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{KeyLine, PartialRestore, PartialState, PrefixPreview, Tally};
 
-use crate::backup::{import, is_elsewhere};
 use crate::client::Client;
+use crate::client::request::Request;
+use crate::commands::backup::{import, is_elsewhere};
+use crate::commands::key_lines;
+use crate::commands::restore::left_out;
+use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN};
 use crate::failure::Failure;
-use crate::key_lines;
-use crate::news::Told;
+use crate::output::news::Told;
+use crate::output::terminal::{confirm, progress};
 use crate::output::{Output, one_line};
-use crate::request::Request;
-use crate::restore::left_out;
-use crate::terminal::{confirm, progress};
-use crate::watch::{AWAY_FOR, LOOK_AGAIN};
 
 /// A preview names so many keys for each reason, so that its counts stay on the screen.
 const NAMED_IN_PREVIEW: usize = 10;

@@ -4,10 +4,10 @@ use etcd_api::ServiceStatus;
 use etcd_api::status::{ClusterState, MesosState, PodStatus, Role};
 use etcd_api::summary::bytes;
 
+use crate::output::table::{self, Cell};
+use crate::output::tree;
+use crate::output::utc;
 use crate::output::{Paint, Tone, one_line};
-use crate::table::{self, Cell};
-use crate::tree;
-use crate::utc;
 
 /// The whole service on one page, after one line that says how the cluster is.
 pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {

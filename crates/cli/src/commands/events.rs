@@ -8,12 +8,12 @@ use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
 
 use crate::arguments::{Since, since};
+use crate::client::event_stream::{EventStream, Sent};
+use crate::client::request::Request;
 use crate::client::{Client, chain};
-use crate::event_stream::{EventStream, Sent};
 use crate::failure::Failure;
+use crate::output::utc;
 use crate::output::{Output, Paint, Tone, laid_out, one_line};
-use crate::request::Request;
-use crate::utc;
 
 /// The scheduler sends something at least every 15 s. Without it for three times as long,
 /// the connection is dead.
