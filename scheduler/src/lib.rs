@@ -1,18 +1,22 @@
-//! The shell round the planner: everything that touches clocks, files, networks
-//! and processes. `start/mod.rs` puts the parts together.
+//! The scheduler: everything around the planner that touches clocks, files, networks and
+//! processes. `start/mod.rs` puts the parts together, and ARCHITECTURE.md lists the layers.
 
-pub mod artifacts;
-pub mod backups;
-pub mod certificates;
+mod adapters;
+mod api;
+mod controllers;
 pub mod cycle;
 pub mod http;
-pub mod members;
-pub mod mesos;
-pub mod options;
+pub mod start;
+mod state;
+pub mod told;
+mod web_ui;
+
+pub use adapters::{artifacts, members, mesos, store};
+pub use controllers::{backups, certificates, options};
+
 #[cfg(test)]
+#[path = "../tests/fixtures/samples.rs"]
 mod samples;
 #[cfg(test)]
+#[path = "../tests/fixtures/sentences.rs"]
 mod sentences;
-pub mod start;
-pub mod store;
-pub mod told;

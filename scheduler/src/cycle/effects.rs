@@ -10,24 +10,24 @@ use etcd_launch::PodIndex;
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::effect::{Operation, Outcome};
 use etcd_planner::offer::{AgentId, ExecutorId, OfferId, TaskId};
-use etcd_planner::programs::Programs;
 use etcd_planner::{Effect, EffectId, Event};
 use mesos_v1::scheduler::{Call, call};
 use mesos_v1::{Epoch, SchedulerHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use crate::artifacts::{ARTIFACT_PATH, Artifacts, Fetch, FetchUri, NotAtHand};
-use crate::backups::Backups;
-use crate::certificates;
+pub use crate::adapters::artifacts::source::{FileSource, NoCall};
+use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
+use crate::adapters::members::maintenance;
+use crate::adapters::members::reading::Readers;
+use crate::adapters::members::trials;
+use crate::adapters::mesos::translate::operations::{self, Feedback};
+use crate::adapters::mesos::translate::reservations::Reserver;
+use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
+use crate::adapters::secrets;
+use crate::controllers::backups::Backups;
+use crate::controllers::certificates;
 use crate::cycle::failpoint::{self, Stage};
-use crate::members::maintenance;
-use crate::members::reading::Readers;
-use crate::members::trials;
-use crate::mesos::translate::operations::{self, Feedback};
-use crate::mesos::translate::reservations::Reserver;
-use crate::mesos::translate::tasks::{self, LaunchFrame};
-use crate::options::secrets;
 use crate::told::metrics::Metrics;
 
 /// How long etcd is asked to agree on a change of members. It gives up itself
@@ -44,32 +44,6 @@ const COMPACTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// How long etcd has from SIGTERM to SIGKILL where nobody needs it any more.
 const SHORT_GRACE_NANOSECONDS: i64 = 1_000_000_000;
-
-/// Where launches get their files.
-#[derive(Clone, Debug)]
-pub struct FileSource {
-    /// What this scheduler serves.
-    pub artifacts: Arc<Artifacts>,
-    /// How agents reach this scheduler, without a slash at the end.
-    pub base_url: String,
-}
-
-impl FileSource {
-    /// What an agent fetches for a member with these programs.
-    ///
-    /// # Errors
-    ///
-    /// When a program is missing.
-    pub fn fetch(&self, programs: &Programs) -> Result<Fetch, NoCall> {
-        let fetch = self
-            .artifacts
-            .fetch(programs, &self.base_url, Instant::now());
-        fetch.map_err(|why| NoCall::NotAtHand {
-            programs: Box::new(programs.clone()),
-            why,
-        })
-    }
-}
 
 /// One thing for the master, in the order of the decisions.
 #[derive(Debug)]
@@ -152,22 +126,6 @@ async fn send_in_order(
             let _ = results.send(Event::EffectDone { id, outcome }).await;
         }
     }
-}
-
-/// Why there is no call for an effect.
-#[derive(Debug, thiserror::Error)]
-pub enum NoCall {
-    /// The launch spec cannot be written.
-    #[error("cannot write the launch spec: {0}")]
-    Spec(#[from] serde_json::Error),
-    /// The agent could not fetch what the member runs.
-    #[error("{why}")]
-    NotAtHand {
-        /// Which programs.
-        programs: Box<Programs>,
-        /// Why not.
-        why: NotAtHand,
-    },
 }
 
 fn outcome<E: std::fmt::Display>(result: Result<(), E>) -> Outcome {

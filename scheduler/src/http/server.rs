@@ -27,7 +27,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
 use super::silence::Watched;
-use super::tls::{Shown, Tls};
+use crate::controllers::certificates::api_tls::{Shown, Tls};
 
 /// A dashboard, an operator with several commands, and an agent that fetches programs.
 const PER_ADDRESS: usize = 64;
@@ -47,7 +47,7 @@ const LARGEST_HEAD: usize = 16 * 1024;
 const AFTER_FAILED_ACCEPT: Duration = Duration::from_secs(1);
 
 /// Serves until `stop` is done. Requests under way are then answered.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     router: Router,
     tls: Option<Arc<Tls>>,

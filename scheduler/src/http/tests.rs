@@ -16,13 +16,21 @@ use etcd_planner::{Model, Timestamp, WaitingReason};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
 use tokio::sync::watch;
 use tower::ServiceExt;
 
 use super::*;
-use crate::artifacts::{EtcdSource, ExecutorSource};
-use crate::cycle::commands::{Actor, Command, CommandRefusal};
+use crate::adapters::artifacts::{Artifacts, EtcdSource, ExecutorSource};
+use crate::adapters::mesos::agents::ListAge;
+use crate::adapters::store::Store;
+use crate::api::access::Access;
+use crate::controllers::certificates::Certificates;
+use crate::controllers::options::options_in_use::Started;
 use crate::samples;
+use crate::state::commands::{Actor, Command, CommandRefusal, Order};
+use crate::state::published::Published;
+use crate::told::events::EventLog;
 
 mod certificates;
 mod changing;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::{StartError, stopped};
-use crate::http::tls::Tls;
+use crate::controllers::certificates::api_tls::Tls;
 use crate::http::{self, ApiState};
 
 /// Where the scheduler is reached.

@@ -7,13 +7,13 @@ use std::path::Path;
 use mesos_v1::ClientSetupError;
 use thiserror::Error;
 
-use crate::artifacts::ArtifactError;
+use crate::adapters::artifacts::ArtifactError;
+use crate::adapters::secrets::Unusable;
+use crate::adapters::service_account::ServiceAccountError;
+use crate::adapters::store::StoreError;
+use crate::controllers::options::options_in_use::BeginError;
 use crate::cycle::event_loop::LoopError;
 use crate::http::access::TokenFileError;
-use crate::mesos::service_account::ServiceAccountError;
-use crate::options::options_in_use::BeginError;
-use crate::options::secrets::Unusable;
-use crate::store::StoreError;
 
 /// Why the scheduler does not run, or does not run on.
 #[derive(Debug, Error)]

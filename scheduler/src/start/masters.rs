@@ -11,7 +11,7 @@ use serde::Deserialize;
 use tracing::{info, warn};
 use zookeeper_client::{Client, Error};
 
-use crate::options::secrets::Unusable;
+use crate::adapters::secrets::Unusable;
 
 /// Each master registers itself under a name of this kind with a number. The one with the
 /// lowest number leads.

@@ -14,11 +14,11 @@ use etcd_config::load::Loaded;
 use etcd_config::text_file;
 use etcd_planner::programs::Programs;
 
-use crate::artifacts::Artifacts;
-use crate::options::etcd_choice::Served;
-use crate::options::options_in_use::{self, Preview, Started};
+use crate::adapters::artifacts::Artifacts;
+use crate::adapters::store::{STORE_FILE, StoreError};
+use crate::controllers::options::etcd_choice::Served;
+use crate::controllers::options::options_in_use::{self, Preview, Started};
 use crate::start;
-use crate::store::{STORE_FILE, StoreError};
 
 /// A scheduler answers within milliseconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);

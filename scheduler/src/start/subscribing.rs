@@ -10,14 +10,14 @@ use mesos_v1::{
 };
 use tokio::sync::mpsc;
 
+use crate::adapters::mesos::adoption::{self, Looker};
+use crate::adapters::mesos::agents;
+use crate::adapters::mesos::framework;
+use crate::adapters::mesos::witness::Witness;
+use crate::controllers::options::marathon::Marathon;
 use crate::cycle::effects::{self, MesosJob};
 use crate::cycle::event_loop::is_removed;
 use crate::http::ApiState;
-use crate::mesos::adoption::{self, Looker};
-use crate::mesos::agents;
-use crate::mesos::framework;
-use crate::mesos::witness::Witness;
-use crate::options::marathon::Marathon;
 use crate::start::{StartError, masters, service_account};
 
 /// Subscribes, and sends the jobs to the master. Without a record, the master is asked first

@@ -23,8 +23,8 @@ use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::cycle::commands::{Actor, Taken};
-use crate::cycle::published::Published;
+use crate::state::commands::{Actor, Taken};
+use crate::state::published::Published;
 use narrator::Narrator;
 use requests::Requests;
 

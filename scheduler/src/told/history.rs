@@ -10,9 +10,9 @@ use etcd_planner::Timestamp;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::cycle::published::{Published, PublishedReceiver};
-use crate::members::metrics_page::{self, Total};
-use crate::members::probing::running_members;
+use crate::adapters::members::metrics_page::{self, Total};
+use crate::adapters::members::probing::running_members;
+use crate::state::published::{Published, PublishedReceiver};
 
 const EVERY: Duration = Duration::from_secs(30);
 /// A day of them, in about 0.1 MB.

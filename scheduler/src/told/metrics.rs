@@ -19,7 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
-use crate::cycle::published::Published;
+use crate::state::published::Published;
 
 /// What every metric's name begins with.
 const PREFIX: &str = "etcd_scheduler";

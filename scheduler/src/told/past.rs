@@ -17,8 +17,8 @@ use tracing::{debug, warn};
 
 use super::events::EventLog;
 use super::history::{History, Sample};
-use crate::cycle::published::PublishedReceiver;
-use crate::store::{PAST_LIMIT_BYTES, Store};
+use crate::adapters::store::{PAST_LIMIT_BYTES, Store};
+use crate::state::published::PublishedReceiver;
 
 const FORMAT: u32 = 1;
 

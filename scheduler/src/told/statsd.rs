@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tracing::warn;
 
-use crate::cycle::published::{Published, PublishedReceiver};
+use crate::state::published::{Published, PublishedReceiver};
 use crate::told::metrics::{Metrics, is_suppressed, plan_status_number};
 
 /// As often as the SDK.

@@ -12,11 +12,11 @@ use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};
 use tracing::{debug, info, warn};
 
 use super::{EventLoop, LoopError};
-use crate::certificates::{Certificates, NoCertificates};
-use crate::cycle::clock;
+use crate::adapters::mesos::executor_messages::{self, Told};
+use crate::adapters::mesos::translate::{agents, offers, operations, statuses};
+use crate::controllers::certificates::{Certificates, NoCertificates};
 use crate::cycle::effects::MesosJob;
-use crate::mesos::executor_messages::{self, Told};
-use crate::mesos::translate::{agents, offers, operations, statuses};
+use crate::state::clock;
 
 /// Mesos asks again after so many seconds whether an agent can be emptied.
 const ASKED_AGAIN_AFTER: f64 = 60.0;

@@ -7,8 +7,8 @@ use etcd_planner::{Event, plan_commands};
 use tracing::info;
 
 use super::EventLoop;
-use crate::cycle::clock;
-use crate::cycle::commands::{Actor, Command, CommandRefusal, Order, Reply, Taken};
+use crate::state::clock;
+use crate::state::commands::{Actor, Command, CommandRefusal, Order, Reply, Taken};
 
 /// An answer that waits until the command is stored.
 pub(super) struct Answer {

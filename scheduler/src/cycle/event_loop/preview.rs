@@ -4,8 +4,8 @@ use etcd_launch::PodIndex;
 use etcd_planner::{Event, Model, WaitingReason, plan};
 
 use super::{EventLoop, turn_at};
-use crate::cycle::clock;
-use crate::cycle::commands::{Actor, Command, Taken};
+use crate::state::clock;
+use crate::state::commands::{Actor, Command, Taken};
 
 impl EventLoop {
     /// Judges a command. If it is accepted, the answer also has what its pod would wait for first.

@@ -12,10 +12,10 @@ use etcd_planner::{Record, WaitingReason};
 use tracing::{info, warn};
 
 use super::{EventLoop, LoopError};
-use crate::cycle::clock;
+use crate::adapters::store::StoreError;
 use crate::cycle::failpoint::{self, EVENT, Stage};
-use crate::cycle::published::Published;
-use crate::store::StoreError;
+use crate::state::clock;
+use crate::state::published::Published;
 
 /// While the state store cannot be reached.
 const LOOK_FOR_STORE_EVERY: Duration = Duration::from_secs(1);

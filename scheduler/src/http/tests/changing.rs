@@ -9,9 +9,9 @@ use etcd_planner::programs::Programs;
 use etcd_planner::record::TargetId;
 
 use super::*;
-use crate::options::marathon::Marathon;
-use crate::options::target::target;
-use crate::store::StoredTarget;
+use crate::adapters::store::StoredTarget;
+use crate::controllers::options::marathon::Marathon;
+use crate::controllers::options::target::target;
 
 const TARGET: &str = "/v1/configurations/target";
 

@@ -5,7 +5,7 @@ use etcd_planner::record::TargetId;
 use etcd_planner::target::{DiskWish, Network, VirtualNetwork};
 
 use super::*;
-use crate::store::StoredTarget;
+use crate::adapters::store::StoredTarget;
 
 const OLD: &str = "0e2fbc5d-7a1e-8c33-b2a4-1a9b5f0c6d11";
 const NEW: &str = "c4f7a4f0-5a55-8d0e-9a6c-2f6f3bb0e222";

@@ -5,8 +5,8 @@ use etcd_planner::record::TargetId;
 use etcd_planner::words::Cause;
 
 use super::*;
-use crate::options::target::target;
-use crate::store::StoredTarget;
+use crate::adapters::store::StoredTarget;
+use crate::controllers::options::target::target;
 use crate::told::events::NewEvent;
 
 mod parts;

@@ -292,7 +292,7 @@ async fn a_slow_disk_is_named_while_it_is_slow() {
     {
         let written = [(
             PodIndex(1),
-            crate::members::metrics_page::Total { sum, count },
+            crate::adapters::members::metrics_page::Total { sum, count },
         )];
         service
             .state

@@ -6,7 +6,7 @@ use etcd_planner::record::{Duty, HowToReplace, NewPlace, Paused};
 use etcd_planner::words::WouldLoseQuorum;
 
 use super::*;
-use crate::cycle::commands::Taken;
+use crate::state::commands::Taken;
 
 #[tokio::test]
 async fn pods() {

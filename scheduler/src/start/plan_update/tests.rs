@@ -11,9 +11,9 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::adapters::store::Store;
 use crate::samples;
 use crate::start::command_line::CommandLine;
-use crate::store::Store;
 
 /// A service whose scheduler has ended, and what it was started with.
 struct Service {

@@ -14,8 +14,8 @@ use etcd_planner::record::{
 };
 
 use super::NewEvent;
-use crate::cycle::commands::Actor;
-use crate::cycle::published::Published;
+use crate::state::commands::Actor;
+use crate::state::published::Published;
 
 /// Other events already report these reasons, so they would only repeat.
 const TOLD_OTHERWISE: [&str; 4] =

@@ -270,7 +270,7 @@ fn a_restart_and_who_asked_for_it() {
         before = after;
     };
     let alice = Actor::named("alice");
-    let refused = Err(crate::cycle::commands::CommandRefusal::UnknownPod(
+    let refused = Err(crate::state::commands::CommandRefusal::UnknownPod(
         PodIndex(7),
     ));
     let request = "restart etcd-7 in place";

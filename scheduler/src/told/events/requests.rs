@@ -11,7 +11,7 @@ use etcd_planner::overrides::PlanName;
 use etcd_planner::record::{Seat, Stage};
 
 use super::NewEvent;
-use crate::cycle::published::Published;
+use crate::state::published::Published;
 
 /// The size of a defragmented database is seen a little later.
 const MEASURED_WITHIN: Duration = Duration::from_secs(30);

@@ -1,0 +1,249 @@
+//! Asking every running member's etcd, again and again, how it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_admin::{EtcdError, MemberClient};
+use etcd_launch::{ClusterId, MemberId, PodIndex};
+use etcd_planner::Event;
+use etcd_planner::observed::{MemberAnswer, MemberSeen, NoAnswer, Probe};
+use etcd_planner::programs::EtcdVersion;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::connect;
+use super::next_entry::NextEntry;
+use crate::state::clock;
+use crate::state::published::Published;
+
+/// Pause between rounds while something is not well. The planner often waits for such an answer, so
+/// a round also begins when a launch or a task has changed.
+const ROUND_WHILE_BUSY: Duration = Duration::from_secs(1);
+
+/// Time from such a change to the next round: others often follow it.
+const AFTER_A_CHANGE: Duration = Duration::from_millis(50);
+
+/// Pause between rounds when all is well. The planner calls an answer fresh for
+/// ten seconds, so several may fail before it changes its mind.
+const ROUND_AT_REST: Duration = Duration::from_secs(2);
+
+/// A connection is used for so long. A member that accepts no more clients still answers on an old one.
+const CONNECTION_LASTS: Duration = Duration::from_secs(10);
+
+/// Members agree on a leader that was named to them within this time.
+const ELECTION: Duration = Duration::from_millis(200);
+
+/// A member that hangs delays the answers of the others by no more than this.
+const WAITS_FOR_OTHERS: Duration = Duration::from_millis(20);
+
+/// Probes until the loop is gone.
+pub async fn probe_members(
+    mut published: watch::Receiver<Arc<Published>>,
+    results: mpsc::Sender<Event>,
+) {
+    let mut clients: BTreeMap<PodIndex, Connection> = BTreeMap::new();
+    let mut asked: BTreeSet<PodIndex> = BTreeSet::new();
+    let mut rounds: JoinSet<(PodIndex, Option<Connection>, Probe)> = JoinSet::new();
+    let mut next_entry = NextEntry::default();
+    loop {
+        let now = published.borrow_and_update().clone();
+        let running = running_members(&now);
+        let needs_entry = next_entry.is_due(&running);
+        for (pod, url) in running {
+            if !asked.insert(pod) {
+                continue;
+            }
+            let is_usable = |known: &Connection| {
+                known.client.endpoint() == url && known.since.elapsed() < CONNECTION_LASTS
+            };
+            let known = clients.remove(&pod).filter(is_usable);
+            rounds.spawn(ask(pod, url, known, needs_entry));
+        }
+        let pause = match now.is_waiting() {
+            true => ROUND_WHILE_BUSY,
+            false => ROUND_AT_REST,
+        };
+        let round_ends = tokio::time::sleep(pause);
+        tokio::pin!(round_ends);
+        loop {
+            tokio::select! {
+                () = &mut round_ends => break,
+                Some(first) = rounds.join_next(), if !rounds.is_empty() => {
+                    let answers = with_others(first.ok(), &mut rounds).await;
+                    for (pod, connection, probe) in answers {
+                        asked.remove(&pod);
+                        next_entry.note(pod, &probe);
+                        clients.extend(connection.map(|connection| (pod, connection)));
+                        if results.send(Event::Probed { pod, probe }).await.is_err() {
+                            return;
+                        }
+                    }
+                }
+                changed = published.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let newest = published.borrow_and_update();
+                    let soon = Instant::now() + AFTER_A_CHANGE;
+                    if (&newest.record, &newest.tasks) != (&now.record, &now.tasks)
+                        && soon < round_ends.deadline()
+                    {
+                        round_ends.as_mut().reset(soon);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// An answer, and those that come shortly after it. One turn of the event loop is enough for all of
+/// them.
+async fn with_others<T: 'static>(first: Option<T>, others: &mut JoinSet<T>) -> Vec<T> {
+    let mut answers = Vec::from_iter(first);
+    let until = Instant::now() + WAITS_FOR_OTHERS;
+    while let Ok(Some(next)) = tokio::time::timeout_at(until, others.join_next()).await {
+        answers.extend(next.ok());
+    }
+    answers
+}
+
+/// Pods with a live launch, and where their etcd listens for clients.
+pub fn running_members(published: &Published) -> Vec<(PodIndex, String)> {
+    published
+        .record
+        .seats
+        .iter()
+        .filter_map(|(index, pod)| {
+            pod.launch.as_ref().filter(|launch| launch.end.is_none())?;
+            let placement = pod.placement.as_ref()?;
+            let scheme = published.client_scheme(pod);
+            let (address, port) = (&placement.address, placement.needs.client_port);
+            Some((index, format!("{scheme}://{address}:{port}")))
+        })
+        .collect()
+}
+
+/// A connection to a member.
+struct Connection {
+    client: MemberClient,
+    since: Instant,
+}
+
+async fn ask(
+    pod: PodIndex,
+    url: String,
+    known: Option<Connection>,
+    needs_entry: bool,
+) -> (PodIndex, Option<Connection>, Probe) {
+    // What it says was so at this moment or later.
+    let at = clock::now();
+    let since = Instant::now();
+    let connection = match known {
+        Some(connection) => Ok(connection),
+        None => connect(&url)
+            .await
+            .map(|client| Connection { client, since }),
+    };
+    let (connection, answer) = match connection {
+        Ok(connection) => match settled_answer(&connection.client).await {
+            Ok(answer) => (Some(connection), Ok(answer)),
+            // A new connection next time: this one may be what is broken.
+            Err(error) => (None, Err(error)),
+        },
+        Err(error) => (None, Err(error.to_string().into())),
+    };
+    let is_confirmed = answer.as_ref().is_ok_and(|it| it.linearizable);
+    if let Some(connection) = connection.as_ref().filter(|_| needs_entry && is_confirmed)
+    {
+        // This commits an entry and changes nothing. If it fails, there is a next time.
+        let _ = connection.client.alarms().await;
+    }
+    (pod, connection, Probe { at, answer })
+}
+
+/// Asks a member that no record knows. `None` if it does not answer.
+pub(crate) async fn ask_once(url: &str) -> Option<MemberAnswer> {
+    settled_answer(&connect(url).await.ok()?).await.ok()
+}
+
+/// Asks again after an election: without it, the move of a leader would look like a lost quorum.
+async fn settled_answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer> {
+    let started = Instant::now();
+    let first = answer(client).await?;
+    if first.linearizable || first.is_learner || started.elapsed() >= ELECTION {
+        return Ok(first);
+    }
+    tokio::time::sleep(ELECTION).await;
+    answer(client).await
+}
+
+async fn answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer> {
+    let status = match client.status().await {
+        Ok(status) => status,
+        Err(error) => {
+            let is_refused = matches!(error, EtcdError::Permission { .. });
+            return Err(NoAnswer {
+                why: error.to_string(),
+                wants_user: is_refused && client.serves().await.is_ok(),
+            });
+        }
+    };
+    // A learner serves no linearizable read; its answer is still worth having.
+    let confirmed = if status.leader.is_some() && !status.is_learner {
+        client.members().await.ok()
+    } else {
+        None
+    };
+    let linearizable = confirmed.is_some();
+    let members = match confirmed {
+        Some(members) => members,
+        // Learners tell nobody.
+        None => client.members_as_this_one_knows().await.unwrap_or_default(),
+    };
+    Ok(MemberAnswer {
+        cluster_id: ClusterId(status.cluster_id),
+        member_id: MemberId(status.member_id),
+        version: status.version,
+        storage_version: status
+            .storage_version
+            .and_then(|it| EtcdVersion::parse(&it)),
+        downgrade_to: status.downgrade_to.and_then(|it| EtcdVersion::parse(&it)),
+        leader: status.leader.map(MemberId),
+        raft_term: status.raft_term,
+        raft_index: status.raft_index,
+        raft_applied_index: status.raft_applied_index,
+        db_size_bytes: status.db_size,
+        db_size_in_use_bytes: status.db_size_in_use,
+        is_learner: status.is_learner,
+        errors: status.errors,
+        // The member list was read behind a linearizable read.
+        linearizable,
+        members: members
+            .into_iter()
+            .map(|member| MemberSeen {
+                member_id: MemberId(member.id),
+                name: member.name,
+                peer_urls: member.peer_urls,
+                is_learner: member.is_learner,
+            })
+            .collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn answers_come_together_and_none_waits_for_a_member_that_hangs() {
+        let mut others = JoinSet::new();
+        others.spawn(async { "second" });
+        others.spawn(std::future::pending());
+        let answers = with_others(Some("first"), &mut others);
+        let answers = tokio::time::timeout(Duration::from_secs(30), answers).await;
+        assert_eq!(answers.expect("it waits for all"), ["first", "second"]);
+        assert_eq!(others.len(), 1, "the last one may still answer");
+    }
+}

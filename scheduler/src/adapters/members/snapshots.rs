@@ -1,0 +1,250 @@
+//! Snapshots of all data: which member gives one, and how it is begun.
+
+use std::time::Duration;
+
+use etcd_admin::EtcdError;
+use etcd_admin::snapshot::SnapshotStream;
+use etcd_launch::{ClusterId, MemberId, PodIndex};
+use etcd_planner::WaitingReason;
+use etcd_planner::record::{Cluster, Membership};
+
+use super::connect;
+use crate::adapters::members::probing::running_members;
+use crate::adapters::members::reading::{Readers, Reading};
+use crate::state::published::Published;
+
+/// How long a member may take to send the first data. Two members can be tried before
+/// the client gives up.
+const BEGUN_WITHIN: Duration = Duration::from_secs(12);
+
+/// How long a whole snapshot may take. At a slow 10 MB/s, an hour is enough for 8 GB.
+/// Meanwhile the database file of the member grows.
+pub(crate) const ENDED_WITHIN: Duration = Duration::from_secs(3600);
+
+/// Said where no member can provide a snapshot.
+pub(crate) const NO_FOLLOWER: &str = "no follower is healthy";
+
+/// A member that can be asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(crate) pod: PodIndex,
+    pub(crate) member_id: MemberId,
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) url: String,
+}
+
+/// Which members may provide a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Donors {
+    /// Those that have all that clients have written.
+    Healthy,
+    /// Also those that are left after the loss of the quorum.
+    Left,
+}
+
+fn are_left(published: &Published, donors: Donors) -> bool {
+    donors == Donors::Left && published.healthy.is_empty()
+}
+
+/// Members that can provide a snapshot, best first: healthy followers, the most
+/// up-to-date one first. The leader is asked only if it is the only voter.
+fn sources(published: &Published, donors: Donors) -> Vec<Source> {
+    let Cluster::Formed(cluster) = &published.record.cluster else {
+        return Vec::new();
+    };
+    let voters = published.record.seats.values().filter_map(|pod| {
+        let (Membership::Founder(enrolled) | Membership::Voter(enrolled)) =
+            &pod.membership
+        else {
+            return None;
+        };
+        Some(enrolled.member_id)
+    });
+    let leader_is_alone = voters.count() == 1;
+    let applied = |pod: PodIndex| {
+        let answer = published.probes.get(&pod)?.answer.as_ref().ok()?;
+        Some((answer.member_id, answer.raft_applied_index))
+    };
+    let are_left = are_left(published, donors);
+    let mut sources: Vec<(u64, Source)> = running_members(published)
+        .into_iter()
+        .filter(|(pod, _)| are_left || published.healthy.contains(pod))
+        .filter(|(pod, _)| !is_maintained(published, *pod))
+        .filter_map(|(pod, url)| {
+            let (member_id, applied) = applied(pod)?;
+            let leads = published.leader == Some(member_id);
+            let source = Source {
+                pod,
+                member_id,
+                cluster_id: cluster.cluster_id,
+                url,
+            };
+            (!leads || leader_is_alone || are_left).then_some((applied, source))
+        })
+        .collect();
+    sources.sort_by_key(|(applied, source)| (std::cmp::Reverse(*applied), source.pod));
+    sources.into_iter().map(|(_, source)| source).collect()
+}
+
+/// Whether a member can provide a snapshot now.
+pub(crate) fn can_be_taken(published: &Published, donors: Donors) -> bool {
+    !sources(published, donors).is_empty()
+}
+
+/// Pods whose data may be left, even if their members are down.
+pub(crate) fn with_data(published: &Published) -> impl Iterator<Item = PodIndex> {
+    let pods = published.record.seats.iter();
+    let votes =
+        |it: &Membership| matches!(it, Membership::Founder(_) | Membership::Voter(_));
+    let pods =
+        pods.filter(move |(_, pod)| votes(&pod.membership) && !pod.notes().host_gone);
+    pods.map(|(index, _)| index)
+}
+
+/// Whether the data of any member is left.
+pub(crate) fn has_data(published: &Published) -> bool {
+    with_data(published).next().is_some()
+}
+
+/// Whether it is being defragmented, or about to be: it would not answer.
+fn is_maintained(published: &Published, pod: PodIndex) -> bool {
+    let reason = published.waiting.get(&pod);
+    matches!(reason, Some(WaitingReason::Maintenance { .. }))
+}
+
+/// A snapshot whose first piece is here.
+pub(crate) struct Begun {
+    pub(crate) stream: SnapshotStream,
+    /// Of the whole snapshot, in bytes.
+    pub(crate) length: u64,
+    pub(crate) first: Vec<u8>,
+    pub(crate) revision: i64,
+    pub(crate) version: String,
+}
+
+/// Begins a snapshot of the best member that can give one. Says why if there is none.
+pub(crate) async fn begin_any(
+    published: &Published,
+    readers: &Readers,
+    donors: Donors,
+) -> Result<(Source, Begun, Reading), String> {
+    let mut failures = Vec::new();
+    let is_newest = !are_left(published, donors);
+    for source in sources(published, donors) {
+        let pod = source.pod;
+        let reading = readers.begin(pod);
+        match tokio::time::timeout(BEGUN_WITHIN, begin(&source, is_newest)).await {
+            Ok(Ok(begun)) => return Ok((source, begun, reading)),
+            Ok(Err(error)) => failures.push(format!("{pod}: {error}")),
+            Err(_) => failures.push(format!("{pod}: no answer within {BEGUN_WITHIN:?}")),
+        }
+    }
+    if failures.is_empty() {
+        failures.push(NO_FOLLOWER.to_owned());
+    }
+    Err(failures.join("; "))
+}
+
+/// Begins a snapshot of this very member. What a linearizable read from it has seen
+/// it has applied, and what it has applied is in the snapshot. Without a quorum there is no such
+/// read, and the snapshot has what the member has.
+async fn begin(source: &Source, is_newest: bool) -> Result<Begun, EtcdError> {
+    let client = connect(&source.url).await?;
+    let status = client.status().await?;
+    let answers = (ClusterId(status.cluster_id), MemberId(status.member_id));
+    if answers != (source.cluster_id, source.member_id) {
+        return Err(EtcdError::BadEndpoint {
+            endpoint: source.url.clone(),
+            detail: format!(
+                "member {} of cluster {} answers at this address",
+                answers.1, answers.0
+            ),
+        });
+    }
+    let revision = match is_newest {
+        true => client.linearizable_read().await?,
+        false => status.revision,
+    };
+    let mut stream = client.snapshot().await?;
+    let first = stream.next().await?.unwrap_or_default();
+    Ok(Begun {
+        length: stream.length(),
+        stream,
+        first,
+        revision,
+        version: status.version,
+    })
+}
+
+/// `etcd-1-revision-4711.db`, with the service's name before it.
+pub(crate) fn file_name(service: &str, pod: PodIndex, revision: i64) -> String {
+    let plain = |letter: char| match letter {
+        'a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '_' => letter,
+        _ => '-',
+    };
+    let service: String = service.trim_matches('/').chars().map(plain).collect();
+    format!("{service}-{pod}-revision-{revision}.db")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+
+    #[track_caller]
+    fn check(published: &Published, expected: &[&str]) {
+        let names = sources(published, Donors::Healthy).into_iter();
+        let names: Vec<String> = names.map(|source| source.pod.to_string()).collect();
+        assert_eq!(names, expected);
+    }
+
+    fn published() -> Published {
+        let mut published = samples::published(&samples::healthy_model());
+        for (index, applied) in [(0, 90), (1, 70), (2, 80)] {
+            let probe = published.probes.get_mut(&PodIndex(index)).unwrap();
+            probe.answer.as_mut().unwrap().raft_applied_index = applied;
+        }
+        published.leader = Some(samples::member_id(0));
+        published.healthy = (0..3).map(PodIndex).collect();
+        published
+    }
+
+    #[test]
+    fn the_best_source_comes_first() {
+        let mut published = published();
+        check(&published, &["etcd-2", "etcd-1"]);
+        published.leader = Some(samples::member_id(2));
+        check(&published, &["etcd-0", "etcd-1"]);
+        published.healthy.remove(&PodIndex(0));
+        check(&published, &["etcd-1"]);
+        // The leader of three is spared, whatever the others are.
+        published.healthy.remove(&PodIndex(1));
+        check(&published, &[]);
+        published.record.seats.remove(PodIndex(0));
+        published.record.seats.remove(PodIndex(1));
+        check(&published, &["etcd-2"]);
+        published.probes.clear();
+        check(&published, &[]);
+    }
+
+    #[test]
+    fn after_a_loss_of_the_quorum_anyone_is_better_than_nobody() {
+        let mut published = published();
+        let names = |published: &Published| {
+            let sources = sources(published, Donors::Left).into_iter();
+            let names: Vec<String> = sources.map(|it| it.pod.to_string()).collect();
+            names.join(" ")
+        };
+        assert_eq!(names(&published), "etcd-2 etcd-1");
+        published.healthy.clear();
+        assert_eq!(names(&published), "etcd-0 etcd-2 etcd-1");
+        published.probes.remove(&PodIndex(0));
+        assert_eq!(names(&published), "etcd-2 etcd-1");
+    }
+
+    #[test]
+    fn file_names_are_plain() {
+        let name = file_name("/dept/etcd \"x\"", PodIndex(1), 4711);
+        assert_eq!(name, "dept-etcd--x--etcd-1-revision-4711.db");
+    }
+}

@@ -1,0 +1,34 @@
+//! The password of etcd's user `root`. Operators change it by another text at the same place.
+
+use std::time::Duration;
+
+use etcd_planner::Event;
+use tokio::sync::mpsc;
+
+use crate::adapters::secrets;
+use crate::state::published::PublishedReceiver;
+
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// Tells the event loop of each new password until the loop ends. Other places than files are
+/// read once: they may count requests.
+pub async fn watch_password(published: PublishedReceiver, results: mpsc::Sender<Event>) {
+    let mut known = None::<(String, String)>;
+    while !results.is_closed() {
+        let now = published.borrow().clone();
+        let place = now.target.root_password.as_deref();
+        let place = place.filter(|_| now.record.authentication);
+        let known_of = |it: &str| known.as_ref().is_some_and(|(place, _)| place == it);
+        if let Some(place) = place.filter(|it| it.starts_with('/') || !known_of(it))
+            && let Ok(Some(password)) = secrets::root_password(Some(place)).await
+        {
+            let read = Some((place.to_owned(), password));
+            if read != known {
+                known = read;
+                // Fails only when the event loop is gone.
+                let _ = results.send(Event::RootPasswordRead).await;
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}

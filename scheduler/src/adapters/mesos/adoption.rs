@@ -1,0 +1,322 @@
+//! Looks for a service that runs without its record, before a new one subscribes.
+//!
+//! The state store may have been deleted, or lost with its host. Mesos keeps the members running
+//! for `scheduler.framework_failover_timeout`. What is found becomes the new record
+//! ([`etcd_planner::adopt`]), which the event loop stores before this scheduler subscribes under
+//! the framework's own id.
+//!
+//! Nothing counts as absent before the master has shown what must be there: see [`Witness`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_planner::adoption::NotAdopted;
+use etcd_planner::offer::FrameworkId;
+use etcd_planner::{Event, Record, adopt};
+use futures_util::future::join_all;
+use mesos_v1::master::response::get_frameworks::Framework;
+use mesos_v1::{OperatorClient, OperatorError, SessionEvent, SubscriptionError, v1};
+use tokio::sync::mpsc;
+use tracing::{error, info, warn};
+
+use crate::adapters::members::probing;
+use crate::adapters::mesos::translate::found::{self, Known};
+use crate::adapters::mesos::translate::hidden;
+use crate::adapters::mesos::translate::unused::Idle;
+use crate::adapters::mesos::unused;
+use crate::adapters::mesos::witness::{NoWitness, Witness};
+use crate::state::clock;
+use crate::state::published::{Published, PublishedReceiver};
+
+/// Members and masters may come back at any time.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// As many events as the session itself keeps.
+const EVENT_QUEUE: usize = 256;
+
+/// Looks for an earlier service.
+pub struct Looker {
+    /// The master.
+    pub master: OperatorClient,
+    /// What the master has to show.
+    pub witness: Witness,
+    /// What is recorded.
+    pub published: PublishedReceiver,
+    /// To the event loop.
+    pub results: mpsc::Sender<Event>,
+    /// Whether the lost state store had the authorities of members with TLS.
+    pub had_authorities: bool,
+}
+
+/// What one look has found.
+enum Look {
+    NoService,
+    Service(Box<Record>),
+    NotYet(NotAdopted),
+}
+
+/// Why there was no look.
+enum NoLook {
+    NoAnswer(OperatorError),
+    NoWitness(NoWitness),
+    /// The master does not show these.
+    Hidden(&'static str),
+}
+
+impl From<OperatorError> for NoLook {
+    fn from(error: OperatorError) -> Self {
+        NoLook::NoAnswer(error)
+    }
+}
+
+/// Why nothing begins.
+enum NoStart {
+    /// The event loop has ended.
+    LoopEnded,
+    /// The master refuses the service for good.
+    Refused(SubscriptionError),
+}
+
+/// Looks for an earlier service, and subscribes then.
+pub fn look_and_subscribe<E: std::fmt::Display + Send>(
+    looker: Looker,
+    subscribe: impl FnOnce(&Record) -> Result<mpsc::Receiver<SessionEvent>, E>
+    + Send
+    + 'static,
+) -> mpsc::Receiver<SessionEvent> {
+    let (sender, session) = mpsc::channel(EVENT_QUEUE);
+    tokio::spawn(async move {
+        let record = match looker.record_to_begin_with().await {
+            Ok(record) => record,
+            Err(NoStart::LoopEnded) => return,
+            Err(NoStart::Refused(error)) => {
+                let _ = sender.send(SessionEvent::Failed { error }).await;
+                return;
+            }
+        };
+        let mut events = match subscribe(&record) {
+            Ok(events) => events,
+            Err(error) => {
+                error!(%error, "cannot subscribe");
+                return;
+            }
+        };
+        loop {
+            let event = tokio::select! {
+                event = events.recv() => event,
+                () = sender.closed() => return,
+            };
+            let Some(event) = event else { return };
+            if sender.send(event).await.is_err() {
+                return;
+            }
+        }
+    });
+    session
+}
+
+impl Looker {
+    /// The stored record, once it is that of the service that was found, or there is none to be
+    /// found.
+    async fn record_to_begin_with(mut self) -> Result<Record, NoStart> {
+        loop {
+            let now = Arc::clone(&self.published.borrow());
+            if now.record.has_begun() {
+                return Ok(now.record.clone());
+            }
+            let event = match self.look(&now).await {
+                Ok(Look::NoService) => return Ok(now.record.clone()),
+                Ok(Look::Service(record)) => {
+                    info!("found a running service without its record");
+                    Event::Adopted(record)
+                }
+                // An operator has decided.
+                Ok(Look::NotYet(_)) | Err(NoLook::Hidden(_))
+                    if now.target.new_cluster =>
+                {
+                    return Ok(now.record.clone());
+                }
+                Ok(Look::NotYet(why)) => Event::NotAdopted(why),
+                Err(NoLook::Hidden(what)) => {
+                    let principal = self.witness.principal().to_owned();
+                    Event::NotAdopted(NotAdopted::Hidden { what, principal })
+                }
+                // Without the master's word, only offers show what an earlier service has left.
+                Err(NoLook::NoAnswer(error)) if error.is_forbidden() => {
+                    warn!(
+                        %error,
+                        "the master does not say whether the service runs already"
+                    );
+                    return Ok(now.record.clone());
+                }
+                Err(NoLook::NoWitness(NoWitness::Refused(error))) => {
+                    return Err(NoStart::Refused(error));
+                }
+                Err(NoLook::NoWitness(NoWitness::NotYet(why))) => {
+                    Event::Disconnected { why }
+                }
+                Err(NoLook::NoAnswer(error)) => {
+                    let why = error.to_string();
+                    Event::Disconnected { why }
+                }
+            };
+            let sent = self.results.send(event).await;
+            sent.map_err(|_| NoStart::LoopEnded)?;
+            let is_stored = self.published.wait_for(|it| it.record.has_begun());
+            if let Ok(Err(_)) = tokio::time::timeout(LOOK_AGAIN, is_stored).await {
+                return Err(NoStart::LoopEnded);
+            }
+        }
+    }
+
+    /// All frameworks, once the master shows what it must show.
+    async fn frameworks(&mut self) -> Result<Vec<Framework>, NoLook> {
+        let witness = self.witness.id().await.map_err(NoLook::NoWitness)?;
+        let witness = Some(v1::FrameworkId { value: witness });
+        let roles = self.master.roles_page().await;
+        if let Ok(page) = &roles
+            && hidden::are_roles_hidden(page, self.witness.roles())
+        {
+            return Err(NoLook::Hidden("roles"));
+        }
+        let frameworks = self.master.get_frameworks().await?.frameworks;
+        if !frameworks.iter().any(|it| it.framework_info.id == witness) {
+            return Err(NoLook::Hidden("frameworks"));
+        }
+        match roles {
+            Err(refusal) if refusal.is_forbidden() => Err(NoLook::Hidden("roles")),
+            Err(error) => Err(error.into()),
+            Ok(_) => Ok(frameworks),
+        }
+    }
+
+    async fn look(&mut self, now: &Published) -> Result<Look, NoLook> {
+        let own = now.record.framework_id.as_ref();
+        let own = own.map(|id| v1::FrameworkId {
+            value: id.0.clone(),
+        });
+        let mut frameworks = self.frameworks().await?;
+        frameworks.retain(|it| {
+            let info = &it.framework_info;
+            info.name == now.target.service && info.id != own
+        });
+        let id = |info: &v1::FrameworkInfo| {
+            info.id
+                .as_ref()
+                .map_or(String::new(), |id| id.value.clone())
+        };
+        if let Some(connected) = frameworks.iter().find(|it| it.connected) {
+            let id = FrameworkId(id(&connected.framework_info));
+            return Ok(Look::NotYet(NotAdopted::HasScheduler(id)));
+        }
+        let all = self.master.get_tasks().await?;
+        if hidden::are_tasks_hidden(&frameworks, &all) {
+            return Err(NoLook::Hidden("tasks"));
+        }
+        let mut tasks = all.tasks;
+        tasks.extend(all.unreachable_tasks);
+        tasks.retain(found::is_member);
+        let of = |task: &v1::Task, info: &v1::FrameworkInfo| {
+            Some(&task.framework_id) == info.id.as_ref()
+        };
+        let agents = self.master.get_agents().await?;
+        let away = agents.recovered_agents.iter();
+        let away: Vec<&str> = away.map(|it| it.hostname.as_str()).collect();
+        // The framework may be gone, and its volumes are still there.
+        let without_tasks = v1::FrameworkInfo {
+            id: own.clone(),
+            user: now.target.user.clone(),
+            ..Default::default()
+        };
+        let infos = frameworks.iter().map(|it| &it.framework_info);
+        let mut running = infos.filter(|info| tasks.iter().any(|task| of(task, info)));
+        let framework = match (running.next(), running.next()) {
+            (None, _) if !away.is_empty() => {
+                return Ok(Look::NotYet(NotAdopted::AgentsAway(away.join(", "))));
+            }
+            (None, _) if now.target.new_cluster => {
+                self.free_what_was_shown(&now.record).await?;
+                return Ok(Look::NoService);
+            }
+            (None, _) => &without_tasks,
+            (Some(one), None) => one,
+            (Some(one), Some(other)) => {
+                let ids = format!("{}, {}", id(one), id(other));
+                return Ok(Look::NotYet(NotAdopted::SeveralFrameworks(ids)));
+            }
+        };
+        let tasks: Vec<v1::Task> = tasks
+            .iter()
+            .filter(|it| of(it, framework))
+            .cloned()
+            .collect();
+        let executors = self.master.get_executors().await?;
+        if hidden::are_executors_hidden(&tasks, &executors) {
+            return Err(NoLook::Hidden("executors"));
+        }
+        let executors = executors.executors.into_iter();
+        let executors: Vec<v1::ExecutorInfo> = executors
+            .map(|it| it.executor_info)
+            .filter(|it| it.framework_id == framework.id)
+            .collect();
+        let known = Known {
+            framework,
+            agents: &agents.agents,
+            tasks: &tasks,
+            executors: &executors,
+        };
+        Ok(match self.take_over(&known, now).await {
+            Ok(None) => Look::NoService,
+            // A member whose place nobody knows may still run there.
+            Ok(Some(record))
+                if !away.is_empty()
+                    && record.seats.values().any(|it| it.placement.is_none()) =>
+            {
+                Look::NotYet(NotAdopted::AgentsAway(away.join(", ")))
+            }
+            Ok(Some(record)) => Look::Service(Box::new(record)),
+            Err(why) => Look::NotYet(why),
+        })
+    }
+
+    /// Frees what an earlier service has left, as far as operators had seen it when they asked for a
+    /// new cluster.
+    async fn free_what_was_shown(&self, record: &Record) -> Result<(), OperatorError> {
+        if record.shown_as_left.is_empty() {
+            return Ok(());
+        }
+        let left = unused::find(&self.master, &self.published).await?;
+        let shown = left
+            .into_iter()
+            .filter(|it| record.shown_as_left.contains(&it.id));
+        for left in shown.filter_map(Idle::if_removed) {
+            unused::free(&self.master, &left).await?;
+        }
+        Ok(())
+    }
+
+    /// The record of what the master knows and the members answer.
+    async fn take_over(
+        &self,
+        known: &Known<'_>,
+        now: &Published,
+    ) -> Result<Option<Record>, NotAdopted> {
+        let mut found = known.service(&now.target);
+        if found.tasks.len() < known.tasks.len() {
+            return Err(NotAdopted::PlacesUnknown);
+        }
+        if found.places.is_empty() {
+            return Ok(None);
+        }
+        let urls = known.client_urls();
+        if self.had_authorities && urls.iter().any(|url| url.starts_with("https://")) {
+            return Err(NotAdopted::NoAuthorities(found.framework_id));
+        }
+        let answers = join_all(urls.iter().map(|url| probing::ask_once(url))).await;
+        found.answers = answers.into_iter().flatten().collect();
+        adopt(&found, (&now.target_id, &now.target), clock::now()).map(Some)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,14 @@
+//! Mesos and DC/OS as the scheduler meets them: its framework, agents, offers, tasks,
+//! logins.
+
+pub mod adoption;
+pub mod agents;
+pub mod executor_messages;
+pub mod framework;
+pub mod log_lines;
+pub mod logs;
+pub mod translate;
+pub mod unused;
+pub mod witness;
+
+pub use super::service_account;

@@ -1,0 +1,221 @@
+//! A launch order as Mesos wants it.
+
+use etcd_launch::certificates::SELF_SIGNED_FILE;
+use etcd_launch::verification::VerifyBackup;
+use etcd_launch::{EtcdProgram, FORMAT};
+use etcd_planner::effect::LaunchOrder;
+use etcd_planner::observed::Verification;
+use etcd_planner::offer::AgentId;
+use mesos_v1::v1;
+
+use super::network;
+use super::reservations::Reserver;
+use crate::adapters::artifacts::{EXECUTOR_FILE, Fetch, FetchUri};
+
+/// What every launch of this scheduler has in common.
+#[derive(Clone, Debug)]
+pub struct LaunchFrame {
+    /// Who reserves and launches.
+    pub reserver: Reserver,
+    /// What follows a task's name in its DNS name.
+    pub framework_host: String,
+    /// What follows an endpoint's name in the name of its virtual address.
+    pub framework_vip_host: String,
+}
+
+/// The TaskInfo of a launch, or why the spec cannot be written.
+pub fn task_info(
+    frame: &LaunchFrame,
+    order: &LaunchOrder,
+    fetch: &Fetch,
+) -> Result<v1::TaskInfo, serde_json::Error> {
+    let pod = order.spec.pod;
+    let placement = &order.placement;
+    Ok(v1::TaskInfo {
+        name: pod.task_name(),
+        task_id: v1::TaskId {
+            value: order.task_id.0.clone(),
+        },
+        agent_id: v1::AgentId {
+            value: placement.agent_id.0.clone(),
+        },
+        resources: frame.reserver.of_task(pod, placement),
+        executor: Some(executor_info(frame, order, fetch)),
+        data: Some(serde_json::to_vec(&order.spec)?.into()),
+        discovery: Some(network::discovery(pod, order)),
+        ..Default::default()
+    })
+}
+
+fn executor_info(
+    frame: &LaunchFrame,
+    order: &LaunchOrder,
+    fetch: &Fetch,
+) -> v1::ExecutorInfo {
+    let command = v1::CommandInfo {
+        environment: Some(environment(frame, order)),
+        // The user who owns the data on the volume, or the user of the framework.
+        user: order.placement.user.clone(),
+        ..command(fetch)
+    };
+    v1::ExecutorInfo {
+        container: network::container(order),
+        resources: frame.reserver.of_executor(order.spec.pod, &order.placement),
+        // The executor stops etcd gracefully within this time.
+        shutdown_grace_period: Some(v1::DurationInfo {
+            nanoseconds: i64::try_from(order.spec.stop_grace_ms.saturating_add(5_000))
+                .unwrap_or(i64::MAX / 1_000_000)
+                .saturating_mul(1_000_000),
+        }),
+        ..executor(frame, "etcd", &order.executor_id.0, command)
+    }
+}
+
+fn executor(
+    frame: &LaunchFrame,
+    name: &str,
+    id: &str,
+    command: v1::CommandInfo,
+) -> v1::ExecutorInfo {
+    v1::ExecutorInfo {
+        r#type: Some(v1::executor_info::Type::Custom.into()),
+        executor_id: v1::ExecutorId {
+            value: id.to_owned(),
+        },
+        framework_id: Some(v1::FrameworkId {
+            value: frame.reserver.framework_id.clone(),
+        }),
+        name: Some(name.to_owned()),
+        command: Some(command),
+        ..Default::default()
+    }
+}
+
+/// The shell is Mesos' own way to start anything; it only checks that what was
+/// fetched is what we meant, and then becomes the executor.
+fn command(fetch: &Fetch) -> v1::CommandInfo {
+    let checks: String = fetch
+        .checks
+        .iter()
+        .map(|(file, checksum)| {
+            format!(
+                "if [ \"$(sha256sum < '{file}' | cut -c 1-64)\" != {checksum} ]; then \
+                 echo 'the fetched {file} has a wrong SHA-256 sum' >&2; \
+                 exit 70; fi; "
+            )
+        })
+        .collect();
+    v1::CommandInfo {
+        uris: fetch.uris.iter().map(fetcher_uri).collect(),
+        shell: Some(true),
+        value: Some(format!("{checks}exec ./{EXECUTOR_FILE}")),
+        ..Default::default()
+    }
+}
+
+/// The TaskInfo that verifies a backup on an agent. The resources are those of the task and of its
+/// executor.
+pub fn verification(
+    frame: &LaunchFrame,
+    agent_id: &AgentId,
+    verification: &Verification,
+    snapshot_url: String,
+    etcd: EtcdProgram,
+    [for_task, for_executor]: [Vec<v1::Resource>; 2],
+    fetch: &Fetch,
+) -> Result<v1::TaskInfo, serde_json::Error> {
+    let request = VerifyBackup {
+        format: FORMAT,
+        backup: verification.backup.clone(),
+        snapshot_url,
+        etcd,
+        revision: verification.revision,
+    };
+    let name = "verification";
+    let id = &verification.task_id.0;
+    Ok(v1::TaskInfo {
+        name: name.to_owned(),
+        task_id: v1::TaskId { value: id.clone() },
+        agent_id: v1::AgentId {
+            value: agent_id.0.clone(),
+        },
+        resources: for_task,
+        executor: Some(v1::ExecutorInfo {
+            resources: for_executor,
+            ..executor(frame, name, id, command(fetch))
+        }),
+        data: Some(serde_json::to_vec(&request)?.into()),
+        ..Default::default()
+    })
+}
+
+fn fetcher_uri(file: &FetchUri) -> v1::command_info::Uri {
+    v1::command_info::Uri {
+        value: file.uri.clone(),
+        executable: Some(file.executable),
+        extract: Some(file.extract),
+        cache: Some(false),
+        output_file: Some(file.output_file.clone()),
+    }
+}
+
+/// The names that tasks of the SDK find in their environment, and what an
+/// operator's shell in the container needs to use etcdctl at once.
+fn environment(frame: &LaunchFrame, order: &LaunchOrder) -> v1::Environment {
+    let spec = &order.spec;
+    let endpoint = format!(
+        "{}://{}:{}",
+        spec.tls.client_scheme(),
+        spec.advertise_host,
+        spec.client_port
+    );
+    let variables = [
+        // The sandbox first; its absolute path is not known before the launch.
+        (
+            "PATH",
+            ".:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned(),
+        ),
+        ("ETCDCTL_API", "3".to_owned()),
+        ("ETCDCTL_ENDPOINTS", endpoint),
+        ("POD_INSTANCE_INDEX", spec.pod.0.to_string()),
+        ("TASK_NAME", spec.pod.task_name()),
+        ("FRAMEWORK_NAME", frame.reserver.service.clone()),
+        ("FRAMEWORK_HOST", frame.framework_host.clone()),
+        ("FRAMEWORK_VIP_HOST", frame.framework_vip_host.clone()),
+        ("PORT_CLIENT", spec.client_port.to_string()),
+        ("PORT_PEER", spec.peer_port.to_string()),
+    ];
+    let certificates = match &spec.certificate_directory {
+        Some(directory) => [
+            ("ETCDCTL_CACERT", "ca.crt"),
+            ("ETCDCTL_CERT", "client.crt"),
+            ("ETCDCTL_KEY", "server.key"),
+        ]
+        .map(|(name, file)| (name, format!("{directory}/{file}")))
+        .to_vec(),
+        None if spec.tls.has_certificates() => {
+            vec![("ETCDCTL_CACERT", SELF_SIGNED_FILE.to_owned())]
+        }
+        None => Vec::new(),
+    };
+    let domain = order.placement.domain.iter();
+    let domain = domain.flat_map(|domain| {
+        [
+            ("REGION", domain.region.clone()),
+            ("ZONE", domain.zone.clone()),
+        ]
+    });
+    v1::Environment {
+        variables: variables
+            .into_iter()
+            .chain(domain)
+            .chain(certificates)
+            .map(|(name, value)| v1::environment::Variable {
+                name: name.to_owned(),
+                r#type: Some(v1::environment::variable::Type::Value.into()),
+                value: Some(value),
+                ..Default::default()
+            })
+            .collect(),
+    }
+}

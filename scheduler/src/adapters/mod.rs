@@ -1,0 +1,8 @@
+//! Clients of the systems around the scheduler: Mesos, etcd, DC/OS and the state store.
+
+pub mod artifacts;
+pub mod members;
+pub mod mesos;
+pub mod secrets;
+pub mod service_account;
+pub mod store;

@@ -1,0 +1,178 @@
+//! Secrets of operators: in files, behind URLs on clusters without a secret store, or in the
+//! secret store of DC/OS Enterprise.
+
+use std::fmt::Display;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use etcd_config::text_file;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use tokio::time::timeout;
+
+use crate::adapters::service_account::ServiceAccount;
+
+const FETCHED_WITHIN: Duration = Duration::from_secs(10);
+
+/// What the place of a secret in the store of DC/OS begins with.
+const IN_DCOS: &str = "secret:";
+const URLS: [&str; 2] = ["http://", "https://"];
+
+/// What an option names, and why it cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot use {option} ({place}): {why}")]
+pub struct Unusable {
+    /// The option.
+    pub option: &'static str,
+    /// Its value. URLs may have a password, and are left out.
+    pub place: String,
+    /// What is wrong, and what would be right.
+    pub why: String,
+}
+
+impl Unusable {
+    /// `place` is the value of the option.
+    pub fn new(option: &'static str, place: impl Display, why: impl Display) -> Self {
+        let place = place.to_string();
+        let is_url = URLS.iter().any(|it| place.starts_with(it));
+        Unusable {
+            option,
+            place: if is_url { "a URL".to_owned() } else { place },
+            why: why.to_string(),
+        }
+    }
+}
+
+/// The password of etcd's user `root`, if there is one.
+///
+/// # Errors
+///
+/// Why it cannot be read.
+pub async fn root_password(place: Option<&str>) -> Result<Option<String>, Unusable> {
+    let Some(place) = place else {
+        return Ok(None);
+    };
+    let text = read_text(place).await;
+    let text = text.map_err(|why| Unusable::new("etcd.root_password", place, why))?;
+    Ok(Some(text.trim().to_owned()))
+}
+
+/// The account that may read secrets of DC/OS.
+static ACCOUNT: OnceLock<ServiceAccount> = OnceLock::new();
+
+/// From now on, this account reads secrets of DC/OS.
+pub fn ask_as(account: ServiceAccount) {
+    let _ = ACCOUNT.set(account);
+}
+
+/// Reads text that people wrote, with any program: see [`text_file`].
+///
+/// # Errors
+///
+/// Why it cannot be read. Nothing of the text is repeated.
+pub async fn read_text(place: &str) -> Result<String, String> {
+    let bytes = read(place).await?;
+    text_file::decode(&bytes).map_err(|why| why.to_string())
+}
+
+/// Reads a file, a URL or `secret:PATH`. Keys for the encryption count byte by byte.
+///
+/// # Errors
+///
+/// Why it cannot be read. The URL may have a password, so it is not repeated.
+pub async fn read(place: &str) -> Result<Vec<u8>, String> {
+    if let Some(path) = place.strip_prefix(IN_DCOS) {
+        let account = ACCOUNT
+            .get()
+            .ok_or("secrets of DC/OS need service.service_account_secret")?;
+        let asked = timeout(FETCHED_WITHIN, ask_dcos(account, path)).await;
+        return asked.unwrap_or_else(|_| Err("no answer from DC/OS".to_owned()));
+    }
+    if !URLS.iter().any(|it| place.starts_with(it)) {
+        return tokio::fs::read(place).await.map_err(|why| why.to_string());
+    }
+    let text = get(place)
+        .await
+        .map_err(|why| why.without_url().to_string())?;
+    match text.trim_ascii_start().starts_with(b"<") {
+        true => Err("the answer is a web page".to_owned()),
+        false => Ok(text),
+    }
+}
+
+async fn get(url: &str) -> Result<Vec<u8>, reqwest::Error> {
+    let client = reqwest::Client::builder().timeout(FETCHED_WITHIN).build()?;
+    let answer = client.get(url).send().await?.error_for_status()?;
+    Ok(answer.bytes().await?.to_vec())
+}
+
+/// DC/OS gives a secret as the bytes that it is, if asked for them. Without that, it depends on how the
+/// secret was made: one that was made from a file never comes as JSON.
+const AS_BYTES: &str = "application/octet-stream";
+
+async fn ask_dcos(account: &ServiceAccount, path: &str) -> Result<Vec<u8>, String> {
+    let (token, _) = account.new_token().await.map_err(|why| why.to_string())?;
+    let path = path.trim_matches('/');
+    let url = format!("{}/secrets/v1/secret/default/{path}", account.cluster());
+    let request = account.client().get(url).header("Authorization", token);
+    let answer = request.header(ACCEPT, AS_BYTES).send().await;
+    let answer = answer.map_err(|why| why.without_url().to_string())?;
+    let status = answer.status();
+    if !status.is_success() {
+        return Err(format!("the secret store of DC/OS answers {status}"));
+    }
+    let kind = answer.headers().get(CONTENT_TYPE);
+    if !kind.is_some_and(|kind| kind.as_bytes().starts_with(AS_BYTES.as_bytes())) {
+        return Err("DC/OS does not give it as bytes. Version 1.11 is needed".to_owned());
+    }
+    let secret = answer.bytes().await;
+    let secret = secret.map_err(|why| why.without_url().to_string())?;
+    Ok(secret.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::{HeaderMap, StatusCode};
+    use axum::response::{IntoResponse, Response};
+    use axum::routing::get;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Gives a secret as the store of DC/OS does. `None` in place of its text means that it was made
+    /// from a file.
+    fn given(headers: &HeaderMap, text: Option<&str>, bytes: &[u8]) -> Response {
+        let header = |name| headers.get(name).and_then(|it| it.to_str().ok());
+        let is_known =
+            header("Authorization").is_some_and(|it| it.starts_with("token=h."));
+        let as_bytes = ([("Content-Type", AS_BYTES)], bytes.to_vec());
+        match (header("Accept").unwrap_or("*/*"), text) {
+            _ if !is_known => StatusCode::UNAUTHORIZED.into_response(),
+            (AS_BYTES, _) | ("*/*", None) => as_bytes.into_response(),
+            ("*/*" | "application/json", Some(text)) => {
+                axum::Json(json!({"value": text})).into_response()
+            }
+            _ => StatusCode::NOT_ACCEPTABLE.into_response(),
+        }
+    }
+
+    #[tokio::test]
+    async fn the_store_of_dcos_has_texts_and_files() {
+        const FILE: &[u8] = b"{\"value\": \"\xff\"}\n";
+        let text =
+            async |headers: HeaderMap| given(&headers, Some("hunter2"), b"hunter2");
+        let file = async |headers: HeaderMap| given(&headers, None, FILE);
+        let router = axum::Router::new()
+            .route("/secrets/v1/secret/default/etcd/root", get(text))
+            .route("/secrets/v1/secret/default/etcd/key", get(file))
+            .route("/secrets/v1/secret/default/page", get("<html>"));
+        let (account, _) =
+            crate::adapters::service_account::tests::account("etcd-principal", router)
+                .await;
+        assert_eq!(ask_dcos(&account, "/etcd/root").await.unwrap(), b"hunter2");
+        assert_eq!(ask_dcos(&account, "etcd/key").await.unwrap(), FILE);
+        for (path, expected) in [("other", "404"), ("page", "not give it as bytes")] {
+            let why = ask_dcos(&account, path).await.unwrap_err();
+            assert!(why.contains(expected), "{why}");
+        }
+    }
+}

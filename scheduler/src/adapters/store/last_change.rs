@@ -1,0 +1,117 @@
+//! The options before the last change, so that an operator can go back to them.
+
+use etcd_planner::record::TargetId;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{Store, StoreError, TARGET_LIMIT_BYTES};
+
+const LAST_CHANGE_KEY: &str = "last-change";
+const WHAT: &str = "the last change of options";
+
+/// Both as an options file has them.
+#[derive(Serialize, Deserialize)]
+struct LastChange {
+    before: Value,
+    after: Value,
+}
+
+impl Store {
+    /// The options that somebody had given before the last change led to this target. None if they
+    /// are not known, and after the way back.
+    ///
+    /// # Errors
+    ///
+    /// When they cannot be read.
+    pub fn options_before(
+        &self,
+        present: &TargetId,
+    ) -> Result<Option<Value>, StoreError> {
+        let Some(last) = self.value::<LastChange>(LAST_CHANGE_KEY, WHAT)? else {
+            return Ok(None);
+        };
+        // A crash, or an earlier release, may have left another change unnoted.
+        let is_present = self.given(present)?.as_ref() == Some(&last.after);
+        Ok(is_present.then_some(last.before))
+    }
+
+    /// Notes that the service was brought from one target to another. The way back does not count as
+    /// a change. Otherwise, an operator who goes back twice would be where they began.
+    ///
+    /// # Errors
+    ///
+    /// When it cannot be written.
+    pub fn note_change(&self, from: &TargetId, to: &TargetId) -> Result<(), StoreError> {
+        let (Some(before), Some(after)) = (self.given(from)?, self.given(to)?) else {
+            return Ok(());
+        };
+        if before == after || self.options_before(from)?.as_ref() == Some(&after) {
+            return Ok(());
+        }
+        let change = LastChange { before, after };
+        // Two targets are in it.
+        self.put_value(LAST_CHANGE_KEY, WHAT, &change, 2 * TARGET_LIMIT_BYTES)
+    }
+
+    fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
+        Ok(self.target(id)?.and_then(|stored| stored.given))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::adapters::store::StoredTarget;
+    use crate::samples;
+
+    /// Options `a`, `b` and `c`, and one target of a release that did not note what was given.
+    fn store_with_targets(directory: &tempfile::TempDir) -> Store {
+        let store = Store::open(directory.path()).unwrap();
+        for name in ["a", "b", "c", "old"] {
+            let stored = StoredTarget {
+                target: samples::target(),
+                options: json!({}),
+                given: (name != "old").then(|| json!(name)),
+            };
+            let id = TargetId(name.to_owned());
+            store.put_target(&id, &stored).unwrap();
+        }
+        store
+    }
+
+    #[test]
+    fn one_step_back_and_no_further() {
+        #[track_caller]
+        fn check(way: &str, expected: Option<&str>) {
+            let directory = tempfile::tempdir().unwrap();
+            let store = store_with_targets(&directory);
+            let ids: Vec<TargetId> =
+                way.split(' ').map(|name| TargetId(name.into())).collect();
+            for step in ids.windows(2) {
+                store.note_change(&step[0], &step[1]).unwrap();
+            }
+            let before = store.options_before(ids.last().unwrap()).unwrap();
+            assert_eq!(before, expected.map(|name| json!(name)), "{way}");
+        }
+        check("a", None);
+        check("a b", Some("a"));
+        check("a b b", Some("a"));
+        check("a b c", Some("b"));
+        check("a b a", None);
+        check("a b a b", Some("a"));
+        check("a b a c", Some("a"));
+        check("a b c b", None);
+        check("old b", None);
+    }
+
+    #[test]
+    fn a_change_that_was_not_noted_is_not_skipped() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = store_with_targets(&directory);
+        let [a, b, c] = ["a", "b", "c"].map(|name| TargetId(name.to_owned()));
+        store.note_change(&a, &b).unwrap();
+        assert_eq!(store.options_before(&c).unwrap(), None);
+    }
+}

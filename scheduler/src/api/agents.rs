@@ -1,0 +1,111 @@
+//! `/v1/agents`: what the service has on each agent, and whether a host may be deleted.
+
+use std::collections::BTreeMap;
+
+use axum::extract::{Extension, Path, State};
+use axum::response::Response;
+
+use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
+use etcd_launch::PodIndex;
+use etcd_planner::changes::agents::HostNeeded;
+use etcd_planner::offer::{AgentId, Hostname};
+use etcd_planner::record::Placement;
+
+use super::refusal::{Answer, Refusal};
+use super::routes::Routes;
+use super::{ApiState, answer, asking};
+use crate::state::commands::{Actor, Command, CommandRefusal};
+use crate::state::published::Published;
+
+pub(crate) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/agents", list)
+        .get("/v1/agents/{host}/may-delete", may_delete)
+}
+
+async fn list(State(state): State<ApiState>) -> Response {
+    answer::ok(&agents(&state.published()))
+}
+
+/// Every agent with something of the service, by host name.
+pub(crate) fn agents(published: &Published) -> Vec<Agent> {
+    let record = &published.record;
+    let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
+    let pods = record.seats.iter();
+    let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement.as_ref()?, None)));
+    let kept = record
+        .abandoned
+        .iter()
+        .map(|old| (old.pod, &old.placement, Some(old.why.clone())));
+    for (pod, placement, kept_because) in in_use.chain(kept) {
+        let key = (&placement.hostname, &placement.agent_id);
+        let agent = found
+            .entry(key)
+            .or_insert_with(|| empty(published, placement));
+        if kept_because.is_none() {
+            agent.pods.push(pod.to_string());
+            if let Some(state) = state_by_pod(published, pod) {
+                agent.state = state;
+            }
+        }
+        agent.volumes.push(AgentVolume {
+            pod: pod.to_string(),
+            volume_id: placement.volume_id.0.clone(),
+            reservation_id: placement.reservation_id.0.clone(),
+            size_mb: placement.volume_size().0,
+            kept_because,
+        });
+    }
+    found.into_values().collect()
+}
+
+fn empty(published: &Published, placement: &Placement) -> Agent {
+    let listed = published.agents.as_ref();
+    let facts = listed.and_then(|agents| agents.get(&placement.agent_id));
+    Agent {
+        host: placement.hostname.0.clone(),
+        agent_id: placement.agent_id.0.clone(),
+        state: match (listed, facts) {
+            (None, _) => AgentState::Unknown,
+            (Some(_), Some(_)) => AgentState::Reached,
+            (Some(_), None) => AgentState::Unreachable,
+        },
+        pods: Vec::new(),
+        volumes: Vec::new(),
+        maintenance_from_ms: facts
+            .and_then(|facts| facts.unavailable_from)
+            .map(|from| from.0),
+        is_drained: facts.is_some_and(|facts| facts.is_drained),
+    }
+}
+
+/// An operator and Mesos' statuses know more than the list of agents.
+fn state_by_pod(published: &Published, pod: PodIndex) -> Option<AgentState> {
+    if published.record.seats.get(pod)?.notes().host_gone {
+        return Some(AgentState::Gone);
+    }
+    let is_lost = published.task_state(pod) == Some("TASK_UNREACHABLE");
+    is_lost.then_some(AgentState::Unreachable)
+}
+
+/// Refuses as long as the host is not known to be empty, so that no client mistakes the answer.
+async fn may_delete(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(host): Path<String>,
+) -> Answer {
+    let command = Command::MayDeleteHost {
+        host: Hostname(host.clone()),
+    };
+    let mut said = asking::preview(&state, by, command).await;
+    if let Err(Refusal::Command(CommandRefusal::HostNeeded(needed))) = &mut said
+        && let HostNeeded::Moves { pod, why } = needed
+    {
+        let published = state.published();
+        *why = published.waiting.get(pod).map(ToString::to_string);
+    }
+    Ok(answer::ok(&AgentCommandResult {
+        host,
+        message: said?.unwrap_or_default(),
+    }))
+}

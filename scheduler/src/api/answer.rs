@@ -1,0 +1,41 @@
+//! How answers are written.
+
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+
+const JSON: &str = "application/json";
+
+/// JSON with two spaces, as the SDK writes it, for people read it too.
+pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Response {
+    match serde_json::to_vec_pretty(value) {
+        Ok(mut body) => {
+            body.push(b'\n');
+            (status, [(header::CONTENT_TYPE, JSON)], body).into_response()
+        }
+        Err(error) => {
+            tracing::error!(%error, "cannot write an API answer as JSON");
+            StatusCode::INTERNAL_SERVER_ERROR.into_response()
+        }
+    }
+}
+
+/// 200 with JSON.
+pub(crate) fn ok<T: Serialize>(value: &T) -> Response {
+    json(StatusCode::OK, value)
+}
+
+/// An answer with more headers.
+pub(crate) fn with_headers<const N: usize>(
+    mut response: Response,
+    headers: [(HeaderName, HeaderValue); N],
+) -> Response {
+    response.headers_mut().extend(headers);
+    response
+}
+
+/// Plain text, where the SDK has it, and to the letter: clients compare whole
+/// bodies with texts they know, so no line end is added.
+pub(crate) fn text(status: StatusCode, text: impl Into<String>) -> Response {
+    (status, text.into()).into_response()
+}

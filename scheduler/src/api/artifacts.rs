@@ -1,0 +1,118 @@
+//! `/artifacts/<path of one launch>/<file>`: programs for Mesos' fetcher, and snapshots for executors.
+//! Snapshots are encrypted, and so is what executors ask for ([`etcd_launch::sealed_snapshot`]).
+
+use std::io;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use etcd_launch::sealed_snapshot::SnapshotRequest;
+use etcd_planner::record::{Membership, RestoreSource};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+
+use super::ApiState;
+use super::backups::{Snapshot, unpacked};
+use super::refusal::Refusal;
+use crate::adapters::artifacts::ARTIFACT_PATH;
+
+/// The backup that is being restored, if its snapshot is at this path. The path is valid until all
+/// members that begin with it have started.
+fn restored_at(state: &ApiState, path: &str) -> Option<String> {
+    let published = state.published();
+    let restore = published.record.restore.as_ref()?;
+    let RestoreSource::Backup {
+        id, path: wanted, ..
+    } = restore.source()?
+    else {
+        return None;
+    };
+    let has_formed = published.record.cluster.is_formed();
+    let mut pods = published.record.seats.values();
+    let is_needed = pods.any(
+        |pod| matches!(&pod.membership, Membership::Founder(enrolled) if !enrolled.started),
+    );
+    (wanted == path && (!has_formed || is_needed)).then(|| id.clone())
+}
+
+/// The snapshot of the backup that is being restored or verified. An agent would need room for
+/// both, the archive and what is in it.
+async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
+    let request = state.artifacts.key.read(path, file);
+    let path = match &request {
+        Some(request) => format!("{ARTIFACT_PATH}{}", request.path),
+        None => format!("{ARTIFACT_PATH}{path}/{file}"),
+    };
+    let id = restored_at(state, &path).or_else(|| state.backups.served_at(&path))?;
+    let (manifest, pieces) = match state.backups.read(&id, 0).await {
+        Ok(found) => found,
+        Err(why) => return Some(Refusal::Backup(why).into_response()),
+    };
+    let (id, snapshot) = (manifest.id, unpacked(pieces));
+    let Some(request) = request else {
+        tracing::warn!(
+            id,
+            "sending a backup to an agent without encryption, since its executor is of an earlier \
+             release"
+        );
+        let length = (header::CONTENT_LENGTH, manifest.database_bytes.to_string());
+        return Some(([length], Body::from_stream(snapshot)).into_response());
+    };
+    tracing::info!(id, "sending a backup to an agent");
+    Some(Body::from_stream(sealed(snapshot, &request)?).into_response())
+}
+
+/// Encrypts a snapshot for the executor that has asked for it. `None` if its key is not a good one.
+fn sealed(
+    snapshot: Snapshot,
+    request: &SnapshotRequest,
+) -> Option<impl Stream<Item = io::Result<Vec<u8>>> + use<>> {
+    let (begin, sealing) = request.answer().ok()?;
+    let pieces = stream::try_unfold(
+        (snapshot, Some(sealing)),
+        async |(mut snapshot, sealing)| {
+            let Some(mut sealing) = sealing else {
+                return Ok(None);
+            };
+            let piece = snapshot.try_next().await.map_err(io::Error::other)?;
+            let (piece, sealing) = match piece {
+                Some(piece) => (sealing.seal(&piece), Some(sealing)),
+                None => (sealing.finish(), None),
+            };
+            let piece = piece.map_err(io::Error::other)?;
+            Ok(Some((piece, (snapshot, sealing))))
+        },
+    );
+    Some(stream::iter([Ok(begin)]).chain(pieces))
+}
+
+pub(crate) async fn fetch(
+    State(state): State<ApiState>,
+    Path((path, file)): Path<(String, String)>,
+) -> Response {
+    if let Some(response) = backup(&state, &path, &file).await {
+        return response;
+    }
+    let Some(program) = state.artifacts.find(&path, &file, Instant::now()) else {
+        // One answer for all cases, so that nobody can find valid paths by trying. The
+        // path is a secret and is not logged.
+        tracing::info!(file = ?file, "refused a fetch: its path is unknown or has expired");
+        return Refusal::NoSuchProgram.into_response();
+    };
+    if !program.is_unchanged() {
+        tracing::error!(
+            program = %program.path().display(),
+            "the program was changed on disk after the scheduler started, and its \
+             checksum no longer matches. Restart the scheduler."
+        );
+        return Refusal::ProgramChanged.into_response();
+    }
+    tracing::debug!(%file, bytes = program.bytes(), "sending a program to an agent");
+    let headers = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_LENGTH, program.bytes().to_string()),
+        (header::CACHE_CONTROL, "no-store".to_owned()),
+    ];
+    (headers, Body::from_stream(program.stream())).into_response()
+}

@@ -1,0 +1,193 @@
+//! `/v1/backups`: backups in the store.
+
+use std::io::Write;
+
+use axum::body::Body;
+use axum::extract::{Extension, Path, Query, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use etcd_backup::BackupError;
+use etcd_backup::unpacking::Unpacker;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Deserialize;
+use tracing::info;
+
+use super::refusal::{Answer, Refusal};
+use super::routes::Routes;
+use super::{ApiState, answer};
+use crate::controllers::backups::Upload;
+use crate::state::commands::Actor;
+
+/// Takes as long as the client needs.
+pub(crate) const IMPORT: &str = "/v1/backups/import";
+
+pub(crate) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/backups", list)
+        .post("/v1/backups", create)
+        .get("/v1/backups/{id}", show)
+        .delete("/v1/backups/{id}", delete)
+        .post(IMPORT, import)
+        .post("/v1/backups/{id}/verify", verify)
+        .get("/v1/backups/{id}/archive", archive)
+}
+
+async fn list(State(state): State<ApiState>) -> Answer {
+    Ok(answer::ok(&state.backups.list().await?))
+}
+
+async fn create(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let backup = state.backups.begin(&by.to_string())?;
+    Ok(answer::json(StatusCode::ACCEPTED, &backup))
+}
+
+async fn show(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
+    Ok(answer::ok(&state.backups.show(&id).await?))
+}
+
+async fn delete(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(id): Path<String>,
+) -> Answer {
+    let backup = state.backups.delete(&id).await?;
+    info!(%by, id = backup.id, "deleted a backup");
+    Ok(answer::ok(&backup))
+}
+
+async fn verify(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
+    let backup = state.backups.begin_verification(&id).await?;
+    Ok(answer::json(StatusCode::ACCEPTED, &backup))
+}
+
+/// What is known of a snapshot.
+#[derive(Deserialize)]
+struct Known {
+    /// Its size.
+    bytes: Option<u64>,
+    /// Whether it is a copy of `member/snap/db`.
+    #[serde(default)]
+    plain_copy: bool,
+}
+
+async fn import(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Query(known): Query<Known>,
+    body: Body,
+) -> Answer {
+    let data = body.into_data_stream().map_err(|why| why.to_string());
+    let upload = Upload {
+        data: data.boxed(),
+        length: known.bytes,
+    };
+    let by = by.to_string();
+    let backup = state.backups.import(upload, &by, known.plain_copy).await?;
+    Ok(answer::ok(&backup))
+}
+
+/// The forms of a backup.
+const TAR_GZ: &str = "tar.gz";
+const DB: &str = "db";
+const DB_ZST: &str = "db.zst";
+
+/// How an archive is sent.
+#[derive(Deserialize)]
+struct Form {
+    format: Option<String>,
+}
+
+async fn archive(
+    State(state): State<ApiState>,
+    Path(id): Path<String>,
+    Query(form): Query<Form>,
+    headers: HeaderMap,
+) -> Answer {
+    let format = form.format.as_deref().unwrap_or(TAR_GZ);
+    if ![TAR_GZ, DB, DB_ZST].contains(&format) {
+        return Err(Refusal::BadFormat.into());
+    }
+    let from = headers
+        .get(header::RANGE)
+        .and_then(|range| range.to_str().ok());
+    // The end of a range is for readers that want the middle, and an archive has none.
+    let from = from.and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-'));
+    let from: u64 = from.and_then(|from| from.parse().ok()).unwrap_or_default();
+    let from = if format == TAR_GZ { from } else { 0 };
+    let (manifest, pieces) = state.backups.read(&id, from).await?;
+    let name = format!("attachment; filename=\"etcd-{}.{format}\"", manifest.id);
+    let headers = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CACHE_CONTROL, "no-store".to_owned()),
+        (header::CONTENT_DISPOSITION, name),
+    ];
+    let sized = |length: u64| [(header::CONTENT_LENGTH, length.to_string())];
+    if format == DB_ZST {
+        let body = Body::from_stream(compressed(unpacked(pieces)));
+        return Ok((headers, body).into_response());
+    }
+    if format == DB {
+        let body = Body::from_stream(unpacked(pieces));
+        return Ok((headers, sized(manifest.database_bytes), body).into_response());
+    }
+    let (length, body) = (manifest.archive_bytes, Body::from_stream(pieces));
+    let etag = (header::ETAG, format!("\"{}\"", manifest.archive_sha256));
+    let headers = (headers, [etag], sized(length.saturating_sub(from)));
+    if from == 0 {
+        return Ok((headers, body).into_response());
+    }
+    let range = format!("bytes {from}-{}/{length}", length.saturating_sub(1));
+    let range = [(header::CONTENT_RANGE, range)];
+    Ok((StatusCode::PARTIAL_CONTENT, headers, range, body).into_response())
+}
+
+/// The snapshot out of an archive.
+pub(crate) fn unpacked(
+    archive: BoxStream<'static, Result<Bytes, BackupError>>,
+) -> Snapshot {
+    let begin = (archive, Some(Unpacker::default()));
+    let pieces = stream::try_unfold(begin, async |(mut archive, unpacker)| {
+        let Some(mut unpacker) = unpacker else {
+            return Ok(None);
+        };
+        Ok(match archive.try_next().await? {
+            Some(piece) => Some((unpacker.unpack(&piece)?, (archive, Some(unpacker)))),
+            None => Some((unpacker.finish()?, (archive, None))),
+        })
+    });
+    pieces.boxed()
+}
+
+pub(crate) type Snapshot = BoxStream<'static, Result<Vec<u8>, BackupError>>;
+
+/// The snapshot, compressed with zstd.
+fn compressed(snapshot: Snapshot) -> Snapshot {
+    let begin = (snapshot, None, true);
+    let pieces = stream::try_unfold(begin, async |(mut snapshot, encoder, goes_on)| {
+        if !goes_on {
+            return Ok(None);
+        }
+        let mut encoder = match encoder {
+            Some(encoder) => encoder,
+            None => {
+                let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 0)?;
+                encoder.include_checksum(true)?;
+                encoder
+            }
+        };
+        Ok(match snapshot.try_next().await? {
+            Some(piece) => {
+                encoder.write_all(&piece)?;
+                let ready = std::mem::take(encoder.get_mut());
+                Some((ready, (snapshot, Some(encoder), true)))
+            }
+            None => Some((encoder.finish()?, (snapshot, None, false))),
+        })
+    });
+    pieces.boxed()
+}

@@ -1,0 +1,103 @@
+//! `/v1/tls`: certificates of members and of their clients.
+
+use axum::body::Bytes;
+use axum::extract::{Extension, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
+use etcd_launch::PodIndex;
+use etcd_planner::WaitingReason;
+use etcd_planner::observed::CertificateSeen;
+use etcd_planner::record::Authority;
+use etcd_planner::record::Seat;
+use tracing::info;
+
+use super::refusal::Answer;
+use super::{ApiState, Refusal, answer, from_store};
+use crate::state::commands::Actor;
+use crate::state::published::Published;
+
+/// The certificates that members use.
+pub(crate) fn all(published: &Published) -> Vec<Certificate> {
+    let row = |pod: &PodIndex, port: &str, seen: &CertificateSeen| Certificate {
+        pod: pod.to_string(),
+        port: port.to_owned(),
+        serial: seen.serial.clone(),
+        authority: seen.authority.map(|number| number + 1),
+        expires_at_ms: seen.expires.0,
+    };
+    // A member that was restarted without TLS has none any more.
+    let has_some = |pod: &PodIndex| {
+        let pod = published.record.seats.get(*pod);
+        let recipe = pod.and_then(Seat::launched_recipe);
+        recipe.is_some_and(|it| it.tls.has_certificates())
+    };
+    let seen = published.certificates.iter().filter(|it| has_some(it.0));
+    let rows = seen.flat_map(|(pod, seen)| {
+        let clients = seen.clients.iter().map(|it| row(pod, "clients", it));
+        clients.chain(seen.peers.iter().map(|it| row(pod, "peers", it)))
+    });
+    rows.collect()
+}
+
+/// Certificates that operators have to renew soon.
+pub(crate) fn warnings(state: &ApiState, published: &Published) -> Vec<String> {
+    let authority = state.certificates.warning(&published.record.authority);
+    let api = state.tls.as_ref().and_then(|tls| tls.warning());
+    authority.into_iter().chain(api).collect()
+}
+
+/// Which certificates members use.
+pub(crate) async fn status(State(state): State<ApiState>) -> Response {
+    let published = state.published();
+    answer::ok(&TlsStatus {
+        enabled: published.target.tls.has_certificates(),
+        clients_need_certificates: published.target.tuning.client_cert_auth,
+        authority: published.record.authority.number + 1,
+        problem: state.certificates.failure(),
+        warnings: warnings(&state, &published),
+        certificates: all(&published),
+    })
+}
+
+/// The authorities of the members. Those of an earlier service have others than this scheduler has made.
+fn in_use(published: &Published) -> Result<Authority, Refusal> {
+    match &published.service_waiting {
+        Some(why @ WaitingReason::NotAdopted { .. }) => {
+            Err(Refusal::NoCertificate(why.to_string()))
+        }
+        _ => Ok(published.record.authority.clone()),
+    }
+}
+
+/// What clients need to trust the members.
+pub(crate) async fn authority(State(state): State<ApiState>) -> Answer {
+    let numbers = &in_use(&state.published())?;
+    let certificates = state.certificates.for_clients(numbers)?;
+    Ok(answer::text(StatusCode::OK, certificates))
+}
+
+/// The authorities with their keys, encrypted, for an operator who wants to keep them.
+pub(crate) async fn sealed(State(state): State<ApiState>) -> Answer {
+    let sealed = from_store(&state, |store| store.authorities()).await?;
+    Ok(answer::text(StatusCode::OK, sealed.ok_or(Refusal::NoTls)?))
+}
+
+/// Signs the key of a client.
+pub(crate) async fn issue(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    body: Bytes,
+) -> Answer {
+    let request = serde_json::from_slice(&body);
+    let request: ClientRequest =
+        request.map_err(|error| Refusal::BadBody(error.to_string()))?;
+    let numbers = &in_use(&state.published())?;
+    let certificate = state.certificates.issue(numbers, &request).await?;
+    let authority = state.certificates.for_clients(numbers)?;
+    info!(%by, name = request.name, "issued a certificate for a client");
+    Ok(answer::ok(&ClientCertificate {
+        certificate,
+        authority,
+    }))
+}

@@ -1,0 +1,83 @@
+//! `/v1/configurations`: the stored targets, as the SDK writes a service's
+//! specification, and changes of the present one.
+
+use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::response::Response;
+use axum::routing::put;
+
+use etcd_api::ServiceSpec;
+use etcd_api::routes::Method;
+use etcd_planner::record::TargetId;
+
+use super::refusal::{Answer, Refused};
+use super::routes::Routes;
+use super::{ApiState, answer, from_store};
+use spec::service_spec;
+
+pub(crate) mod changing;
+mod spec;
+
+/// More than all options together need. The limit stops a wrong file early.
+const OPTIONS_LIMIT_BYTES: usize = 1024 * 1024;
+
+pub(crate) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/configurations", list)
+        .get("/v1/configurations/target", target)
+        .on(
+            Method::Put,
+            "/v1/configurations/target",
+            put(changing::put).layer(DefaultBodyLimit::max(OPTIONS_LIMIT_BYTES)),
+        )
+        .get("/v1/configurations/target/options", changing::options)
+        .get("/v1/configurations/{id}/diff/{other}", changing::diff)
+        .get("/v1/configurations/targetId", target_id)
+        .get("/v1/configurations/{id}", show)
+}
+
+async fn list(State(state): State<ApiState>) -> Answer {
+    let ids = from_store(&state, |store| store.targets()).await?;
+    let ids: Vec<String> = ids.into_iter().map(|id| id.0).collect();
+    Ok(answer::ok(&ids))
+}
+
+/// A list with one entry, as with the SDK.
+async fn target_id(State(state): State<ApiState>) -> Response {
+    let id = &state.published().target_id;
+    answer::with_headers(answer::ok(&[&id.0]), changing::etag(id))
+}
+
+async fn target(State(state): State<ApiState>) -> Answer {
+    let id = state.published().target_id.clone();
+    answer_with(&state, id).await
+}
+
+async fn show(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
+    answer_with(&state, understood(&id)?).await
+}
+
+/// The id that was written. Ids are always written like this one; other spellings
+/// of a UUID would find nothing.
+fn understood(id: &str) -> Result<TargetId, Refused> {
+    if uuid::Uuid::try_parse(id).is_err() {
+        return Err(Refused::bad_request(format!(
+            "{id:?} is not a configuration id. /v1/configurations lists the ids."
+        )));
+    }
+    Ok(TargetId(id.to_ascii_lowercase()))
+}
+
+async fn answer_with(state: &ApiState, id: TargetId) -> Answer {
+    let wanted = id.clone();
+    let stored = from_store(state, move |store| store.target(&wanted)).await?;
+    let published = state.published();
+    let spec: ServiceSpec = match stored {
+        Some(stored) => service_spec(&stored.target, &stored.options),
+        // The stored entry is lost, but the event loop still knows the current target.
+        None if id == published.target_id => {
+            service_spec(&published.target, &serde_json::Value::Null)
+        }
+        None => return Err(Refused::not_found("Configuration", &id.0)),
+    };
+    Ok(answer::with_headers(answer::ok(&spec), changing::etag(&id)))
+}

@@ -1,0 +1,456 @@
+//! `PUT /v1/configurations/target`: options changed in a service that runs, and
+//! what a change from one configuration to another means.
+
+use axum::body::Bytes;
+use axum::extract::{Extension, Path, Query, State};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use serde::Deserialize;
+
+use etcd_api::configurations::{
+    ChangeReason, ChangeRefused, ConfigurationDiff, ConfigurationOptions, OptionChange,
+    TargetChange,
+};
+use etcd_config::load::LoadError;
+use etcd_config::{Change, Options, Schedule, Value, changes};
+use etcd_launch::PodIndex;
+use etcd_planner::Target;
+use etcd_planner::record::TargetId;
+
+use crate::adapters::store::{Store, StoredTarget};
+use crate::api::refusal::{Answer, Refusal, Refused};
+use crate::api::{ApiState, answer, asking, from_store};
+use crate::controllers::options::brought;
+use crate::controllers::options::options_in_use::{self, NotProposed, Proposal};
+use crate::state::clock;
+use crate::state::commands::{Actor, Command, CommandRefusal};
+use crate::state::published::Published;
+use crate::told::history::largest_database;
+
+/// How often a change without `If-Match` is tried again because another client changed
+/// the target first.
+const ATTEMPTS: u32 = 3;
+
+/// The query of a change.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Manner {
+    replace: Option<String>,
+    previous: Option<String>,
+    dry_run: Option<String>,
+}
+
+fn is_on(switch: Option<&String>) -> bool {
+    switch.is_some_and(|value| value != "false")
+}
+
+/// The id of a configuration, as HTTP names a version.
+pub(crate) fn etag(id: &TargetId) -> [(HeaderName, HeaderValue); 1] {
+    let quoted = format!("\"{}\"", id.0);
+    // An id is a UUID, or what a test calls one.
+    let value = HeaderValue::from_str(&quoted);
+    [(
+        header::ETAG,
+        value.unwrap_or_else(|_| HeaderValue::from_static("\"\"")),
+    )]
+}
+
+/// Which options somebody wants.
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted<'a> {
+    /// Those that were given before, with the ones of this options file.
+    Merged(&'a [u8]),
+    /// Those of this options file.
+    Only(&'a [u8]),
+    /// Those that counted before the last change.
+    Previous,
+}
+
+/// A change that somebody asks for, and how.
+pub(crate) struct Sent<'a> {
+    /// What the service is to have.
+    pub(crate) wanted: Wanted<'a>,
+    /// Say what would change, and change nothing.
+    pub(crate) dry_run: bool,
+    /// `If-Match` may be there.
+    pub(crate) headers: &'a HeaderMap,
+}
+
+pub(crate) async fn put(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Query(manner): Query<Manner>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Answer {
+    let wanted = if is_on(manner.previous.as_ref()) {
+        Wanted::Previous
+    } else if is_on(manner.replace.as_ref()) {
+        Wanted::Only(&body)
+    } else {
+        Wanted::Merged(&body)
+    };
+    let sent = Sent {
+        wanted,
+        dry_run: is_on(manner.dry_run.as_ref()),
+        headers: &headers,
+    };
+    let change = change(&state, &by, &sent).await?;
+    let holds = match change.dry_run {
+        true => &change.previous_id,
+        false => &change.target_id,
+    };
+    let tag = etag(&TargetId(holds.clone()));
+    Ok(answer::with_headers(answer::ok(&change), tag))
+}
+
+/// Changes options, or says what would change.
+///
+/// # Errors
+///
+/// Every reason against it. Nothing is changed then.
+pub(crate) async fn change(
+    state: &ApiState,
+    by: &Actor,
+    sent: &Sent<'_>,
+) -> Result<TargetChange, Refused> {
+    let (headers, dry_run) = (sent.headers, sent.dry_run);
+    if let Some(app) = &state.started.marathon.app
+        && !dry_run
+    {
+        let reason = format!(
+            "DC/OS keeps the options of this service, because Marathon runs its scheduler as \
+             {app}. Use `dcos etcd update start --options=FILE`."
+        );
+        let code = "managed_elsewhere";
+        return Err(refused(StatusCode::CONFLICT, code, about_all(reason)));
+    }
+    state.agent_list.renew().await;
+    for _ in 0..ATTEMPTS {
+        let published = state.published();
+        if !matches(headers, &published.target_id) {
+            return Err(other_target(&published.target_id));
+        }
+        let proposal = propose(state, &published, sent.wanted).await?;
+        if dry_run {
+            return Ok(changed(&published, &proposal, true));
+        }
+        match take(state, by, &published, &proposal).await? {
+            None => return Ok(changed(&published, &proposal, false)),
+            Some(present) if headers.contains_key(header::IF_MATCH) => {
+                return Err(other_target(&present));
+            }
+            // The picture follows the loop within a turn.
+            Some(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
+        }
+    }
+    Err(Refusal::TargetContested.into())
+}
+
+/// Whether `If-Match`, if it is there, names this target.
+fn matches(headers: &HeaderMap, present: &TargetId) -> bool {
+    let mut wanted = headers.get_all(header::IF_MATCH).iter().peekable();
+    if wanted.peek().is_none() {
+        return true;
+    }
+    wanted
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
+        .any(|tag| tag == "*" || tag.trim_matches('"') == present.0)
+}
+
+fn other_target(present: &TargetId) -> Refused {
+    Refusal::from(CommandRefusal::OtherTarget(present.clone())).into()
+}
+
+async fn propose(
+    state: &ApiState,
+    published: &Published,
+    wanted: Wanted<'_>,
+) -> Result<Proposal, Refused> {
+    let id = published.target_id.clone();
+    let present = from_store(state, move |store| store.target(&id)).await?;
+    let present = present.ok_or(NotProposed::PresentUnknown)?;
+    let before;
+    let (sent, replace) = match wanted {
+        Wanted::Merged(sent) => (sent, false),
+        Wanted::Only(sent) => (sent, true),
+        Wanted::Previous => {
+            let options = options_before(state, &published.target_id).await?;
+            before = options.ok_or_else(nothing_before)?.to_string();
+            (before.as_bytes(), true)
+        }
+    };
+    let proposal = options_in_use::propose(&state.started, &present, sent, replace)?;
+    options_in_use::judge_quota(&proposal, largest_database(published))?;
+    if brought::is_touched(&proposal.changes)
+        && let Ok(options) = serde_json::from_value(proposal.wanted.options.clone())
+    {
+        let refusals = brought::judge(&options).await;
+        if !refusals.is_empty() {
+            return Err(NotProposed::Refused(refusals).into());
+        }
+    }
+    Ok(proposal)
+}
+
+/// What a step back would bring, as an options file has it.
+pub(crate) async fn options_before(
+    state: &ApiState,
+    present: &TargetId,
+) -> Result<Option<serde_json::Value>, Refused> {
+    let id = present.clone();
+    Ok(from_store(state, move |store| store.options_before(&id)).await?)
+}
+
+const NOTHING_BEFORE: &str = "There are no previous options: nothing was changed yet, or the last \
+                              change was taken back already.";
+
+fn nothing_before() -> Refused {
+    refused(
+        StatusCode::CONFLICT,
+        "no_previous",
+        about_all(NOTHING_BEFORE),
+    )
+}
+
+/// A reason that is about no single option.
+fn about_all(reason: impl Into<String>) -> Vec<ChangeReason> {
+    vec![ChangeReason {
+        option: None,
+        reason: reason.into(),
+    }]
+}
+
+impl From<NotProposed> for Refused {
+    fn from(why: NotProposed) -> Self {
+        match &why {
+            NotProposed::NotUnderstood(errors) => {
+                let reasons = errors.0.iter().map(misread).collect();
+                refused(StatusCode::BAD_REQUEST, "not_understood", reasons)
+            }
+            NotProposed::Refused(refusals) => {
+                // The others depend on what the service has.
+                let are_always_wrong = refusals.iter().all(|it| it.from.is_none());
+                let status = match are_always_wrong {
+                    true => StatusCode::BAD_REQUEST,
+                    false => StatusCode::CONFLICT,
+                };
+                let reasons = refusals.iter().map(|refusal| ChangeReason {
+                    option: Some(refusal.option.to_owned()),
+                    reason: refusal.to_string(),
+                });
+                refused(status, "refused", reasons.collect())
+            }
+            NotProposed::PresentUnknown => {
+                refused(StatusCode::CONFLICT, "refused", about_all(why.to_string()))
+            }
+        }
+    }
+}
+
+fn misread(error: &LoadError) -> ChangeReason {
+    ChangeReason {
+        option: error.about().map(str::to_owned),
+        reason: error.to_string(),
+    }
+}
+
+fn refused(status: StatusCode, code: &str, reasons: Vec<ChangeReason>) -> Refused {
+    let lines: Vec<&str> = reasons.iter().map(|it| it.reason.as_str()).collect();
+    let body = ChangeRefused {
+        code: code.to_owned(),
+        message: lines.join("\n"),
+        reasons,
+    };
+    answer::json(status, &body).into()
+}
+
+/// Stores the new target and has the loop go on under it. The present target, if
+/// that is another one than was judged against.
+async fn take(
+    state: &ApiState,
+    by: &Actor,
+    published: &Published,
+    proposal: &Proposal,
+) -> Result<Option<TargetId>, Refused> {
+    let wanted = proposal.wanted.clone();
+    let id = wanted.id();
+    if id == published.target_id {
+        return Ok(None);
+    }
+    let target = Box::new(wanted.target.clone());
+    let (from, to) = (published.target_id.clone(), id.clone());
+    let key = id.clone();
+    from_store(state, move |store| store.put_target(&key, &wanted)).await?;
+    let command = Command::ChangeTarget {
+        from: published.target_id.clone(),
+        id,
+        target,
+    };
+    match asking::ask_loop(state, by.clone(), command).await {
+        Err(Refusal::Command(CommandRefusal::OtherTarget(present))) => {
+            return Ok(Some(present));
+        }
+        answer => answer?,
+    };
+    // The new target replaces the options of this start, even refused ones.
+    let given = state.started.given.to_json();
+    let note = move |store: &Store| {
+        store.note_change(&from, &to)?;
+        store.put_start_options(&given)
+    };
+    from_store(state, note).await?;
+    Ok(None)
+}
+
+fn changed(published: &Published, proposal: &Proposal, dry_run: bool) -> TargetChange {
+    let order = order(published, proposal);
+    TargetChange {
+        target_id: proposal.wanted.id().0,
+        previous_id: published.target_id.0.clone(),
+        dry_run,
+        changes: proposal.changes.iter().map(option_change).collect(),
+        restarts_members: !order.is_empty(),
+        order,
+        warnings: proposal
+            .warnings
+            .iter()
+            .map(ToString::to_string)
+            .chain(without_place(published, &proposal.wanted.target))
+            .collect(),
+    }
+}
+
+/// The members that restart for a change. After a step back, those that had not changed yet stay as they
+/// are.
+fn order(published: &Published, proposal: &Proposal) -> Vec<String> {
+    if !restarts(&proposal.changes) {
+        return Vec::new();
+    }
+    let wanted = proposal.wanted.target.clone();
+    let record = published.record.clone();
+    let affected = options_in_use::affected(record, &proposal.changes, wanted);
+    let restarts = |pod: &&PodIndex| affected.iter().any(|(index, _)| index == *pod);
+    let order = published.restart_order.iter().filter(restarts);
+    order.map(ToString::to_string).collect()
+}
+
+/// Tells of new pods that no agent can have. With other constraints, that is seen only later.
+fn without_place(published: &Published, wanted: &Target) -> Option<String> {
+    let present = &published.target;
+    let is_as_before = wanted.placement == present.placement;
+    let room = published.room.filter(|_| is_as_before)?;
+    let count = usize::from(wanted.members);
+    (wanted.members > present.members && count > room).then(|| {
+        format!(
+            "node.count: {} of {count} pods have no place. The agents have room for {room} \
+             members. Add agents, or change node.placement_constraint",
+            count - room
+        )
+    })
+}
+
+fn restarts(changes: &[Change]) -> bool {
+    changes.iter().any(|change| change.class.restarts_members())
+}
+
+fn option_change(change: &Change) -> OptionChange {
+    let schedule = match &change.to {
+        Value::Text(text) if change.option == "backup.schedule" => {
+            Schedule::new(text).ok()
+        }
+        _ => None,
+    };
+    let times = schedule.map(|it| {
+        let times = it.shown_after(clock::now().0);
+        format!(". The next backups: {times}")
+    });
+    OptionChange {
+        option: change.option.to_owned(),
+        from: change.from.to_json(),
+        to: change.to.to_json(),
+        class: change.class.as_str().to_owned(),
+        meaning: change.class.to_string() + &times.unwrap_or_default(),
+    }
+}
+
+pub(crate) async fn options(State(state): State<ApiState>) -> Answer {
+    let id = state.published().target_id.clone();
+    let stored = stored_target(&state, &id).await?;
+    let body = ConfigurationOptions {
+        target_id: id.0.clone(),
+        given: stored.given,
+        options: crate::controllers::options::options_in_use::in_full(&stored.options),
+    };
+    Ok(answer::with_headers(answer::ok(&body), etag(&id)))
+}
+
+async fn stored_target(state: &ApiState, id: &TargetId) -> Result<StoredTarget, Refused> {
+    let key = id.clone();
+    let stored = from_store(state, move |store| store.target(&key)).await?;
+    stored.ok_or_else(|| Refused::not_found("Configuration", &id.0))
+}
+
+async fn stored_options(state: &ApiState, id: &TargetId) -> Result<Options, Refused> {
+    let stored = stored_target(state, id).await?;
+    let options = serde_json::from_value(stored.options);
+    options.map_err(|error| Refusal::OtherRelease(id.0.clone(), error.to_string()).into())
+}
+
+/// The options that the service is brought to.
+pub(crate) async fn present_options(state: &ApiState) -> Result<Options, Refused> {
+    let id = state.published().target_id.clone();
+    stored_options(state, &id).await
+}
+
+pub(crate) async fn diff(
+    State(state): State<ApiState>,
+    Path((id, other)): Path<(String, String)>,
+) -> Answer {
+    let target_id = state.published().target_id.clone();
+    let named = |word: &str| match word {
+        "target" => Ok(target_id.clone()),
+        id => super::understood(id),
+    };
+    let (from, to) = (named(&id)?, named(&other)?);
+    let old = stored_options(&state, &from).await?;
+    let changes = changes(&old, &stored_options(&state, &to).await?);
+    Ok(answer::ok(&ConfigurationDiff {
+        from: from.0,
+        to: to.0,
+        restarts_members: restarts(&changes),
+        changes: changes.iter().map(option_change).collect(),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+
+    #[test]
+    fn growth_without_agents_is_told() {
+        let mut published = samples::published(&samples::healthy_model());
+        let mut wanted = published.target.clone();
+        wanted.members = 5;
+        assert_eq!(without_place(&published, &wanted), None, "nothing is known");
+        published.room = Some(3);
+        let said = without_place(&published, &wanted).unwrap();
+        assert!(said.contains("2 of 5 pods have no place"), "{said}");
+        published.room = Some(5);
+        assert_eq!(without_place(&published, &wanted), None);
+    }
+
+    #[test]
+    fn the_next_backups_are_shown() {
+        let change = |to: &str| Change {
+            option: "backup.schedule",
+            from: Value::Text(String::new()),
+            to: Value::Text(to.to_owned()),
+            class: etcd_config::ChangeClass::Scheduler,
+        };
+        let meaning = option_change(&change("0 3 * * *")).meaning;
+        assert_eq!(meaning.matches("03:00").count(), 3, "{meaning}");
+        assert!(!option_change(&change("")).meaning.contains("next"));
+    }
+}

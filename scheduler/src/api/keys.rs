@@ -1,0 +1,237 @@
+//! Keys of backups and of the cluster: looks, usage, and the restore of a prefix.
+//!
+//! A large database is read for a while. So these answers come line by line, and say each second what
+//! they wait for. The work ends when the client goes.
+
+use std::io;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Extension, Path, Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use etcd_api::asks::{self, Given};
+use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder};
+use etcd_keys::Wanted;
+use etcd_keys::looks::{self, Tell};
+use futures_util::stream;
+use tokio::sync::mpsc;
+use tracing::info;
+
+use super::orders::received;
+use super::refusal::{Answer, Refused};
+use super::routes::Routes;
+use super::snapshot::NO_BUFFERING;
+use super::{ApiState, answer};
+use crate::controllers::backups::{Doing, NoBackup, NoKeys, aside};
+use crate::state::commands::Actor;
+
+const WAITING_EVERY: Duration = Duration::from_secs(1);
+/// Lines are sent together up to so many bytes.
+const SENT_AT_ONCE: usize = 64 << 10;
+
+type Pairs = Vec<(String, String)>;
+
+pub(crate) fn routes() -> Routes {
+    let path = |words| asks::named(words).path;
+    let looks = ["backup keys", "backup get", "backup diff"].into_iter();
+    let routes = looks.fold(Routes::new(), |routes, words| {
+        let handler = move |state, by, path, query| look(words, state, by, path, query);
+        routes.get(path(words), handler)
+    });
+    routes
+        .get(path("usage"), usage)
+        .post(path("restore --prefix"), restore)
+        .get(path("partial-restore status"), show)
+        .delete(path("partial-restore stop"), stop)
+}
+
+/// Where the lines of an answer go.
+#[derive(Clone)]
+struct Lines {
+    sender: mpsc::Sender<Vec<u8>>,
+    doing: Doing,
+}
+
+fn append(text: &mut Vec<u8>, line: &KeyLine) {
+    // Plain data can always be written into memory.
+    let _ = serde_json::to_writer(&mut *text, line);
+    text.push(b'\n');
+}
+
+impl Lines {
+    async fn send(&self, line: KeyLine) {
+        let mut text = Vec::new();
+        append(&mut text, &line);
+        // Fails only if the client has gone.
+        let _ = self.sender.send(text).await;
+    }
+
+    /// Sends all that a look tells, as fast as the client takes it.
+    async fn send_all(
+        self,
+        look: impl FnOnce(Tell<'_>) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), NoKeys> {
+        aside(move || {
+            let send = |text| self.sender.blocking_send(text).map_err(io::Error::other);
+            let mut text = Vec::new();
+            look(&mut |line| {
+                append(&mut text, &line);
+                match text.len() < SENT_AT_ONCE {
+                    true => Ok(()),
+                    false => send(std::mem::take(&mut text)),
+                }
+            })?;
+            Ok(send(text)?)
+        })
+        .await
+    }
+
+    /// Says what is waited for, until the client goes.
+    async fn keep_company(&self) {
+        while tokio::time::timeout(WAITING_EVERY, self.sender.closed())
+            .await
+            .is_err()
+        {
+            self.send(KeyLine::Waiting(self.doing.get())).await;
+        }
+    }
+}
+
+/// An answer that begins at once, and has the lines of some work.
+fn in_lines<Work>(work: impl FnOnce(Lines) -> Work) -> Response
+where
+    Work: Future<Output = Result<(), NoKeys>> + Send + 'static,
+{
+    let (sender, mut receiver) = mpsc::channel(1);
+    let doing = Doing::default();
+    let lines = Lines { sender, doing };
+    let work = Box::pin(work(lines.clone()));
+    tokio::spawn(async move {
+        let last = tokio::select! {
+            ended = work => match ended {
+                Ok(()) => KeyLine::End {},
+                Err(why) => KeyLine::Failed(why.to_string()),
+            },
+            () = lines.keep_company() => return,
+        };
+        lines.send(last).await;
+    });
+    let body = stream::poll_fn(move |context| {
+        receiver.poll_recv(context).map(|it| it.map(io::Result::Ok))
+    });
+    let headers = [
+        (header::CONTENT_TYPE, LINES),
+        (header::CACHE_CONTROL, "no-store"),
+        (NO_BUFFERING, "no"),
+    ];
+    (headers, Body::from_stream(body)).into_response()
+}
+
+/// The id of a complete backup, also for `latest`.
+async fn complete(state: &ApiState, id: &str) -> Result<String, NoBackup> {
+    let backup = state.backups.show(id).await?;
+    let found = backup.content.map(|_| backup.id);
+    found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))
+}
+
+fn require(given: &Given, name: &str) -> Result<(), Refused> {
+    match given.text(name) {
+        "" => Err(Refused::bad_request(format!("{name} must be given"))),
+        _ => Ok(()),
+    }
+}
+
+async fn look(
+    words: &'static str,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(path): Path<Pairs>,
+    Query(query): Query<Pairs>,
+) -> Answer {
+    let given = received(asks::named(words), &path, &query)?;
+    if given.ask.argument("key").is_some() {
+        require(&given, "key")?;
+    }
+    let id = complete(&state, given.text("id")).await?;
+    let other = match given.get("other") {
+        Some(other) if other != NOW => Some(complete(&state, other).await?),
+        other => other.map(str::to_owned),
+    };
+    let wanted = Wanted::of(given.text("prefix"), given.get("key"), given.is("values"));
+    let limit = given.count("limit").unwrap_or(u64::MAX);
+    info!(%by, id, other, with_values = wanted.values, "showing keys");
+    Ok(in_lines(async move |lines| {
+        let (backups, doing) = (&state.backups, &lines.doing);
+        let first = backups.keys_of(&id, &wanted, doing).await?;
+        let second = match other.as_deref() {
+            None => None,
+            Some(NOW) => Some(backups.keys_now(&wanted, doing).await?.0),
+            Some(id) => Some(backups.keys_of(id, &wanted, doing).await?),
+        };
+        let told = lines.send_all(move |tell| match second {
+            None => looks::keys(&first, limit, tell),
+            Some(second) => looks::diff(&first, &second, limit, tell),
+        });
+        told.await
+    }))
+}
+
+async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Answer {
+    let given = received(asks::named("usage"), &[], &query)?;
+    let depth = given.text("depth").parse().ok().filter(|it| *it > 0);
+    let depth =
+        depth.ok_or_else(|| Refused::bad_request("depth must be from 1 to 255"))?;
+    Ok(in_lines(async move |lines| {
+        let usage = state
+            .backups
+            .usage(given.text("prefix"), depth, &lines.doing);
+        lines.send(KeyLine::Usage(usage.await?)).await;
+        Ok(())
+    }))
+}
+
+async fn restore(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(path): Path<Pairs>,
+    Query(query): Query<Pairs>,
+) -> Answer {
+    let given = received(asks::named("restore --prefix"), &path, &query)?;
+    // An empty variable in a script must not mean all keys.
+    require(&given, "prefix")?;
+    let revision = match given.get("revision").map(str::parse) {
+        Some(Ok(revision @ 1..)) => revision,
+        None if given.is("dry-run") => 0,
+        _ => return Err(Refused::bad_request("revision must be that of a dry run")),
+    };
+    let cluster_id = given.get("cluster-id").map(str::to_owned);
+    let order = PrefixOrder {
+        backup: complete(&state, given.text("backup")).await?,
+        prefix: given.text("prefix").to_owned(),
+        delete_new: given.is("delete-new"),
+        drop_ended_leases: given.is("drop-ended-leases"),
+        cluster_id: cluster_id.unwrap_or_else(|| state.backups.cluster_id()),
+        revision,
+    };
+    if given.is("dry-run") {
+        return Ok(in_lines(async move |lines| {
+            let preview = state.backups.preview(order, &lines.doing).await?;
+            lines.send(KeyLine::Preview(preview)).await;
+            Ok(())
+        }));
+    }
+    // What is stored has to begin, also if the client goes.
+    let begun = tokio::spawn(state.backups.begin_partial_restore(state.store, order, by));
+    let begun = begun.await.map_err(|_| NoBackup::Crashed)??;
+    Ok(answer::json(StatusCode::ACCEPTED, &begun))
+}
+
+async fn show(State(state): State<ApiState>) -> Answer {
+    Ok(answer::ok(&state.backups.partial_restore()?))
+}
+
+async fn stop(State(state): State<ApiState>, Extension(by): Extension<Actor>) -> Answer {
+    let stopped = state.backups.stop_partial_restore(&state.store, by).await?;
+    Ok(answer::ok(&stopped))
+}

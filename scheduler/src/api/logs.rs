@@ -1,0 +1,86 @@
+//! `/v1/pod/{pod}/logs`: what a pod's etcd writes, from its agent.
+
+use std::time::Duration;
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use etcd_api::logs::Log;
+use serde::Deserialize;
+
+use super::pods::known_pod;
+use super::refusal::{Answer, Refused};
+use super::{ApiState, answer};
+use crate::adapters::mesos::log_lines::Writer;
+use crate::adapters::mesos::logs::{NoLog, Reader, Start};
+
+/// Without another wish.
+const LINES: usize = 100;
+
+/// The page shows so many, if the agent answers at once.
+const LINES_OF_PAGE: usize = 20;
+const PAGE_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Wanted {
+    /// So many lines before the end.
+    lines: Option<usize>,
+    /// `next` of an earlier answer.
+    after: Option<String>,
+    /// Any value but `false`: the log of the executor.
+    executor: Option<String>,
+}
+
+pub(crate) async fn show(
+    State(state): State<ApiState>,
+    Path(pod): Path<String>,
+    wanted: Result<Query<Wanted>, QueryRejection>,
+) -> Answer {
+    let published = state.published();
+    let pod = known_pod(&published, &pod)?;
+    let Ok(Query(wanted)) = wanted else {
+        return Err(Refused::bad_request("`lines` must be a whole number."));
+    };
+    let start = match wanted.after {
+        Some(mark) => Start::After(mark.parse()?),
+        None => Start::Last(wanted.lines.unwrap_or(LINES)),
+    };
+    let writer = match wanted.executor.is_some_and(|it| it != "false") {
+        true => Writer::Executor,
+        false => Writer::Etcd,
+    };
+    let master = state.master.get().ok_or(NoLog::NotListed)?;
+    let reader = Reader {
+        master,
+        published: &published,
+        pod,
+        writer,
+    };
+    let part = reader.read(start).await?;
+    Ok(answer::ok(&Log {
+        pod: pod.to_string(),
+        host: part.host.0,
+        lines: part.lines,
+        next: part.next.to_string(),
+        more: part.more,
+        restarted: part.restarted,
+    }))
+}
+
+/// The last lines of a pod's etcd for the page, or why there are none.
+pub(crate) async fn newest(state: &ApiState, pod: &str) -> Result<Vec<String>, String> {
+    let published = state.published();
+    let pod = known_pod(&published, pod).ok();
+    let Some((pod, master)) = pod.zip(state.master.get()) else {
+        return Err(NoLog::NotListed.to_string());
+    };
+    let reader = Reader {
+        master,
+        published: &published,
+        pod,
+        writer: Writer::Etcd,
+    };
+    match tokio::time::timeout(PAGE_WITHIN, reader.last_lines(LINES_OF_PAGE)).await {
+        Ok(lines) => lines.map_err(|why| why.to_string()),
+        Err(_) => Err(reader.late(PAGE_WITHIN).to_string()),
+    }
+}

@@ -1,0 +1,178 @@
+//! The scheduler's HTTP API.
+//!
+//! Paths of the DC/OS SDK keep the SDK's shapes and status codes; ours are
+//! clean JSON. Reads are answered from the published picture and never disturb
+//! the event loop; writes go to the loop as [`crate::state::commands::Order`]s.
+//!
+//! | question | file |
+//! |---|---|
+//! | who may do what? | the table in `api/src/asks/table.rs`; `access.rs` and `admin_router.rs` find out who asks |
+//! | how are answers written? | `answer.rs` |
+//! | how does the API refuse, and in which words? | `refusal.rs` |
+//! | which command does a request become? | `orders.rs` |
+//! | how does the event loop learn of a command? | `asking.rs` |
+//! | which routes are there? | `routes()` below, and `api/src/asks/table.rs` in words |
+//! | how does a snapshot get out? | `snapshot.rs` |
+//! | how are keys told, line by line? | `keys.rs` |
+//! | plans, pods, configurations, debug, endpoints, events, state, health, status, metrics | one file each |
+
+pub mod access;
+pub mod admin_router;
+pub(crate) mod agents;
+mod alarms;
+pub(crate) mod answer;
+mod artifacts;
+pub(crate) mod asking;
+pub(crate) mod backups;
+mod certificates;
+pub(crate) mod configurations;
+mod debug;
+mod diagnostic;
+mod endpoints;
+pub(crate) mod events;
+mod health;
+mod keys;
+pub(crate) mod logs;
+mod metrics;
+mod openapi;
+pub(crate) mod orders;
+mod plan_commands;
+mod plans;
+mod pods;
+pub(crate) mod refusal;
+mod reservations;
+pub(crate) mod routes;
+pub mod snapshot;
+mod state;
+pub(crate) mod status;
+mod token_keys;
+
+use std::sync::{Arc, OnceLock};
+
+use etcd_config::Options;
+use mesos_v1::OperatorClient;
+use tokio::sync::mpsc;
+
+use crate::adapters::artifacts::{ARTIFACT_PATH, Artifacts};
+use crate::adapters::members::reading::Readers;
+use crate::adapters::mesos::agents::ListAge;
+use crate::adapters::store::{Store, StoreError};
+use crate::controllers::backups::Backups;
+use crate::controllers::certificates::Certificates;
+use crate::controllers::certificates::api_tls::Tls;
+use crate::controllers::options::options_in_use::Started;
+use crate::state::commands::Order;
+use crate::state::published::{Published, PublishedReceiver};
+use crate::told::events::EventLog;
+use crate::told::history::History;
+use crate::told::metrics::Metrics;
+use crate::told::offer_history::OfferHistory;
+use access::Access;
+use refusal::Refusal;
+use routes::Routes;
+
+/// What answers are made from.
+#[derive(Clone)]
+pub struct ApiState {
+    /// The newest picture.
+    pub published: PublishedReceiver,
+    /// To the event loop.
+    pub commands: mpsc::Sender<Order>,
+    /// What happened.
+    pub events: Arc<EventLog>,
+    /// What became of offers.
+    pub offer_history: Arc<OfferHistory>,
+    /// Counters.
+    pub metrics: Arc<Metrics>,
+    /// For configurations.
+    pub store: Arc<Store>,
+    /// Programs for agents.
+    pub artifacts: Arc<Artifacts>,
+    /// The Mesos master, once the scheduler knows how to ask it.
+    pub master: Arc<OnceLock<OperatorClient>>,
+    /// Commands are judged by a young list of agents.
+    pub agent_list: ListAge,
+    /// Who may do what.
+    pub access: Arc<Access>,
+    /// The options that hold.
+    pub options: Arc<Options>,
+    /// How the service was in the last day.
+    pub history: Arc<History>,
+    /// Backups in a store.
+    pub backups: Arc<Backups>,
+    /// Snapshots under way.
+    pub snapshots: Arc<snapshot::Slots>,
+    /// Whose database is being read whole.
+    pub readers: Readers,
+    /// The certificate authorities.
+    pub certificates: Arc<Certificates>,
+    /// The certificate of this API, if it has TLS.
+    pub tls: Option<Arc<Tls>>,
+    /// How the scheduler was started.
+    pub started: Arc<Started>,
+}
+
+impl ApiState {
+    /// The newest picture.
+    pub(crate) fn published(&self) -> Arc<Published> {
+        Arc::clone(&self.published.borrow())
+    }
+}
+
+/// The routes of the API, together with those of the web UI.
+pub(crate) fn routes(web_ui: Routes) -> Routes {
+    let own = programs()
+        .merge(agents::routes())
+        .merge(plans::routes())
+        .merge(pods::routes())
+        .merge(configurations::routes())
+        .merge(debug::routes())
+        .merge(reservations::routes())
+        .merge(backups::routes())
+        .merge(keys::routes())
+        .merge(web_ui)
+        .get("/v1/endpoints", endpoints::list)
+        .get("/v1/metrics/targets", endpoints::scraped)
+        .get("/v1/endpoints/{name}", endpoints::show)
+        .get("/v1/state/frameworkId", state::framework_id)
+        .get("/v1/state/properties", state::properties)
+        .get("/v1/state/properties/{key}", state::property)
+        .get("/v1/health", health::health)
+        .get("/v1/livez", health::livez)
+        .get("/v1/status", status::status)
+        .get("/v1/diagnostic", diagnostic::show)
+        .get("/v1/pod/{pod}/logs", logs::show)
+        .get("/v1/tls", certificates::status)
+        .get("/v1/tls/authority", certificates::authority)
+        .get("/v1/tls/authorities", certificates::sealed)
+        .post("/v1/tls/certificate", certificates::issue)
+        .get("/v1/events", events::events)
+        .get("/v1/openapi.json", openapi::document)
+        .get("/v1/snapshot", snapshot::take)
+        .get("/v1/pod/{pod}/metrics", metrics::of_member)
+        .get("/v1/metrics", metrics::codahale)
+        .get("/v1/metrics/prometheus", metrics::openmetrics);
+    orders::beside(own)
+}
+
+/// Only what agents fetch. Mesos' fetcher cannot check the certificate of the API, so
+/// programs are offered without TLS. Their paths are secret, and agents check the checksums.
+pub(crate) fn programs() -> Routes {
+    let artifact = format!("{ARTIFACT_PATH}{{path}}/{{file}}");
+    Routes::new().get(&artifact, artifacts::fetch)
+}
+
+/// Reads the store beside the event loop, off the threads that serve others.
+async fn from_store<T: Send + 'static>(
+    state: &ApiState,
+    reading: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, Refusal> {
+    let store = Arc::clone(&state.store);
+    let read = tokio::task::spawn_blocking(move || reading(&store)).await;
+    let read = read.map_err(std::io::Error::from);
+    let read = read.and_then(|read| read.map_err(std::io::Error::other));
+    read.map_err(|error| {
+        tracing::error!(%error, "cannot read the state store");
+        Refusal::Store
+    })
+}

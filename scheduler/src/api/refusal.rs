@@ -1,0 +1,286 @@
+//! How the API refuses, and its own sentences for it. Those of the DC/OS SDK stay with their
+//! routes, since clients compare them.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use etcd_planner::changes::agents::AgentRefusal;
+use etcd_planner::plan_commands::PlanRefusal;
+
+use etcd_api::agents::MAY_PASS;
+
+use super::answer;
+use crate::adapters::mesos::logs::NoLog;
+use crate::controllers::backups::{NoBackup, NoKeys};
+use crate::controllers::certificates::CertificateError;
+use crate::state::commands::CommandRefusal;
+
+/// Bytes of a refusal. It can have a reason for each option.
+const LONGEST: usize = 1 << 20;
+
+/// What a route answers.
+pub(crate) type Answer = Result<Response, Refused>;
+
+/// A refusal in its final form. Responses are large and refusals rare, so it is boxed.
+pub(crate) struct Refused(Box<Response>);
+
+impl Refused {
+    /// Plain text, as the SDK refuses.
+    pub(crate) fn in_words(status: StatusCode, text: impl Into<String>) -> Self {
+        answer::text(status, text).into()
+    }
+
+    /// The same for a query or a body that is wrong.
+    pub(crate) fn bad_request(text: impl Into<String>) -> Self {
+        Refused::in_words(StatusCode::BAD_REQUEST, text)
+    }
+
+    /// The status, and the words for people.
+    pub(crate) async fn in_text(self) -> (StatusCode, String) {
+        let (parts, body) = self.0.into_parts();
+        let body = axum::body::to_bytes(body, LONGEST)
+            .await
+            .unwrap_or_default();
+        let message = serde_json::from_slice(&body)
+            .ok()
+            .and_then(|it: serde_json::Value| Some(it["message"].as_str()?.to_owned()));
+        let words =
+            message.unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
+        (parts.status, words)
+    }
+
+    /// The SDK's sentence.
+    pub(crate) fn not_found(kind: &str, name: &str) -> Self {
+        Refused::in_words(StatusCode::NOT_FOUND, format!("{kind} {name} not found"))
+    }
+}
+
+impl From<Response> for Refused {
+    fn from(response: Response) -> Self {
+        Refused(Box::new(response))
+    }
+}
+
+impl<T: Into<Refusal>> From<T> for Refused {
+    fn from(why: T) -> Self {
+        let refusal: Refusal = why.into();
+        refusal.into_response().into()
+    }
+}
+
+impl IntoResponse for Refused {
+    fn into_response(self) -> Response {
+        *self.0
+    }
+}
+
+/// A refusal, with the sentence that operators read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("This request needs a token. Send the header `Authorization: Bearer TOKEN`.")]
+    NoToken,
+    #[error(
+        "This token may not change options, and not read or delete all data. Use a token that \
+         may write."
+    )]
+    NotForData,
+    #[error("etcd has no TLS. Set etcd.tls_enabled.")]
+    NoTls,
+    #[error("The scheduler cannot use its certificate authorities: {0}")]
+    NoCertificate(String),
+    #[error("The scheduler does not know this token.")]
+    WrongToken,
+    #[error(
+        "DC/OS cannot check this token yet. It learns of a scheduler about half a minute after \
+         its start. Try again."
+    )]
+    TokenNotChecked,
+    #[error("This token may only read. Use a token that may write.")]
+    ReadOnlyToken,
+    #[error(
+        "Without tokens, the scheduler accepts no commands from web pages. Set \
+         scheduler.token_file."
+    )]
+    WebPage,
+    #[error("Another web page sent this request, so nothing was done.")]
+    OtherSite,
+
+    #[error("{0} does not exist. /v1/openapi.json lists all paths.")]
+    NoSuchPath(String),
+    #[error("This path does not support this method. See /v1/openapi.json.")]
+    NoSuchMethod,
+    #[error("`{0}` is not a plan command. Use one of: {1}.")]
+    NoSuchPlanCommand(String, String),
+
+    #[error("`since` must be the sequence number of an event.")]
+    BadSince,
+    #[error("The header Last-Event-ID must be the sequence number of an event.")]
+    BadLastEventId,
+    #[error("{0}")]
+    BadPod(String),
+    #[error("The body is not what this path takes: {0}")]
+    BadBody(String),
+    #[error("Too many clients follow the events. Use GET /v1/events?since=SEQUENCE.")]
+    TooManyFollowers,
+
+    #[error("The scheduler is stopping. Try again in a minute.")]
+    Stopping,
+    #[error("Too many commands are waiting for the scheduler. Try again later.")]
+    TooManyCommands,
+    #[error(
+        "The scheduler did not confirm the command within {0} s. The command may still be \
+         carried out. Check with `events`."
+    )]
+    Unconfirmed(u64),
+    #[error("The scheduler did not answer within {0} s. See the scheduler's log.")]
+    Timeout(u64),
+    #[error("The scheduler cannot read its state store. See the scheduler's log.")]
+    Store,
+
+    #[error(transparent)]
+    Command(#[from] CommandRefusal),
+    #[error("Others are changing the target at the same time. Try again.")]
+    TargetContested,
+    #[error("Another release stored the options of configuration {0}: {1}")]
+    OtherRelease(String, String),
+
+    #[error("{0} snapshots are already being read. Try again when one is complete.")]
+    SnapshotsBusy(usize),
+    #[error("The cluster has not formed yet, so there is no data to save.")]
+    NoData,
+    #[error("No member can provide a snapshot now: {0}")]
+    NoSnapshot(String),
+
+    #[error("The Mesos master does not do it: {0}")]
+    NoMaster(String),
+    #[error("Reservation {0} does not exist, or a service may need it.")]
+    NotUnused(String),
+
+    #[error(transparent)]
+    Log(#[from] NoLog),
+
+    #[error("{0}.")]
+    Backup(#[from] NoBackup),
+    #[error("{0}.")]
+    Keys(#[from] NoKeys),
+    #[error("`format` must be `tar.gz`, `db` or `db.zst`.")]
+    BadFormat,
+
+    #[error("This path is unknown or has expired. Each launch gets a new path.")]
+    NoSuchProgram,
+    #[error("The program was changed on disk. Restart the scheduler.")]
+    ProgramChanged,
+}
+
+impl From<CertificateError> for Refusal {
+    fn from(why: CertificateError) -> Self {
+        match why {
+            CertificateError::NoAuthority => Refusal::NoTls,
+            why => Refusal::NoCertificate(why.to_string()),
+        }
+    }
+}
+
+impl Refusal {
+    /// The HTTP status of what the SDK refuses, too. It does so in plain text.
+    fn status_of_sdk(&self) -> Option<StatusCode> {
+        let Self::Command(refusal) = self else {
+            return None;
+        };
+        Some(match refusal {
+            CommandRefusal::UnknownPod(_) => StatusCode::NOT_FOUND,
+            CommandRefusal::Plan(refusal) => match refusal {
+                PlanRefusal::NoTls | PlanRefusal::NeedsAll | PlanRefusal::NeedsBackup => {
+                    StatusCode::CONFLICT
+                }
+                PlanRefusal::NothingToDo => StatusCode::ALREADY_REPORTED,
+                PlanRefusal::UnknownPhase(_) | PlanRefusal::UnknownStep(_) => {
+                    StatusCode::NOT_FOUND
+                }
+            },
+            _ => return None,
+        })
+    }
+
+    /// The HTTP status, and the code for programs.
+    fn status_and_code(&self) -> (StatusCode, &'static str) {
+        match self {
+            Self::NoToken | Self::WrongToken => {
+                (StatusCode::UNAUTHORIZED, "unauthorized")
+            }
+            Self::TokenNotChecked => (StatusCode::SERVICE_UNAVAILABLE, "not_checked"),
+            Self::ReadOnlyToken | Self::NotForData | Self::WebPage | Self::OtherSite => {
+                (StatusCode::FORBIDDEN, "forbidden")
+            }
+            Self::NoTls
+            | Self::NoSuchPath(_)
+            | Self::NoSuchPlanCommand(..)
+            | Self::NotUnused(_)
+            | Self::NoSuchProgram => (StatusCode::NOT_FOUND, "not_found"),
+            Self::NoMaster(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_master"),
+            Self::NoSuchMethod => (StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed"),
+            Self::BadSince
+            | Self::BadLastEventId
+            | Self::BadPod(_)
+            | Self::BadBody(_) => (StatusCode::BAD_REQUEST, "bad_query"),
+            Self::NoCertificate(_) => (StatusCode::CONFLICT, "no_certificate"),
+            Self::TooManyFollowers => {
+                (StatusCode::SERVICE_UNAVAILABLE, "too_many_followers")
+            }
+            Self::Stopping | Self::TooManyCommands | Self::Unconfirmed(_) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
+            }
+            Self::Timeout(_) => (StatusCode::SERVICE_UNAVAILABLE, "timeout"),
+            Self::Store => (StatusCode::INTERNAL_SERVER_ERROR, "store"),
+            Self::Command(CommandRefusal::OtherTarget(_)) => {
+                (StatusCode::PRECONDITION_FAILED, "other_target")
+            }
+            Self::Command(CommandRefusal::Agent(AgentRefusal::NotItsTurn(_))) => {
+                (StatusCode::CONFLICT, MAY_PASS)
+            }
+            Self::Command(CommandRefusal::HostNeeded(why)) if why.may_pass() => {
+                (StatusCode::CONFLICT, MAY_PASS)
+            }
+            Self::Command(_) | Self::TargetContested => (StatusCode::CONFLICT, "not_now"),
+            Self::OtherRelease(..) => (StatusCode::CONFLICT, "other_release"),
+            Self::SnapshotsBusy(_) => (StatusCode::TOO_MANY_REQUESTS, "busy"),
+            Self::NoData | Self::NoSnapshot(_) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "no_source")
+            }
+            Self::BadFormat | Self::Log(NoLog::BadMark) => {
+                (StatusCode::BAD_REQUEST, "bad_query")
+            }
+            Self::Log(NoLog::NotLaunched(_)) => (StatusCode::CONFLICT, "not_now"),
+            Self::Log(NoLog::Deleted(..)) => (StatusCode::NOT_FOUND, "not_found"),
+            Self::Log(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_agent"),
+            Self::Backup(NoBackup::Unknown(_)) => (StatusCode::NOT_FOUND, "not_found"),
+            Self::Backup(
+                NoBackup::Busy(_)
+                | NoBackup::BeingVerified(_)
+                | NoBackup::Damaged { .. }
+                | NoBackup::NotImported(_)
+                | NoBackup::Restored(_),
+            ) => (StatusCode::CONFLICT, "not_now"),
+            Self::Backup(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_store"),
+            Self::Keys(NoKeys::NoRestore) => (StatusCode::NOT_FOUND, "not_found"),
+            Self::Keys(NoKeys::NotStored(_)) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "store")
+            }
+            Self::Keys(_) => (StatusCode::CONFLICT, "not_now"),
+            Self::ProgramChanged => (StatusCode::INTERNAL_SERVER_ERROR, "changed"),
+        }
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        if let Some(status) = self.status_of_sdk() {
+            return answer::text(status, self.to_string());
+        }
+        let (status, code) = self.status_and_code();
+        let problem = etcd_api::Problem {
+            code: code.to_owned(),
+            message: self.to_string(),
+        };
+        answer::json(status, &problem)
+    }
+}

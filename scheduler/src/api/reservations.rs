@@ -1,0 +1,97 @@
+//! `/v1/debug/reservations/...`: reservations that no service uses, and those that a service may need.
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Extension, Path, Query, State};
+use etcd_api::debug::UnusedReservation;
+use mesos_v1::{OperatorClient, OperatorError};
+use serde::Deserialize;
+
+use super::refusal::{Answer, Refusal, Refused};
+use super::routes::Routes;
+use super::{ApiState, answer, asking};
+use crate::adapters::mesos::translate::unused::Idle;
+use crate::adapters::mesos::unused;
+use crate::state::commands::{Actor, Command};
+
+pub(crate) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/debug/reservations/unused", list)
+        .delete("/v1/debug/reservations/{id}", free)
+}
+
+/// Programs that do not know of doubt neither see nor free what may be needed.
+#[derive(Debug, Deserialize)]
+struct Wanted {
+    #[serde(default)]
+    in_doubt: bool,
+}
+
+fn is_doubt_wanted(
+    wanted: Result<Query<Wanted>, QueryRejection>,
+) -> Result<bool, Refused> {
+    let wanted = wanted.map(|Query(wanted)| wanted.in_doubt);
+    wanted.map_err(|_| Refused::bad_request("`in_doubt` must be true or false."))
+}
+
+fn shown(idle: &Idle) -> UnusedReservation {
+    UnusedReservation {
+        id: idle.id.0.clone(),
+        host: idle.host.0.clone(),
+        role: idle.role.clone(),
+        service: idle.service.clone(),
+        pod: idle.pod.to_string(),
+        volume_mb: idle.volume.0,
+        made_at_ms: idle.id.made_at().map(|at| at.0),
+        framework_id: idle.framework_id.clone(),
+        in_doubt: idle.is_in_doubt(),
+    }
+}
+
+fn no_master(error: &OperatorError) -> Refusal {
+    Refusal::NoMaster(error.to_string())
+}
+
+async fn find(state: &ApiState) -> Result<(&OperatorClient, Vec<Idle>), Refusal> {
+    let not_yet = || Refusal::NoMaster("not connected yet".to_owned());
+    let master = state.master.get().ok_or_else(not_yet)?;
+    let found = unused::find(master, &state.published).await;
+    Ok((master, found.map_err(|error| no_master(&error))?))
+}
+
+async fn list(
+    State(state): State<ApiState>,
+    wanted: Result<Query<Wanted>, QueryRejection>,
+) -> Answer {
+    let is_doubt_wanted = is_doubt_wanted(wanted)?;
+    let (_, found) = find(&state).await?;
+    let found = found
+        .iter()
+        .filter(|it| is_doubt_wanted || !it.is_in_doubt());
+    Ok(answer::ok(&found.map(shown).collect::<Vec<_>>()))
+}
+
+async fn free(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(id): Path<String>,
+    wanted: Result<Query<Wanted>, QueryRejection>,
+) -> Answer {
+    let is_doubt_wanted = is_doubt_wanted(wanted)?;
+    let (master, found) = find(&state).await?;
+    let left = found.into_iter().find(|it| it.id.0 == id);
+    let unused = left.and_then(|left| match is_doubt_wanted {
+        true => Some(left.as_named_by_operator()),
+        false => left.if_removed(),
+    });
+    let unused = unused.ok_or(Refusal::NotUnused(id))?;
+    let left = unused.reservation();
+    // The picture that it was judged by may be older than the newest place of a pod.
+    let command = Command::FreeReservation {
+        id: left.id.clone(),
+        host: left.host.clone(),
+    };
+    asking::ask_loop(&state, by, command).await?;
+    let freed = unused::free(master, &unused).await;
+    freed.map_err(|error| no_master(&error))?;
+    Ok(answer::ok(&shown(left)))
+}

@@ -1,0 +1,32 @@
+//! `/v1/state`: what the SDK shows of its state store.
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+
+use super::refusal::Refused;
+use super::{ApiState, answer};
+
+/// A list with one entry. Cosmos reads it before an uninstall, and a 404 to it
+/// means that there is no framework.
+pub(crate) async fn framework_id(State(state): State<ApiState>) -> Response {
+    let record = &state.published().record;
+    let uninstall = record.uninstall.as_ref();
+    let is_removed = uninstall.is_some_and(|uninstall| uninstall.complete);
+    match record.framework_id.as_ref().filter(|_| !is_removed) {
+        Some(id) => answer::ok(&[&id.0]),
+        None => answer::text(
+            StatusCode::NOT_FOUND,
+            "The scheduler has no framework in Mesos.",
+        ),
+    }
+}
+
+/// The SDK's schedulers store properties. This one has none.
+pub(crate) async fn properties() -> Response {
+    answer::ok(&[""; 0])
+}
+
+pub(crate) async fn property(Path(key): Path<String>) -> Refused {
+    Refused::not_found("Property", &key)
+}

@@ -1,0 +1,346 @@
+//! `/v1/status`: the whole service on one page.
+
+use std::collections::BTreeSet;
+
+use axum::extract::State;
+use axum::response::Response;
+use etcd_planner::record::{Cluster, Fate, Membership, Seat, SnapshotTaken};
+
+use etcd_admin::{known_data_bugs, update_against_bugs};
+use etcd_api::ServiceStatus;
+use etcd_api::status::{
+    ClusterState, ClusterStatus, Leader, MesosState, MesosStatus, PlanSummary,
+    PodFailures, PodStatus, Role, SnapshotFile, Waiting,
+};
+use etcd_api::tls::LATE_DAYS;
+use etcd_launch::{EtcdVersion, MemberId, OpenFiles, PodIndex};
+use etcd_planner::WaitingReason;
+use etcd_planner::health::serving::Serving;
+use etcd_planner::observed::{MesosLink, OfferStream};
+use etcd_planner::overrides::PlanName;
+use etcd_planner::plans::PlanView;
+
+use super::plans::progress;
+use super::{ApiState, alarms, answer, certificates as of_tls};
+use crate::controllers::certificates;
+use crate::state::published::Published;
+
+pub(crate) async fn status(State(state): State<ApiState>) -> Response {
+    answer::ok(&whole(&state))
+}
+
+/// The whole service.
+pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
+    let published = state.published();
+    let mut status = service_status(&published);
+    for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
+        pod.slow_write_ms = state.history.slow_write_ms(index);
+        let slow = pod
+            .slow_disk()
+            .map(|it| format!("{}. {}", it.cause, it.advice));
+        status.warnings.extend(slow);
+    }
+    let is_needed = certificates::are_needed(&published.target, &published.record);
+    let why = state.certificates.failure().filter(|_| is_needed);
+    status.warnings.extend(why.map(|why| {
+        format!("The scheduler cannot use its certificate authorities: {why}")
+    }));
+    status.warnings.extend(of_tls::warnings(state, &published));
+    status.warnings.extend(state.access.warning());
+    status.warnings.extend(state.backups.warnings());
+    status.warnings.extend(state.backups.usage_warning());
+    status
+        .warnings
+        .extend(state.backups.partial_restore_warning());
+    status.newest_backup_at_ms = state.backups.newest();
+    status
+}
+
+fn service_status(published: &Published) -> ServiceStatus {
+    ServiceStatus {
+        service: published.target.service.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        at_ms: published.at.0,
+        framework_id: published.record.framework_id.clone().map(|id| id.0),
+        mesos: mesos_status(&published.mesos),
+        cluster: cluster_status(&published.record.cluster),
+        leader: published.leader.map(|member_id| Leader {
+            member_id: member_id.to_string(),
+            pod: pod_of(published, member_id).map(|pod| pod.to_string()),
+        }),
+        pods: published
+            .pods()
+            .into_iter()
+            .map(|pod| pod_status(published, pod))
+            .collect(),
+        plans: published.plans.iter().map(plan_summary).collect(),
+        update_snapshot: published.record.snapshot.as_ref().map(snapshot_file),
+        newest_backup_at_ms: None,
+        waiting: published.service_waiting.as_ref().map(waiting),
+        warnings: warnings(published),
+    }
+}
+
+fn mesos_status(link: &MesosLink) -> MesosStatus {
+    match link {
+        MesosLink::Connected(session) => MesosStatus {
+            state: MesosState::Connected,
+            since_ms: Some(session.since.0),
+            why: None,
+            offers_suppressed: Some(session.offers == OfferStream::Suppressed),
+        },
+        MesosLink::Disconnected { why } => MesosStatus {
+            state: MesosState::Disconnected,
+            since_ms: None,
+            why: Some(why.clone()),
+            offers_suppressed: None,
+        },
+    }
+}
+
+/// Never shows the cluster token: with it, a foreign member could join.
+fn cluster_status(cluster: &Cluster) -> ClusterStatus {
+    let (state, why) = match cluster {
+        Cluster::Unborn => (ClusterState::Unborn, None),
+        Cluster::Forming(_) => (ClusterState::Forming, None),
+        Cluster::Abandoning { why, .. } => (ClusterState::Abandoning, Some(why.clone())),
+        Cluster::Formed(_) => (ClusterState::Formed, None),
+    };
+    let incarnation = cluster.incarnation();
+    ClusterStatus {
+        state,
+        cluster_id: incarnation.map(|incarnation| incarnation.cluster_id.to_string()),
+        since_ms: incarnation.map(|incarnation| incarnation.since.0),
+        why,
+    }
+}
+
+/// The pod that has this member.
+pub(crate) fn pod_of(published: &Published, member_id: MemberId) -> Option<PodIndex> {
+    let mut pods = published.record.seats.iter();
+    pods.find(|(_, pod)| pod.membership.member_id() == Some(member_id))
+        .map(|(index, _)| index)
+}
+
+fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
+    let nobody = Seat::default();
+    let pod = published.record.seats.get(index).unwrap_or(&nobody);
+    let placement = pod.placement.as_ref();
+    let member_id = pod.membership.member_id();
+    let probe = published.probes.get(&index);
+    let report = published.tasks.get(&index);
+    let report = report.and_then(|seen| seen.report.as_ref());
+    let answer = probe.and_then(|probe| probe.answer.as_ref().ok());
+    PodStatus {
+        name: index.to_string(),
+        host: placement.map(|placement| placement.hostname.0.clone()),
+        zone: placement.and_then(|it| Some(it.domain.as_ref()?.zone.clone())),
+        address: placement.map(|placement| placement.address.clone()),
+        client_url: placement.map(|placement| {
+            format!(
+                "{}://{}:{}",
+                published.client_scheme(pod),
+                placement.address,
+                placement.needs.client_port
+            )
+        }),
+        task_id: pod.launch.as_ref().map(|launch| launch.task_id.0.clone()),
+        task_state: published.task_state(index).map(str::to_owned),
+        executor: report.map(|report| report.phase.to_string()),
+        member_id: member_id.map(|id| id.to_string()),
+        role: role(&pod.membership, &published.record.cluster),
+        healthy: published.healthy.contains(&index),
+        serves: published.serving.get(&index).and_then(serves),
+        leader: member_id.is_some() && member_id == published.leader,
+        probed_at_ms: probe.map(|probe| probe.at.0),
+        etcd_version: answer.map(|answer| answer.version.clone()),
+        db_size_bytes: answer.map(|answer| answer.db_size_bytes),
+        db_size_in_use_bytes: answer.map(|answer| answer.db_size_in_use_bytes),
+        db_quota_bytes: etcd_planner::alarms::quota(pod),
+        disk_free_bytes: published.disk_room.get(&index).map(|room| room.free_bytes),
+        slow_write_ms: None,
+        raft_term: answer.map(|answer| answer.raft_term),
+        raft_index: answer.map(|answer| answer.raft_index),
+        alarms: answer
+            .into_iter()
+            .flat_map(|answer| &answer.errors)
+            .map(|error| alarms::in_words(error))
+            .collect(),
+        probe_error: probe.and_then(|it| Some(it.answer.as_ref().err()?.why.clone())),
+        waiting: published.waiting.get(&index).map(waiting),
+        failures: PodFailures {
+            in_a_row: pod.failures.in_a_row,
+            last: pod.failures.last.clone(),
+            retry_at_ms: pod.failures.retry_at.map(|at| at.0),
+        },
+        down_since_ms: pod.down_since.map(|since| since.0),
+        replaced_from_ms: pod
+            .down_since
+            .zip(published.target.replace_after_ms)
+            .map(|(since, after)| since.0.saturating_add(after)),
+    }
+}
+
+/// Whether a member serves clients, if that is known.
+pub(crate) fn serves(known: &Serving) -> Option<bool> {
+    match known {
+        Serving::Seen(_) => Some(true),
+        Serving::Absent(_) => Some(false),
+        Serving::NotKnown(_) => None,
+    }
+}
+
+fn role(membership: &Membership, cluster: &Cluster) -> Role {
+    match membership {
+        Membership::Absent => Role::Absent,
+        Membership::Founder(_) if cluster.is_formed() => Role::Voter,
+        Membership::Founder(_) => Role::Founder,
+        Membership::Adding { .. } => Role::Adding,
+        Membership::Learner(_) => Role::Learner,
+        Membership::Voter(_) => Role::Voter,
+        Membership::Lost { .. } => Role::Lost,
+    }
+}
+
+fn waiting(reason: &WaitingReason) -> Waiting {
+    Waiting {
+        code: reason.code().to_owned(),
+        text: reason.to_string(),
+    }
+}
+
+fn plan_summary(plan: &PlanView) -> PlanSummary {
+    let (complete_steps, total_steps) = progress(plan);
+    let phases = plan.phases.iter().map(|phase| &phase.waiting);
+    let waits = [&plan.waiting].into_iter().chain(phases).flatten().next();
+    PlanSummary {
+        name: plan.name.to_owned(),
+        status: plan.status.as_str().to_owned(),
+        complete_steps,
+        total_steps,
+        waiting: waits.map(waiting),
+    }
+}
+
+fn snapshot_file(taken: &SnapshotTaken) -> SnapshotFile {
+    SnapshotFile {
+        path: taken.path.clone(),
+        revision: taken.revision,
+        size_bytes: taken.bytes,
+        taken_at_ms: taken.at.0,
+        target_id: taken.target.0.clone(),
+    }
+}
+
+fn warnings(published: &Published) -> Vec<String> {
+    let mut warnings = alarms::warnings(published);
+    let deploy = published.plan(PlanName::Deploy.as_str());
+    for error in deploy.iter().flat_map(|plan| &plan.errors) {
+        warnings.push(format!(
+            "The scheduler refused the options that it was started with. It uses the last \
+             accepted ones: {}",
+            error.trim_end_matches('.')
+        ));
+    }
+    warnings.extend(published.set_since.iter().map(|option| {
+        format!("{option}. What `update start` has set stays. Correct the options file")
+    }));
+    warnings.extend_from_slice(&published.notes);
+    warnings.extend(data_bugs(published));
+    if let Some(why) = &published.users_refused {
+        warnings.push(format!(
+            "etcd's own users are not as the options say, which is tried again: {why}"
+        ));
+    }
+    warnings.extend(many_open_files(published));
+    for (pod, port, days) in published.days_left().filter(|it| it.2 < LATE_DAYS) {
+        warnings.push(format!(
+            "{pod} has not renewed its certificate for {port}, which expires in {days} days. \
+             See `tls status`"
+        ));
+    }
+    let record = &published.record;
+    let found = record.seats.iter();
+    let found = found.filter(|(_, it)| record.runs_as_found(it));
+    let found: Vec<String> = found.map(|(pod, _)| pod.to_string()).collect();
+    if !found.is_empty() {
+        warnings.push(format!(
+            "The scheduler had lost its state, and took over {}. Their options are not known. \
+             Restart them with the present options: `plan start rolling-restart`",
+            found.join(", ")
+        ));
+    }
+    for reservation in &published.unknown_reservations {
+        warnings.push(format!(
+            "Reservation {reservation} has the labels of this service, and the scheduler does \
+             not know it. To free it, run `debug reservations --release {reservation}`."
+        ));
+    }
+    if let Some(why) = &published.cannot_be_placed {
+        warnings.push(format!(
+            "{why}. Running members stay. A lost member could not be replaced."
+        ));
+    }
+    warnings.extend(left_as_they_are(published));
+    warnings
+}
+
+/// Members that soon accept no more clients. etcd itself warns at the same share.
+fn many_open_files(published: &Published) -> impl Iterator<Item = String> {
+    let files = published.disk_room.iter();
+    let files = files.filter_map(|(pod, told)| Some((pod, told.etcd?.open_files?)));
+    let many = files.filter(|(_, files)| files.used * 10 >= files.limit * 8);
+    many.map(|(pod, OpenFiles { used, limit })| {
+        format!(
+            "The etcd of {pod} has {used} files and connections open, and may have {limit}. At the limit \
+             it accepts no more clients. Raise LimitNOFILE of the Mesos agent, and restart the pod"
+        )
+    })
+}
+
+/// Known bugs of the etcd that members run.
+fn data_bugs(published: &Published) -> Vec<String> {
+    let versions: BTreeSet<EtcdVersion> = published
+        .probes
+        .values()
+        .filter_map(|probe| EtcdVersion::parse(&probe.answer.as_ref().ok()?.version))
+        .collect();
+    let mut warnings = Vec::new();
+    for version in versions {
+        for bug in known_data_bugs(version) {
+            warnings.push(format!("etcd {version} has a known data bug: {bug}"));
+        }
+        if let Some(better) = update_against_bugs(version) {
+            let left = match known_data_bugs(better).len() {
+                0 => "none".to_owned(),
+                left => format!("only {left}"),
+            };
+            warnings.push(format!(
+                "etcd {version} should be updated: etcd {better} has {left} of these bugs"
+            ));
+        }
+    }
+    warnings
+}
+
+/// Members and volumes that are not as the target wants them.
+fn left_as_they_are(published: &Published) -> Vec<String> {
+    let plans = published.plans.iter();
+    let mut warnings: Vec<String> =
+        plans.flat_map(|plan| plan.left_undone.clone()).collect();
+    for abandoned in &published.record.abandoned {
+        let what_follows = if abandoned.fate == Fate::GiveBack {
+            "The volume is deleted when the agent offers it."
+        } else {
+            "The volume is kept until all members are healthy without it."
+        };
+        warnings.push(format!(
+            "{} left its volume {} on agent {} ({}). {what_follows}",
+            abandoned.pod,
+            abandoned.placement.volume_id,
+            abandoned.placement.hostname,
+            abandoned.why
+        ));
+    }
+    warnings
+}

@@ -1,0 +1,195 @@
+//! The settings of a store: lines like `AWS_ACCESS_KEY_ID=...`, or a file of Amazon's tools or of
+//! `rclone`. No message has a line of it, because that may be a secret.
+
+use std::collections::BTreeSet;
+
+use etcd_backup::settings::is_for_store;
+
+use crate::adapters::secrets;
+
+/// The profile that Amazon's tools use if nobody names another.
+const DEFAULT: &str = "default";
+/// What Amazon's tools print, and not how they connect.
+const OUTPUT: &str = "output";
+
+/// Settings from the file or URL of `backup.credentials`. Without one, those of the environment.
+pub(super) async fn read(place: Option<&str>) -> Result<Vec<(String, String)>, String> {
+    if let Some(place) = place {
+        return understood(&secrets::read_text(place).await?);
+    }
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        Some((name.into_string().ok()?, value.into_string().ok()?))
+    });
+    Ok(variables.filter(|(name, _)| is_for_store(name)).collect())
+}
+
+/// A line with a name and a value, and the name in `[]` before it.
+struct Line<'a> {
+    section: Option<&'a str>,
+    name: &'a str,
+    value: &'a str,
+}
+
+fn lines(text: &str) -> Result<Vec<Line<'_>>, String> {
+    let mut section = None;
+    let mut lines = Vec::new();
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+        if line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+        if let Some(name) = line.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+            section = Some(name.trim());
+            continue;
+        }
+        let line = line.strip_prefix("export ").unwrap_or(line);
+        let Some((name, value)) = line.split_once('=') else {
+            return Err(match line.starts_with("AGE-SECRET-KEY-") {
+                true => format!("write AGE_SECRET_KEY= before the key in line {number}"),
+                false => format!("line {number} is not NAME=VALUE"),
+            });
+        };
+        lines.push(Line {
+            section,
+            name: name.trim(),
+            value: value.trim(),
+        });
+    }
+    Ok(lines)
+}
+
+fn understood(text: &str) -> Result<Vec<(String, String)>, String> {
+    if text.trim_start().starts_with('{') {
+        let why = "it is JSON, and not lines like NAME=VALUE. If it is a key of Google, write a \
+            file with the line GOOGLE_SERVICE_ACCOUNT=PATH";
+        return Err(why.to_owned());
+    }
+    let lines = lines(text)?;
+    let sections = || lines.iter().filter_map(|it| it.section);
+    let remotes: BTreeSet<&str> = lines
+        .iter()
+        .filter(|it| it.name == "type")
+        .filter_map(|it| it.section)
+        .collect();
+    let profiles: BTreeSet<&str> =
+        sections().filter(|it| !remotes.contains(it)).collect();
+    let profile = match (profiles.get(DEFAULT), profiles.len()) {
+        (None, 2..) => {
+            let why = "it has several profiles of Amazon's tools. Leave only one, or name it \
+                [default]";
+            return Err(why.to_owned());
+        }
+        (default, _) => default.or(profiles.first()),
+    };
+    let settings = lines.iter().filter_map(|line| {
+        let name = line.name;
+        Some(match line.section {
+            None => (name.to_owned(), unquoted(line.value).to_owned()),
+            // `rclone` takes a remote also from variables with such names.
+            Some(remote) if remotes.contains(remote) => {
+                let name = format!("RCLONE_CONFIG_{remote}_{name}").to_uppercase();
+                (name, line.value.to_owned())
+            }
+            Some(other) if Some(&other) == profile && name != OUTPUT => {
+                let name = name.to_ascii_uppercase();
+                let name = name.strip_prefix("AWS_").unwrap_or(&name);
+                (format!("AWS_{name}"), line.value.to_owned())
+            }
+            Some(_) => return None,
+        })
+    });
+    let settings: Vec<_> = settings.collect();
+    match settings.is_empty() {
+        true => Err("it has no settings. Write lines like NAME=VALUE".to_owned()),
+        false => Ok(settings),
+    }
+}
+
+/// Shells would take away quotes around a value.
+fn unquoted(value: &str) -> &str {
+    let inner = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    inner('"').or_else(|| inner('\'')).unwrap_or(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(text: &str, expected: &[(&str, &str)]) {
+        let pair = |(name, value): &(&str, &str)| ((*name).into(), (*value).into());
+        assert_eq!(understood(text), Ok(expected.iter().map(pair).collect()));
+    }
+
+    fn refused(text: &str, expected: &str) {
+        let why = understood(text).unwrap_err();
+        assert!(why.contains(expected) && !why.contains("hunter2"), "{why}");
+    }
+
+    #[test]
+    fn lines() {
+        let text =
+            "# S3\nAWS_ACCESS_KEY_ID = me\nexport AWS_SECRET_ACCESS_KEY=\"a=b\"\n\n";
+        let expected = [
+            ("AWS_ACCESS_KEY_ID", "me"),
+            ("AWS_SECRET_ACCESS_KEY", "a=b"),
+        ];
+        check(text, &expected);
+        check("PASS='a'b", &[("PASS", "'a'b")]);
+        refused("a=b\nhunter2", "line 2 is not NAME=VALUE");
+        refused(
+            "# created: today\nAGE-SECRET-KEY-1HUNTER2",
+            "AGE_SECRET_KEY= before",
+        );
+        refused("# AWS_REGION=x\n", "it has no settings");
+        refused(
+            "{\"private_key\": \"hunter2\"}",
+            "GOOGLE_SERVICE_ACCOUNT=PATH",
+        );
+    }
+
+    #[test]
+    fn files_of_other_tools() {
+        let amazon = "[default]\naws_access_key_id = tester\naws_secret_access_key = secret\n\
+            region = us-east-1\noutput = json\nendpoint_url = http://127.0.0.1:9000\n\
+            [profile other]\naws_access_key_id = other\n";
+        let expected = [
+            ("AWS_ACCESS_KEY_ID", "tester"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("AWS_REGION", "us-east-1"),
+            ("AWS_ENDPOINT_URL", "http://127.0.0.1:9000"),
+        ];
+        check(amazon, &expected);
+        let opened = |url: &str, text: &str| {
+            let settings = understood(text).unwrap();
+            etcd_backup::Store::open(url, settings, "etcd").map(|_| ())
+        };
+        opened("s3://bucket/etcd", amazon).unwrap();
+        refused("[a]\nregion=x\n[b]\nregion=y", "several profiles");
+        // The key of the encryption can stand before the remotes.
+        let rclone = "AGE_SECRET_KEY=x\n[nas-backup]\ntype = webdav\nuser = \"me\"\n";
+        let expected = [
+            ("AGE_SECRET_KEY", "x"),
+            ("RCLONE_CONFIG_NAS-BACKUP_TYPE", "webdav"),
+            ("RCLONE_CONFIG_NAS-BACKUP_USER", "\"me\""),
+        ];
+        check(rclone, &expected);
+        opened("rclone://nas-backup:etcd", &rclone[17..]).unwrap();
+    }
+
+    /// As an editor on Windows saves it.
+    #[tokio::test]
+    async fn a_byte_order_mark_does_not_switch_off_the_encryption() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("credentials");
+        let read = async |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            super::read(file.to_str()).await
+        };
+        let key = ("AGE_SECRET_KEY".to_owned(), "x".to_owned());
+        assert_eq!(
+            read(b"\xef\xbb\xbfAGE_SECRET_KEY=x\r\n").await,
+            Ok(vec![key])
+        );
+        assert_eq!(read(b"").await, Err("it is empty".to_owned()));
+        assert!(read(b"\xff\xfeA\0").await.unwrap_err().contains("UTF-16"));
+    }
+}

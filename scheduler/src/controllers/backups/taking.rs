@@ -1,0 +1,200 @@
+//! Copies a snapshot from a member to the store.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::time::Duration;
+
+use etcd_admin::{EtcdError, MemberClient};
+use etcd_api::backups::Backup;
+use etcd_backup::manifest::{Content, FORMAT};
+use etcd_backup::{Keep, Manifest, Store, Writing};
+use etcd_planner::alarms::megabytes;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::{BEFORE_RESTORE, Backups, NoBackup};
+use crate::adapters::members::snapshots::{self, Begun, Donors};
+use crate::controllers::certificates;
+use crate::state::clock;
+
+/// Disk space that a backup leaves free, because the scheduler still writes its state store and
+/// program copies.
+pub(super) const STAYS_FREE_BYTES: u64 = 128 << 20;
+
+/// A member whose disk is busy may need a while for the next piece.
+const SILENT_FOR: Duration = Duration::from_secs(300);
+
+/// Each has some ten kilobytes.
+const PIECES_AHEAD: usize = 32;
+
+/// Takes a backup.
+pub(super) async fn take(
+    backups: &Backups,
+    store: &Store,
+    backup: &Backup,
+) -> Result<Manifest, NoBackup> {
+    // A store that cannot be read is found out before a member is asked for all its data.
+    if !backups.state().is_read {
+        backups.look().await?;
+    }
+    let published = backups.published.borrow().clone();
+    let donors = match backup.by.starts_with(BEFORE_RESTORE) {
+        true => Donors::Left,
+        false => Donors::Healthy,
+    };
+    let begun = snapshots::begin_any(&published, &backups.readers, donors).await;
+    let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
+    if let Some(directory) = store.directory()
+        && let Err(full) = judge_room(directory, begun.length)
+    {
+        if !backups.is_own_disk {
+            return Err(full);
+        }
+        // There the oldest backup makes room.
+        let last = backups.keep.last - 1;
+        backups
+            .delete_old(Keep {
+                last,
+                ..backups.keep
+            })
+            .await;
+        judge_room(directory, begun.length)?;
+    }
+    let cluster_id = source.cluster_id.to_string();
+    let manifest = Manifest {
+        format: FORMAT,
+        id: backup.id.clone(),
+        service: backups.service.clone(),
+        cluster_id: cluster_id.clone(),
+        pod: source.pod.to_string(),
+        etcd_version: begun.version.clone(),
+        revision: begun.revision,
+        by: backup.by.clone(),
+        begun_at_ms: backup.begun_at_ms,
+        database_bytes: begun.length,
+        ..Manifest::default()
+    };
+    let mut writing = store.begin(&cluster_id, backup.begun_at_ms, begun.length)?;
+    let copy = backups.in_time(copy(backups, begun, &mut writing));
+    let (copied, content) = tokio::join!(copy, content(&source.url, manifest.revision));
+    if let Err(why) = copied {
+        writing.abort().await;
+        return Err(why);
+    }
+    let manifest = Manifest {
+        ended_at_ms: clock::now().0,
+        content,
+        ..manifest
+    };
+    let doubt = backups.doubt(&manifest);
+    Ok(writing.finish(Manifest { doubt, ..manifest }).await?)
+}
+
+/// All keys of a member, to compare them with those of the backup.
+async fn content(url: &str, revision: i64) -> Option<Content> {
+    let connect = MemberClient::connect(url, certificates::for_url(url));
+    let found = Box::pin(async { connect.await?.content(revision).await }).await;
+    if let Err(why) = &found {
+        warn!(%why, "the keys of the backup are not counted");
+    }
+    found.ok()
+}
+
+/// Copies all of a snapshot. The end comes only when the checksum is right.
+async fn copy(
+    backups: &Backups,
+    begun: Begun,
+    writing: &mut Writing,
+) -> Result<(), NoBackup> {
+    let length = begun.length;
+    let mut pieces = read_ahead(begun);
+    let mut copied = 0;
+    // The time in which the store takes a piece does not count.
+    let silent =
+        |_| NoBackup::BrokenOff(format!("the member was silent for {SILENT_FOR:?}"));
+    while let Some(piece) = timeout(SILENT_FOR, pieces.recv()).await.map_err(silent)? {
+        let data = piece.map_err(|why| NoBackup::BrokenOff(why.to_string()))?;
+        writing.put(&data).await?;
+        copied += data.len() as u64;
+        backups.note_progress(copied, length);
+    }
+    Ok(())
+}
+
+/// Reads a snapshot while its last pieces are packed: one takes as long as the other. The reading ends
+/// with the receiver.
+fn read_ahead(begun: Begun) -> mpsc::Receiver<Result<Vec<u8>, EtcdError>> {
+    let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
+    let mut stream = begun.stream;
+    tokio::spawn(async move {
+        let mut next = Ok(Some(begun.first));
+        while let Some(piece) = next.transpose() {
+            let has_failed = piece.is_err();
+            if sender.send(piece).await.is_err() || has_failed {
+                return;
+            }
+            next = stream.next().await;
+        }
+    });
+    receiver
+}
+
+/// Whether a disk has room for a copy of a database. Asked before anything is read: a disk that
+/// fills up takes the state store with it.
+pub(super) fn judge_room(directory: &Path, database_bytes: u64) -> Result<(), NoBackup> {
+    let disk = |source| NoBackup::Disk {
+        directory: directory.to_owned(),
+        source,
+    };
+    // A backup has all data of the members, so only we may read it. The directory above belongs to
+    // a disk, and is not made here.
+    match DirBuilder::new().mode(0o700).create(directory) {
+        Err(why) if why.kind() != io::ErrorKind::AlreadyExists => return Err(disk(why)),
+        _ => {}
+    }
+    let statistics = rustix::fs::statvfs(directory).map_err(|why| disk(why.into()))?;
+    let free_bytes = statistics.f_bavail.saturating_mul(statistics.f_frsize);
+    enough_room(directory, free_bytes, database_bytes)
+}
+
+fn enough_room(directory: &Path, free: u64, database: u64) -> Result<(), NoBackup> {
+    let needed = database.saturating_add(STAYS_FREE_BYTES);
+    if free >= needed {
+        return Ok(());
+    }
+    Err(NoBackup::NoRoom {
+        directory: directory.to_owned(),
+        free: free >> 20,
+        needed: megabytes(needed),
+        database: megabytes(database),
+        stays: megabytes(STAYS_FREE_BYTES),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_without_room_is_said_in_numbers() {
+        #[track_caller]
+        fn check(free_mib: u64, database_mib: u64, expected: &str) {
+            let (free, database) = (free_mib << 20, database_mib << 20);
+            let judged = enough_room(Path::new("/state/backups"), free, database);
+            let told =
+                judged.map_or_else(|why| why.to_string(), |()| "enough".to_owned());
+            assert_eq!(told, expected);
+        }
+        check(628, 500, "enough");
+        check(
+            627,
+            500,
+            "/state/backups has 627 MB free, but a backup needs 628 MB: 500 MB for the \
+             database, and 128 MB that stay free",
+        );
+        check(128, 0, "enough");
+    }
+}

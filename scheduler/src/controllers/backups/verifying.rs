@@ -1,0 +1,328 @@
+//! Verifies backups. A task of its own restores each one into an etcd that nobody else uses, and
+//! tells what is there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::What;
+use etcd_api::backups::Backup;
+use etcd_backup::{Manifest, manifest};
+use etcd_launch::SNAPSHOT_FILE;
+use etcd_launch::verification::{DataSeen, Verified};
+use etcd_planner::Event;
+use etcd_planner::alarms::megabytes;
+use etcd_planner::observed::Verification;
+use etcd_planner::offer::{Megabytes, TaskId};
+use mesos_v1::v1;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use super::{Backups, NoBackup, shown};
+use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::state::clock;
+use crate::told::events::NewEvent;
+
+/// How long an agent with enough resources is looked for.
+const BEGUN_WITHIN: Duration = Duration::from_secs(600);
+/// An agent downloads the archive, and etcd reads all of it.
+const ENDED_WITHIN: Duration = Duration::from_secs(3600);
+
+/// What the task found out, or why nothing is known.
+type Found = Result<Verified, String>;
+
+/// What Mesos has told of the task.
+#[derive(Clone, Default)]
+enum Told {
+    #[default]
+    Nothing,
+    HasBegun,
+    HasEnded(Found),
+}
+
+/// A verification that is under way.
+pub(super) struct Running {
+    asked: Verification,
+    told: watch::Sender<Told>,
+}
+
+impl Backups {
+    /// Verifies a backup in the background.
+    ///
+    /// # Errors
+    ///
+    /// If another one is being verified, or there is no such backup.
+    pub async fn begin_verification(
+        self: &Arc<Self>,
+        id: &str,
+    ) -> Result<Backup, NoBackup> {
+        let store = self.store().await?;
+        let manifest = self.find(&store, id).await?;
+        self.verify(&manifest)?;
+        Ok(Backup {
+            is_being_verified: true,
+            ..shown(manifest, &store)
+        })
+    }
+
+    /// Verifies this backup in the background.
+    pub(super) fn verify(self: &Arc<Self>, manifest: &Manifest) -> Result<(), NoBackup> {
+        let (asked, told) = self.enter_verification(manifest)?;
+        let (this, manifest) = (Arc::clone(self), manifest.clone());
+        tokio::spawn(async move {
+            let task_id = asked.task_id.clone();
+            let followed = async {
+                this.follow(manifest, asked, told).await;
+                Ok(())
+            };
+            if let Err(why) = super::caught(followed).await {
+                this.state().not_verified = Some(format!("was not verified: {why}"));
+            }
+            // Only now is the result written down.
+            let is_it = |it: &mut Running| it.asked.task_id == task_id;
+            this.state().verification.take_if(is_it);
+            // Fails only when the event loop is gone.
+            let _ = this.results.send(Event::VerificationEnded(task_id)).await;
+        });
+        Ok(())
+    }
+
+    /// What a scheduler before this one found out about a backup, or did not.
+    pub(super) fn resume_verification(self: &Arc<Self>, manifest: &Manifest) {
+        match &manifest.verified {
+            Some(verified) => {
+                let why = verified.error.as_ref();
+                self.state().not_verified = why.map(|why| cannot_be_restored(why));
+            }
+            None if self.verifies => {
+                let begun = self.verify(manifest);
+                begun.unwrap_or_else(|why| info!(%why, "the backup is not verified"));
+            }
+            None => {}
+        }
+    }
+
+    fn enter_verification(
+        &self,
+        manifest: &Manifest,
+    ) -> Result<(Verification, watch::Receiver<Told>), NoBackup> {
+        let mut state = self.state();
+        if let Some(other) = &state.verification {
+            return Err(NoBackup::BeingVerified(other.asked.backup.clone()));
+        }
+        // Whoever knows the path can read all data.
+        let secret = Uuid::new_v4().simple();
+        let asked = Verification {
+            task_id: TaskId(format!("verification__{}", Uuid::new_v4())),
+            backup: manifest.id.clone(),
+            from: format!("{ARTIFACT_PATH}{secret}/{SNAPSHOT_FILE}"),
+            revision: manifest.revision,
+            database: Megabytes(megabytes(manifest.database_bytes)),
+            launched_on: None,
+        };
+        let (sender, told) = watch::channel(Told::Nothing);
+        state.verification = Some(Running {
+            asked: asked.clone(),
+            told: sender,
+        });
+        Ok((asked, told))
+    }
+
+    /// The id of the backup that is being verified.
+    pub(super) fn being_verified(&self) -> Option<String> {
+        Some(self.state().verification.as_ref()?.asked.backup.clone())
+    }
+
+    /// The backup whose snapshot an agent may get at this path.
+    pub fn served_at(&self, path: &str) -> Option<String> {
+        let state = self.state();
+        let asked = &state.verification.as_ref()?.asked;
+        (asked.from == path).then(|| asked.backup.clone())
+    }
+
+    /// Waits for the result, and writes it down.
+    async fn follow(
+        &self,
+        manifest: Manifest,
+        asked: Verification,
+        mut told: watch::Receiver<Told>,
+    ) {
+        let id = manifest.id.clone();
+        let found = self.look_into(asked, &mut told).await;
+        let has_run = matches!(*told.borrow(), Told::HasEnded(_));
+        let error = match found {
+            Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
+            Ok(Verified::Damaged { why }) => Some(why),
+            // Of a damaged archive, the agent sees only that the data breaks off.
+            Err(_) if has_run && self.is_damaged(&manifest).await => return,
+            Err(why) => {
+                warn!(id, why, "the backup was not verified");
+                self.state().not_verified = Some(format!("was not verified: {why}"));
+                return;
+            }
+        };
+        if let Err(why) = self.note_verified(manifest, error).await {
+            warn!(%why, "cannot write down that the backup was verified");
+        }
+    }
+
+    /// Tells operators whether a backup can be restored, and writes it down.
+    pub(super) async fn note_verified(
+        &self,
+        mut manifest: Manifest,
+        error: Option<String>,
+    ) -> Result<(), NoBackup> {
+        let id = manifest.id.clone();
+        let event = match &error {
+            None => {
+                info!(id, "the backup was restored and is good");
+                NewEvent::of_service(What::BackupVerified { id })
+            }
+            Some(why) => {
+                warn!(id, why, "THE BACKUP CANNOT BE RESTORED");
+                NewEvent::of_service(What::BackupNotVerified { id })
+                    .because(error.clone())
+            }
+        };
+        self.state().not_verified = error.as_deref().map(cannot_be_restored);
+        let at_ms = clock::now().0;
+        self.events.add(vec![event], clock::now());
+        manifest.verified = Some(manifest::Verified { at_ms, error });
+        self.keep_in_mind(&manifest);
+        Ok(self.store().await?.update(&manifest).await?)
+    }
+
+    /// Until the store is looked at again.
+    fn keep_in_mind(&self, manifest: &Manifest) {
+        let mut state = self.state();
+        let known = state.known.iter_mut().find(|it| it.id == manifest.id);
+        if let Some(known) = known {
+            known.verified.clone_from(&manifest.verified);
+        }
+    }
+
+    async fn look_into(
+        &self,
+        asked: Verification,
+        told: &mut watch::Receiver<Told>,
+    ) -> Found {
+        let asked = Event::VerificationAsked(asked);
+        let _ = self.results.send(asked).await;
+        let has_begun = told.wait_for(|told| !matches!(told, Told::Nothing));
+        if timeout(BEGUN_WITHIN, has_begun).await.is_err() {
+            let needs = &self.published.borrow().target.needs;
+            let (cpus, mem) = (needs.cpus.0 + needs.executor_cpus.0, needs.mem.0);
+            let cpus = cpus as f64 / 1000.0;
+            return Err(format!(
+                "no agent had {cpus} cpus and {mem} MB of memory free within {BEGUN_WITHIN:?}"
+            ));
+        }
+        let has_ended = told.wait_for(|told| matches!(told, Told::HasEnded(_)));
+        let told = timeout(ENDED_WITHIN, has_ended).await;
+        match told.map(|told| told.map(|told| told.clone())) {
+            Ok(Ok(Told::HasEnded(found))) => found,
+            Ok(_) => Err("it ended without a result".to_owned()),
+            Err(_) => Err(format!("it took longer than {ENDED_WITHIN:?}")),
+        }
+    }
+
+    /// Notes what Mesos tells of the task that verifies a backup.
+    pub fn note_status(&self, status: &v1::TaskStatus) {
+        use v1::TaskState as S;
+        let is_of_it = |it: &Running| it.asked.task_id.0 == status.task_id.value;
+        if !self.state().verification.as_ref().is_some_and(is_of_it) {
+            return;
+        }
+        match v1::TaskState::try_from(status.state) {
+            Ok(S::TaskStaging | S::TaskStarting | S::TaskRunning | S::TaskKilling) => {
+                self.tell(Told::HasBegun);
+            }
+            Ok(S::TaskFinished) => {
+                let verified = serde_json::from_slice(status.data());
+                self.tell(Told::HasEnded(verified.map_err(|why| why.to_string())));
+            }
+            Ok(state) => {
+                let why = format!("{}: {}", state.as_str_name(), status.message());
+                self.tell(Told::HasEnded(Err(why)));
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// The task cannot be launched.
+    pub fn not_launched(&self, why: String) {
+        self.tell(Told::HasEnded(Err(why)));
+    }
+
+    fn tell(&self, newest: Told) {
+        if let Some(running) = &self.state().verification {
+            running.told.send_if_modified(|told| {
+                // The first end counts.
+                let goes_on = !matches!(told, Told::HasEnded(_));
+                if goes_on {
+                    *told = newest;
+                }
+                goes_on
+            });
+        }
+    }
+}
+
+fn cannot_be_restored(why: &str) -> String {
+    format!("cannot be restored: {why}")
+}
+
+/// Whether the restored data is what the member had.
+fn compare(manifest: &Manifest, seen: &DataSeen) -> Result<(), String> {
+    if seen.revision < manifest.revision {
+        return Err(format!(
+            "its data ends at revision {}, and not at {}",
+            seen.revision, manifest.revision
+        ));
+    }
+    let Some((had, has)) = manifest.content.zip(seen.content) else {
+        return Ok(());
+    };
+    if has.keys != had.keys {
+        return Err(format!("it has {} keys, and not {}", has.keys, had.keys));
+    }
+    if has.compact_revision == had.compact_revision && has.hash != had.hash {
+        return Err("its keys differ from those of the member".to_owned());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_launch::verification::Content;
+
+    use super::*;
+
+    #[test]
+    fn what_differs() {
+        let content = |(keys, hash, compact_revision)| Content {
+            keys,
+            hash,
+            compact_revision,
+        };
+        let check = |has: (u64, u32, i64), revision: i64, expected: &str| {
+            let manifest = Manifest {
+                revision: 7,
+                content: Some(content((3, 9, 1))),
+                ..Manifest::default()
+            };
+            let seen = DataSeen {
+                revision,
+                content: Some(content(has)),
+            };
+            let told = compare(&manifest, &seen).err().unwrap_or_default();
+            assert_eq!(told, expected);
+        };
+        check((3, 9, 1), 8, "");
+        check((3, 8, 2), 7, "");
+        check((3, 9, 1), 6, "its data ends at revision 6, and not at 7");
+        check((2, 9, 1), 7, "it has 2 keys, and not 3");
+        check((3, 8, 1), 7, "its keys differ from those of the member");
+    }
+}

@@ -1,0 +1,559 @@
+//! Certificates for members and their clients.
+//!
+//! The scheduler has two certificate authorities: one for members among themselves, and one for
+//! the port for clients. So no client can speak as a member. An exchange of the authorities
+//! needs the next ones beside the present ones, so authorities have numbers. Which number signs
+//! what, the record says ([`etcd_planner::record::Authority`]).
+//!
+//! | question | file |
+//! |---|---|
+//! | how is a certificate made? | `authorities.rs` |
+//! | how are the authorities' keys stored? | `sealing.rs` |
+//! | where is an operator's own authority? | `given.rs` |
+//! | is it right, and can it sign? | `reading.rs` |
+//! | would members and clients accept what it signs? | `trying.rs` |
+//! | which ones expire soon? | `expiry.rs` |
+//! | how does DC/OS sign, if it has the authority? | `dcos.rs` |
+//! | which executor gets certificates? | `requests.rs` |
+//! | which certificates do members use? | `watching.rs` |
+
+pub mod api_tls;
+mod authorities;
+mod dcos;
+pub(crate) mod expiry;
+mod given;
+pub(crate) mod reading;
+mod requests;
+mod sealing;
+mod trying;
+mod watching;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
+
+use aws_lc_rs::error::Unspecified;
+use etcd_admin::TlsFiles;
+use etcd_admin::member::ClientIdentity;
+use etcd_api::sealed::KeptAuthority;
+use etcd_api::tls::ClientRequest;
+use etcd_config::{Options, Signer};
+use etcd_launch::certificates::Certificates as ForMember;
+use etcd_launch::{FORMAT, PodIndex, write_private};
+use etcd_planner::record::Authority as Numbers;
+use etcd_planner::{Record, Target};
+use rcgen::KeyPair;
+use rustls::ClientConfig;
+use x509_parser::certificate::X509Certificate;
+
+use crate::adapters::members::tls::OWN_CALLS;
+use crate::adapters::secrets::Unusable;
+use crate::adapters::service_account::ServiceAccount;
+use crate::adapters::store::{Store, StoreError};
+use authorities::{Authority, Leaf, RENEW_AFTER};
+use dcos::DcosAuthority;
+use given::Given;
+use sealing::Sealing;
+
+pub use given::judge_given;
+pub use requests::{NoCertificates, Refusals, Wanted};
+pub use watching::watch;
+
+/// For the scheduler's own calls to etcd: the authorities, its certificate, and its key.
+const OWN_FILES: [&str; 3] = ["etcd-authority.crt", "etcd-client.crt", "etcd-client.key"];
+/// etcd takes the name of a certificate for that of a user. `root` may do everything, also if
+/// operators have switched on etcd's users.
+const OWN_NAME: &str = "root";
+
+/// Why the authorities cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// A file cannot be read or written.
+    #[error("cannot use {}: {source}", .path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The state store cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The key does not fit.
+    #[error(
+        "this key does not decrypt the certificate authorities in the state store. Use the key \
+         that they were created with"
+    )]
+    OtherKey,
+    /// The authorities cannot be encrypted.
+    #[error("cannot encrypt the certificate authorities")]
+    Cipher(#[from] Unspecified),
+    /// The key is easy to guess.
+    #[error("{0} needs at least 32 random characters")]
+    ShortKey(String),
+    /// A certificate cannot be made.
+    #[error("cannot make a certificate: {0}")]
+    Certificate(#[from] rcgen::Error),
+    /// The authority of an operator cannot be used.
+    #[error(transparent)]
+    OwnAuthority(#[from] Unusable),
+    /// The authority of DC/OS signs for members, too. They know each other by this name.
+    #[error("only members can have the name {0}. Choose another one")]
+    NameOfMembers(String),
+    /// The authority of DC/OS took a name from the request.
+    #[error(
+        "the certificate has the common name of the request, and etcd's JSON gateway would refuse it. \
+         Use a request without a common name, or a newer `dcos-etcd`"
+    )]
+    NamedForGateway,
+    /// The key could not be fetched.
+    #[error("cannot fetch the key at etcd.tls_ca_key_uri: {0}")]
+    NoKey(String),
+    /// DC/OS did not sign.
+    #[error("the certificate authority of DC/OS did not sign: {0}")]
+    Dcos(String),
+    /// The authorities could not be opened.
+    #[error("{0}")]
+    Closed(String),
+    /// What was signed is of no use.
+    #[error("members and clients would refuse what the authority signs: {0}")]
+    Refused(String),
+    /// Members sign their own certificates.
+    #[error(
+        "there is no authority, since members sign their own certificates. See etcd.tls_ca"
+    )]
+    MembersSign,
+    /// There is no authority yet.
+    #[error("the service has no certificate authorities")]
+    NoAuthority,
+}
+
+/// Two authorities with the same number.
+struct Pair {
+    peers: Authority,
+    clients: Authority,
+}
+
+/// All certificate authorities of the service.
+pub struct Certificates {
+    store: Arc<Store>,
+    service: String,
+    state_dir: PathBuf,
+    sealing: Sealing,
+    /// An authority of the operator for clients.
+    given: Option<Given>,
+    /// The authority of DC/OS, if it signs in place of ours.
+    dcos: Option<Arc<DcosAuthority>>,
+    signer: Signer,
+    opened: RwLock<Opened>,
+    /// Held while they are read from the store, changed and written back.
+    opening: Mutex<()>,
+    /// Executors whose certificates are being signed.
+    signing: Mutex<BTreeSet<String>>,
+}
+
+/// What is in use.
+#[derive(Default)]
+struct Opened {
+    pairs: BTreeMap<u32, Arc<Pair>>,
+    /// The certificates that members signed themselves, with the executors that run them.
+    self_signed: BTreeMap<PodIndex, (String, String)>,
+    /// To look at the certificates of peers' and clients' ports.
+    handshakes: Option<[Arc<ClientConfig>; 2]>,
+    /// Why the authorities cannot be used.
+    failure: Option<String>,
+}
+
+impl Certificates {
+    /// Reads and writes nothing yet. Most services have no TLS. DC/OS signs for an account if
+    /// there is one.
+    #[must_use]
+    pub fn new(
+        store: Arc<Store>,
+        options: &Options,
+        dcos: Option<ServiceAccount>,
+    ) -> Self {
+        let (scheduler, etcd) = (&options.scheduler, &options.etcd);
+        // A scheduler that cannot open its authorities still calls members with these files.
+        let [ca, certificate, key] = OWN_FILES.map(|it| scheduler.state_dir.join(it));
+        let signer = options.signer();
+        let identity = Some(ClientIdentity { certificate, key });
+        let identity = identity.filter(|_| signer != Signer::Members);
+        let _ = OWN_CALLS.set(TlsFiles { ca, identity });
+        Certificates {
+            store,
+            service: options.service.name.as_str().to_owned(),
+            state_dir: scheduler.state_dir.clone(),
+            sealing: Sealing::new(options),
+            given: Given::new(etcd),
+            dcos: dcos.map(|account| Arc::new(DcosAuthority::new(account))),
+            signer,
+            opened: RwLock::default(),
+            opening: Mutex::default(),
+            signing: Mutex::default(),
+        }
+    }
+
+    /// What is in use. A panic elsewhere leaves it whole.
+    fn opened(&self) -> RwLockReadGuard<'_, Opened> {
+        self.opened.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gets what is elsewhere: the key of the authorities, or the authority of DC/OS or of an
+    /// operator.
+    pub async fn prepare(&self) {
+        // `open` says what is missing.
+        let _ = self.look_for_given().await;
+        if self.signer == Signer::Dcos && self.dcos.is_none() {
+            let why =
+                "etcd.tls_ca = dcos needs service.service_account_secret".to_owned();
+            self.change(|opened| opened.failure = Some(why));
+            return;
+        }
+        let Some(dcos) = self.dcos.as_ref().filter(|_| !self.are_open()) else {
+            self.sealing.fetch().await;
+            return;
+        };
+        let root = dcos.root().await;
+        self.change(|opened| match root {
+            Ok(root) => {
+                let authority = || Authority::of_dcos(Arc::clone(dcos), root.clone());
+                let (peers, clients) = (authority(), authority());
+                opened.pairs.insert(0, Arc::new(Pair { peers, clients }));
+            }
+            Err(error) => opened.failure = Some(error.to_string()),
+        });
+    }
+
+    /// Looks whether an operator has given another authority.
+    ///
+    /// # Errors
+    ///
+    /// Why that is not known.
+    pub async fn look_for_given(&self) -> Result<(), CertificateError> {
+        match &self.given {
+            Some(given) => Ok(given.fetch().await?),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes sure that the authorities exist that members need now.
+    ///
+    /// # Errors
+    ///
+    /// When the store, a file or a key cannot be used. Members keep the certificates that they
+    /// have.
+    pub fn open(&self, numbers: &Numbers) -> Result<(), CertificateError> {
+        let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = self.try_open(numbers);
+        let failure = result.as_ref().err().map(ToString::to_string);
+        self.change(|opened| opened.failure = failure);
+        result
+    }
+
+    fn try_open(&self, numbers: &Numbers) -> Result<(), CertificateError> {
+        match self.signer {
+            Signer::Members => return Ok(()),
+            Signer::Dcos => return self.pair(0).map(drop),
+            Signer::Scheduler => {}
+        }
+        let needed = numbers.trusted_by_clients();
+        let kept = match self.store.authorities()? {
+            Some(sealed) => self.sealing.open(&sealed)?,
+            None => BTreeMap::new(),
+        };
+        let mut all = kept.clone();
+        all.retain(|number, _| needed.contains(number));
+        for authority in all.values_mut().flatten() {
+            // Earlier releases kept the whole file, and the key that was in it.
+            authority.certificate =
+                reading::certificates_in(&authority.certificate).concat();
+        }
+        for number in &needed {
+            if !all.contains_key(number) {
+                all.insert(*number, self.create(*number)?);
+            }
+        }
+        if all != kept {
+            self.store.put_authorities(&self.sealing.seal(&all)?)?;
+        }
+        let mut pairs = BTreeMap::new();
+        for (number, [peers, clients]) in all {
+            let (peers, clients) = (Authority::own(&peers)?, Authority::own(&clients)?);
+            pairs.insert(number, Arc::new(Pair { peers, clients }));
+        }
+        self.change(|opened| opened.pairs = pairs);
+        if let Some(given) = &self.given {
+            given.trusted()?;
+        }
+        Ok(())
+    }
+
+    fn create(&self, number: u32) -> Result<[KeptAuthority; 2], CertificateError> {
+        let name = |of: &str| format!("{} {of} {}", self.service, number + 1);
+        let clients = match self.given.as_ref().map(Given::authority).transpose()? {
+            Some(Some(given)) => given,
+            _ => authorities::create(&name("clients"))?,
+        };
+        Ok([authorities::create(&name("members"))?, clients])
+    }
+
+    /// Whether the authorities are open.
+    #[must_use]
+    pub fn are_open(&self) -> bool {
+        self.signer == Signer::Members || !self.opened().pairs.is_empty()
+    }
+
+    /// Why the authorities cannot be used.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        self.opened().failure.clone()
+    }
+
+    /// Whether the authorities are ours, so that we can exchange them.
+    #[must_use]
+    pub fn are_own(&self) -> bool {
+        self.signer == Signer::Scheduler
+    }
+
+    /// Two authorities. DC/OS has one for all.
+    fn pair(&self, number: u32) -> Result<Arc<Pair>, CertificateError> {
+        if self.signer == Signer::Members {
+            return Err(CertificateError::MembersSign);
+        }
+        let opened = self.opened();
+        let number = if self.are_own() { number } else { 0 };
+        let pair = opened.pairs.get(&number).cloned();
+        pair.ok_or_else(|| match &opened.failure {
+            Some(why) => CertificateError::Closed(why.clone()),
+            None => CertificateError::NoAuthority,
+        })
+    }
+
+    /// The number of the authority with this name.
+    fn number_of(&self, name: &[u8]) -> Option<u32> {
+        let has_name = |it: &Authority| it.name == name;
+        let opened = self.opened();
+        let mut pairs = opened.pairs.iter();
+        let found =
+            pairs.find(|(_, pair)| has_name(&pair.peers) || has_name(&pair.clients));
+        found.map(|(number, _)| *number)
+    }
+
+    /// The certificates of these authorities: of peers, and of clients.
+    fn trusted(&self, numbers: &[u32]) -> Result<[String; 2], CertificateError> {
+        let mut texts = [String::new(), String::new()];
+        for number in numbers {
+            let pair = self.pair(*number)?;
+            texts[0] += &pair.peers.certificate;
+            texts[1] += &pair.clients.certificate;
+        }
+        Ok(texts)
+    }
+
+    /// Why members that start would get no certificates.
+    #[must_use]
+    pub fn cannot_sign(&self, numbers: &Numbers) -> Option<String> {
+        let signs = self.signer != Signer::Members;
+        let trusted = signs.then(|| self.trusted(&numbers.trusted()))?;
+        trusted.err().map(|why| why.to_string())
+    }
+
+    /// The certificates that clients need to trust members.
+    ///
+    /// # Errors
+    ///
+    /// When there are none.
+    pub fn for_clients(&self, numbers: &Numbers) -> Result<String, CertificateError> {
+        if self.signer == Signer::Members {
+            let opened = self.opened();
+            let certificates = opened.self_signed.values().map(|(_, it)| it.as_str());
+            return Ok(certificates.collect());
+        }
+        let mut all = String::new();
+        for number in numbers.trusted_by_clients() {
+            all += &self.pair(number)?.clients.for_clients;
+        }
+        if let Some(given) = &self.given {
+            all += &given.trusted()?.concat();
+        }
+        Ok(all)
+    }
+
+    /// What operators have to exchange soon.
+    #[must_use]
+    pub fn warning(&self, numbers: &Numbers) -> Option<String> {
+        if self.signer == Signer::Members {
+            return None;
+        }
+        let of_members = self.pair(numbers.signs_for_peers()).ok()?;
+        let all = self.for_clients(numbers).ok()? + &of_members.peers.certificate;
+        let what = expiry::expires_soon(&reading::certificates_in(&all))?;
+        let advice = match (self.signer, &self.given) {
+            (Signer::Dcos, _) => "The authority of DC/OS needs a new one",
+            (_, Some(_)) => {
+                "Put a new authority in its place, and run `plan start rotate-ca`"
+            }
+            (_, None) => "Run `plan start rotate-ca`",
+        };
+        Some(format!("The {what}. {advice}."))
+    }
+
+    /// Signs the certificate of a client.
+    ///
+    /// # Errors
+    ///
+    /// When there is no authority, or the request cannot be read.
+    pub async fn issue(
+        &self,
+        numbers: &Numbers,
+        request: &ClientRequest,
+    ) -> Result<String, CertificateError> {
+        if self.signer == Signer::Dcos && request.name == self.service {
+            return Err(CertificateError::NameOfMembers(request.name.clone()));
+        }
+        let mut leaf = Leaf::client(&request.name);
+        leaf.names_user = !request.for_json_gateway;
+        let pair = self.pair(numbers.signs_for_clients())?;
+        let signed = pair.clients.sign(&request.signing_request, &leaf).await?;
+        let has_name =
+            |it: &X509Certificate<'_>| it.subject().iter_common_name().count() > 0;
+        match request.for_json_gateway && reading::read(&signed, has_name) == Some(true) {
+            true => Err(CertificateError::NamedForGateway),
+            false => Ok(signed),
+        }
+    }
+
+    /// Signs a certificate that may do everything.
+    async fn issue_own(
+        &self,
+        numbers: &Numbers,
+        signing_request: &str,
+    ) -> Result<String, CertificateError> {
+        let pair = self.pair(numbers.signs_for_clients())?;
+        let leaf = Leaf::client(OWN_NAME);
+        pair.clients.sign(signing_request, &leaf).await
+    }
+
+    async fn certificates_for(
+        &self,
+        wanted: &Wanted,
+    ) -> Result<ForMember, CertificateError> {
+        let (numbers, names) = (&wanted.numbers, &wanted.reached_at);
+        let request = &wanted.request.signing_request;
+        let [peer_authority, mut client_authority] = self.trusted(&numbers.trusted())?;
+        // Below the same root, others may have certificates for any name.
+        let mut server_authority = None;
+        let given = self.given.as_ref().map(Given::trusted).transpose()?;
+        if let Some(given) = given.filter(|it| !it.is_empty()) {
+            let all = client_authority.clone() + &given.concat();
+            match wanted.request.reads_server_authority {
+                true => {
+                    server_authority = Some(all);
+                    client_authority += &reading::last_in_chain(&given);
+                }
+                false => client_authority = all,
+            }
+        }
+        let server = Leaf::member(&wanted.request.pod.task_name(), names.clone());
+        // Members let in only peers with the name of the service.
+        let peer = Leaf::member(&self.service, names.clone());
+        let of_clients = self.pair(numbers.signs_for_client_port())?;
+        let of_peers = self.pair(numbers.signs_for_peers())?;
+        let server = of_clients.clients.sign(request, &server).await?;
+        let renew_after = renew_after(&server);
+        let made = ForMember {
+            format: FORMAT,
+            client: self.issue_own(numbers, request).await?,
+            server,
+            client_authority,
+            server_authority,
+            peer: of_peers.peers.sign(request, &peer).await?,
+            peer_authority,
+            renew_after_s: renew_after.whole_seconds().unsigned_abs(),
+        };
+        // Members keep those that they have.
+        trying::check(&made)?;
+        Ok(made)
+    }
+
+    /// Renews the scheduler's own certificate as a client, and the authorities that it trusts.
+    /// They are files, because etcd's client reads files. Returns when it has to be done again.
+    ///
+    /// # Errors
+    ///
+    /// When the authorities cannot sign, or a file cannot be written.
+    pub async fn renew_own(
+        &self,
+        numbers: &Numbers,
+    ) -> Result<Duration, CertificateError> {
+        if self.signer == Signer::Members {
+            let config = watching::handshake(None).map(Arc::new);
+            self.change(|opened| opened.handshakes = config.map(|it| [it.clone(), it]));
+            return Ok(RENEW_AFTER.unsigned_abs());
+        }
+        let [authority, certificate, key] = OWN_FILES.map(|it| self.state_dir.join(it));
+        let own_key = KeyPair::generate()?;
+        let request = authorities::request(&own_key)?;
+        let own_key = own_key.serialize_pem();
+        let as_client = self.issue_own(numbers, &request).await?;
+        let peers = self.pair(numbers.signs_for_peers())?;
+        let as_peer = peers
+            .peers
+            .sign(&request, &Leaf::client(&self.service))
+            .await?;
+        write(&authority, &self.for_clients(numbers)?)?;
+        write(&key, &own_key)?;
+        write(&certificate, &as_client)?;
+        let handshake = |certificate| {
+            watching::handshake(Some((certificate, &own_key))).map(Arc::new)
+        };
+        let handshakes = handshake(&as_peer).zip(handshake(&as_client));
+        let handshakes = handshakes.map(|(peer, client)| [peer, client]);
+        self.change(|opened| opened.handshakes = handshakes);
+        Ok(renew_after(&as_client).unsigned_abs())
+    }
+
+    /// Trusts what a member has signed itself. Nobody vouches for it.
+    fn trust(
+        &self,
+        pod: PodIndex,
+        executor: String,
+        certificate: String,
+    ) -> Result<(), CertificateError> {
+        self.change(|it| it.self_signed.insert(pod, (executor, certificate)));
+        let all = self.for_clients(&Numbers::default())?;
+        write(&self.state_dir.join(OWN_FILES[0]), &all)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Opened) -> T) -> T {
+        change(&mut self.opened.write().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// When a new certificate has to be renewed. DC/OS decides how long its certificates are valid.
+fn renew_after(certificate: &str) -> time::Duration {
+    let valid_for = watching::valid_for(certificate).unwrap_or(RENEW_AFTER);
+    RENEW_AFTER.min(valid_for * 2 / 3)
+}
+
+/// Whether members use TLS, or will.
+#[must_use]
+pub fn are_needed(target: &Target, record: &Record) -> bool {
+    let mut recipes = record.recipes();
+    target.tls.has_certificates() || recipes.any(|it| it.tls.has_certificates())
+}
+
+pub use crate::adapters::members::tls::for_url;
+
+fn write(path: &Path, text: &str) -> Result<(), CertificateError> {
+    write_private(path, text.as_bytes()).map_err(|source| CertificateError::File {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,300 @@
+//! Asks the ports of members for their certificates, by a TLS handshake.
+//!
+//! So operators see in time that a certificate expires, and an exchange of the authorities goes
+//! on only once members really use the new certificates.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_config::Signer;
+use etcd_launch::PodIndex;
+use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
+use etcd_planner::record::Authority;
+use etcd_planner::{Event, Timestamp};
+use pem::Pem;
+use rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject,
+};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::TlsConnector;
+use tracing::warn;
+use x509_parser::prelude::parse_x509_certificate;
+
+use super::trying::Tried;
+use super::{Certificates, are_needed, reading};
+use crate::state::clock;
+use crate::state::published::{Published, PublishedReceiver};
+
+/// Certificates change every two months.
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+/// While authorities are exchanged, the next stage waits for this.
+const LOOK_EVERY_IN_ROTATION: Duration = Duration::from_secs(1);
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
+/// Clocks are set by small steps all the time.
+const CLOCK_STEPS_MS: u64 = 60_000;
+
+/// The ports of one member.
+struct Ports {
+    pod: PodIndex,
+    executor: String,
+    clients: (String, u16),
+    peers: Option<(String, u16)>,
+}
+
+/// Looks at all members until the event loop ends. Also renews the scheduler's own certificate.
+pub async fn watch(
+    certificates: Arc<Certificates>,
+    published: PublishedReceiver,
+    results: mpsc::Sender<Event>,
+) {
+    let mut looked = None::<Instant>;
+    // The executors whose members were seen.
+    let mut seen = BTreeSet::new();
+    // From when and until when, and for which stage of an exchange.
+    let mut own = None::<(Timestamp, Instant, Authority)>;
+    let (mut tried, mut cannot_sign) = (Tried::default(), None);
+    while !results.is_closed() {
+        let now = Arc::clone(&published.borrow());
+        let numbers = &now.record.authority;
+        let pause = match numbers.rotation {
+            Some(_) => LOOK_EVERY_IN_ROTATION,
+            None => LOOK_EVERY,
+        };
+        let is_time = looked.is_none_or(|at| at.elapsed() >= pause);
+        let has_new = members(&now).any(|ports| !seen.contains(&ports.executor));
+        let is_closed = !certificates.are_open() || certificates.failure().is_some();
+        if is_time && is_closed {
+            certificates.prepare().await;
+            // An exchange may have begun meanwhile.
+            let now = Arc::clone(&published.borrow());
+            if are_needed(&now.target, &now.record)
+                && let Err(error) = certificates.open(&now.record.authority)
+            {
+                warn!(%error, "cannot use the certificate authorities");
+            }
+        }
+        let is_current = own.as_ref().is_some_and(|(from, until, of)| {
+            // A clock that was ahead may have been corrected.
+            let is_valid = clock::now().0 + CLOCK_STEPS_MS >= from.0;
+            is_valid && *until > Instant::now() && of == numbers
+        });
+        if certificates.are_open() && !is_current {
+            match certificates.renew_own(numbers).await {
+                Ok(after) => {
+                    let until = Instant::now() + after;
+                    own = Some((clock::now(), until, numbers.clone()));
+                }
+                Err(error) => {
+                    warn!(%error, "the scheduler has no certificate of its own")
+                }
+            }
+        }
+        let is_needed = are_needed(&now.target, &now.record);
+        if is_needed && certificates.are_open() {
+            tried.keep_up(&certificates, &now.record, is_time).await;
+        }
+        let why = certificates.cannot_sign(numbers);
+        let why = why.or_else(|| tried.why.clone()).filter(|_| is_needed);
+        if cannot_sign.as_ref() != Some(&why) {
+            let _ = results.send(Event::CannotSign(why.clone())).await;
+            cannot_sign = Some(why);
+        }
+        if certificates.signer == Signer::Members {
+            trust_members(&certificates, &now).await;
+        }
+        if is_time || has_new {
+            looked = Some(Instant::now());
+            let answered = look(&certificates, &now, &results).await;
+            seen = members(&now)
+                .filter(|it| answered.contains(&it.pod))
+                .map(|it| it.executor)
+                .collect();
+        }
+        tokio::time::sleep(LOOK_EVERY_IN_ROTATION).await;
+    }
+}
+
+/// Trusts each member as it shows itself first.
+async fn trust_members(certificates: &Certificates, now: &Published) {
+    let Some([config, _]) = certificates.opened().handshakes.clone() else {
+        return;
+    };
+    for ports in members(now) {
+        let pod = ports.pod;
+        let known = certificates.opened().self_signed.get(&pod).cloned();
+        if known.is_some_and(|(of, _)| of == ports.executor) {
+            continue;
+        }
+        if let Some(der) = certificate_of(Arc::clone(&config), ports.clients).await {
+            let pem = reading::encoded(&Pem::new(reading::CERTIFICATE, &*der));
+            if let Err(error) = certificates.trust(pod, ports.executor, pem) {
+                warn!(%error, %pod, "cannot trust the member's own certificate");
+            }
+        }
+    }
+}
+
+/// Returns whose certificates were seen.
+async fn look(
+    certificates: &Arc<Certificates>,
+    now: &Published,
+    results: &mpsc::Sender<Event>,
+) -> BTreeSet<PodIndex> {
+    let asked: JoinSet<_> = members(now)
+        .map(|ports| ask(Arc::clone(certificates), ports))
+        .collect();
+    let mut answered = BTreeSet::new();
+    for (pod, seen) in asked.join_all().await {
+        // A member that does not answer still has the certificates that it had.
+        if seen.clients.is_some() || seen.peers.is_some() {
+            answered.insert(pod);
+            // Fails only when the event loop is gone.
+            let _ = results.send(Event::CertificatesSeen { pod, seen }).await;
+        }
+    }
+    answered
+}
+
+fn members(published: &Published) -> impl Iterator<Item = Ports> {
+    published.record.seats.iter().filter_map(|(index, pod)| {
+        let launch = pod.running()?;
+        let placement = pod.placement.as_ref()?;
+        let tls = pod.launched_recipe()?.tls;
+        let at = |port| (placement.address.clone(), port);
+        let peers = at(placement.needs.peer_port);
+        tls.has_certificates().then(|| Ports {
+            pod: index,
+            executor: launch.executor_id.0.clone(),
+            clients: at(placement.needs.client_port),
+            peers: (tls.peer_scheme() == "https").then_some(peers),
+        })
+    })
+}
+
+async fn ask(
+    certificates: Arc<Certificates>,
+    ports: Ports,
+) -> (PodIndex, CertificatesSeen) {
+    let handshakes = certificates.opened().handshakes.clone();
+    let Some([as_peer, as_client]) = handshakes else {
+        let (clients, peers) = (None, None);
+        return (ports.pod, CertificatesSeen { clients, peers });
+    };
+    let clients = certificate_of(as_client, ports.clients).await;
+    let peers = match ports.peers {
+        Some(port) => certificate_of(as_peer, port).await,
+        None => None,
+    };
+    let read = |der: Option<CertificateDer<'static>>| certificates.read(&der?);
+    let seen = CertificatesSeen {
+        clients: read(clients),
+        peers: read(peers),
+    };
+    (ports.pod, seen)
+}
+
+async fn certificate_of(
+    config: Arc<ClientConfig>,
+    (host, port): (String, u16),
+) -> Option<CertificateDer<'static>> {
+    let handshake = async {
+        let name = ServerName::try_from(host.clone()).ok()?;
+        let stream = TcpStream::connect((host, port)).await.ok()?;
+        let stream = TlsConnector::from(config)
+            .connect(name, stream)
+            .await
+            .ok()?;
+        let (_, connection) = stream.get_ref();
+        let certificate = connection.peer_certificates()?.first()?;
+        Some(certificate.clone().into_owned())
+    };
+    timeout(HANDSHAKE_WITHIN, handshake).await.ok()?
+}
+
+impl Certificates {
+    /// What a certificate of a member says.
+    fn read(&self, der: &CertificateDer<'_>) -> Option<CertificateSeen> {
+        let (_, certificate) = parse_x509_certificate(der).ok()?;
+        let expires = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
+        Some(CertificateSeen {
+            serial: certificate.raw_serial_as_string().replace(':', ""),
+            authority: self.number_of(certificate.issuer().as_raw()),
+            expires: Timestamp(expires.saturating_mul(1000)),
+        })
+    }
+}
+
+/// The name of the authority in this certificate, as it stands in those that it signs.
+pub(super) fn name_of(pem: &str) -> Vec<u8> {
+    reading::read(pem, |it| it.subject().as_raw().to_vec()).unwrap_or_default()
+}
+
+/// For how long a certificate is still valid.
+pub(super) fn valid_for(pem: &str) -> Option<time::Duration> {
+    reading::read(pem, |it| it.validity().time_to_expiration())?
+}
+
+/// Shakes hands with any server. Shows this certificate, which has this key, if the server wants
+/// one.
+pub(super) fn handshake(shown: Option<(&str, &str)>) -> Option<ClientConfig> {
+    let provider = Arc::clone(CryptoProvider::get_default()?);
+    let config = ClientConfig::builder()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Anyone(provider)));
+    let Some((certificate, key)) = shown else {
+        return Some(config.with_no_client_auth());
+    };
+    let chain = CertificateDer::from_pem_slice(certificate.as_bytes()).ok()?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?;
+    config.with_client_auth_cert(vec![chain], key).ok()
+}
+
+/// Accepts every certificate whose key the server has: it is only looked at.
+#[derive(Debug)]
+struct Anyone(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for Anyone {
+    fn verify_server_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signature, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signature, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,193 @@
+//! Decides which options apply: the stored ones, those of this start, or those of a
+//! request.
+//!
+//! Options of the scheduler process always come from the start. All others are stored
+//! with the target, and a start changes only those that differ from the last start.
+//! So a restart with an old file, or with one other line in it, undoes no request.
+//!
+//! Options and programs of a start are accepted or refused together.
+//!
+//! | question | file |
+//! |---|---|
+//! | what does a start write into the store? | this one |
+//! | do the options of a start hold, or the stored ones? | `found.rs`, `signer.rs` |
+//! | what would a start change? | `preview.rs` |
+//! | what does a request change, and may it? | `proposal.rs` |
+//! | how are options stored, also by earlier releases? | `stored.rs` |
+
+use etcd_config::load::Loaded;
+use etcd_config::{GivenOptions, Options, Refusal};
+use etcd_planner::offer::FrameworkId;
+use etcd_planner::{Model, Record};
+
+use crate::adapters::mesos::framework;
+use crate::adapters::store::{Store, StoreError};
+use crate::controllers::options::etcd_choice::{self, Served};
+use crate::controllers::options::marathon::Marathon;
+
+mod found;
+mod preview;
+mod proposal;
+mod signer;
+mod stored;
+
+use found::{Found, Verdict};
+pub use preview::{Preview, affected, preview};
+pub use proposal::{NotProposed, Proposal, judge_quota, propose};
+pub use stored::in_full;
+use stored::{PERMISSION, is_about_the_service, options_of, store_target};
+
+/// How this scheduler was started.
+#[derive(Clone, Debug)]
+pub struct Started {
+    /// With which options.
+    pub options: Options,
+    /// The options of the service that are not defaults.
+    pub given: GivenOptions,
+    /// What Marathon said, if it runs the scheduler.
+    pub marathon: Marathon,
+}
+
+impl Started {
+    /// From loaded options, and from what Marathon said.
+    #[must_use]
+    pub fn with(loaded: &Loaded, marathon: Marathon) -> Self {
+        Started {
+            options: loaded.options.clone(),
+            given: GivenOptions::of(loaded).only(is_about_the_service),
+            marathon,
+        }
+    }
+}
+
+/// What the scheduler begins with.
+pub struct Beginning {
+    /// What is stored, under the target that applies.
+    pub model: Model,
+    /// The stored record's version.
+    pub version: u64,
+    /// The options that hold.
+    pub options: Options,
+}
+
+/// Why a scheduler does not begin.
+#[derive(Debug, thiserror::Error)]
+pub enum BeginError {
+    /// The store cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// What the first start wants is refused, and there is nothing else to go on with.
+    #[error("{}", lines(.0))]
+    Refused(Vec<Refusal>),
+}
+
+fn lines(refusals: &[Refusal]) -> String {
+    let lines: Vec<String> = refusals.iter().map(Refusal::to_string).collect();
+    lines.join("\n")
+}
+
+/// Decides which options apply, stores their target and returns the model.
+///
+/// # Errors
+///
+/// When the store cannot be read or written, and when a first start is refused.
+pub fn begin(
+    store: &Store,
+    started: &Started,
+    served: &Served,
+) -> Result<Beginning, BeginError> {
+    let Some(found) = Found::read(store, started, served)? else {
+        return begin_first(store, started, served);
+    };
+    let held = found.hold(served);
+    let (mut record, so_far) = (found.record, found.target);
+    if let Some(so_far) = &so_far
+        && let Some((options, _)) = options_of(so_far)
+    {
+        let network = &so_far.target.network;
+        framework::name_users(&mut record, &options.service, network);
+    }
+    // This release may write more of it down than the one before.
+    let is_as_before = (!found.is_new || matches!(held.verdict, Verdict::Refused(_)))
+        && so_far.is_some()
+        && found.programs == held.programs;
+    let (id, wanted) = store_target(store, &held.options, &held.given, held.programs)?;
+    if is_as_before {
+        record.rename_target(&id);
+    }
+    if record.target != id {
+        store.note_change(&record.target, &id)?;
+        let tls_so_far = so_far.map(|it| it.target.tls);
+        let switches_tls = tls_so_far != Some(wanted.target.tls);
+        record.overrides.target_changed(switches_tls);
+    }
+    framework::name_roles(&mut record, &held.options.service);
+    // For records that name no user yet.
+    framework::name_users(&mut record, &held.options.service, &wanted.target.network);
+    record.target = id.clone();
+    let version = match record == found.stored.record {
+        true => found.stored.version,
+        false => store.save(&record, found.stored.version)?,
+    };
+    if held.verdict == Verdict::Taken {
+        store.put_start_options(&started.given.to_json())?;
+    }
+    let mut model = Model::new(id, wanted.target, record);
+    match held.verdict {
+        Verdict::Refused(errors) => model.observed.target_errors = errors,
+        _ => model.observed.set_since = set_since(started, &held.options),
+    }
+    Ok(Beginning {
+        model,
+        version,
+        options: held.options,
+    })
+}
+
+/// Which options differ from the file of this start, in words for operators. DC/OS has no such file.
+fn set_since(started: &Started, held: &Options) -> Vec<String> {
+    if started.marathon.app.is_some() {
+        return Vec::new();
+    }
+    let changes = etcd_config::changes(&started.options, held).into_iter();
+    let changes = changes.filter(|change| change.option != PERMISSION);
+    let told = changes.map(|change| {
+        let (option, from, to) = (change.option, change.from, change.to);
+        format!("{option} is {to}, and {from} in the options of the last start")
+    });
+    told.collect()
+}
+
+fn begin_first(
+    store: &Store,
+    started: &Started,
+    served: &Served,
+) -> Result<Beginning, BeginError> {
+    let refusals = etcd_choice::judge_first(served, &started.options);
+    // A service that never began can be removed, too.
+    if !refusals.is_empty() && !started.marathon.removes_service {
+        return Err(BeginError::Refused(refusals));
+    }
+    let programs = served.programs.clone();
+    let (id, first) = store_target(store, &started.options, &started.given, programs)?;
+    store.put_start_options(&started.given.to_json())?;
+    let mut record = Record::new(id.clone());
+    let (service, network) = (&started.options.service, &first.target.network);
+    framework::name_users(&mut record, service, network);
+    let mut version = 0;
+    if !started.marathon.removes_service {
+        // Stored before Mesos hears of it. So a crash leaves no framework behind that
+        // nobody knows.
+        let framework_id = uuid::Uuid::new_v4().to_string();
+        record.framework_id = Some(FrameworkId(framework_id));
+        version = store.save(&record, version)?;
+    }
+    Ok(Beginning {
+        model: Model::new(id, first.target, record),
+        version,
+        options: started.options.clone(),
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,197 @@
+//! What a start finds in the store, and whether its own options hold against that. Nothing is
+//! written here.
+
+use etcd_config::{Asked, Change, GivenOptions, Options, Refusal, judge_change};
+use etcd_planner::Record;
+use etcd_planner::programs::Programs;
+use serde_json::Value;
+use tracing::{info, warn};
+
+use super::stored::{name_recipes, options_of, read_given, without_new_programs};
+use super::{Started, signer};
+use crate::adapters::store::{Store, StoreError, StoredRecord, StoredTarget};
+use crate::controllers::options::brought;
+use crate::controllers::options::etcd_choice::{self, Served};
+
+/// What becomes of the options of a start.
+#[derive(PartialEq)]
+pub(super) enum Verdict {
+    /// They hold, and the next start is compared with them.
+    Taken,
+    /// The last start had the same, so the stored ones hold.
+    AsBefore,
+    /// The stored options and programs hold, for these reasons.
+    Refused(Vec<String>),
+}
+
+/// The options that apply, which of them were given, and their programs.
+pub(super) struct Held {
+    pub(super) options: Options,
+    pub(super) given: GivenOptions,
+    pub(super) programs: Programs,
+    pub(super) verdict: Verdict,
+}
+
+/// What a start finds in the store.
+pub(super) struct Found {
+    /// This start, as it counts.
+    pub(super) started: Started,
+    /// Whether its options are others than those of the last start.
+    pub(super) is_new: bool,
+    pub(super) stored: StoredRecord,
+    /// The same record, with what earlier releases did not write down.
+    pub(super) record: Record,
+    /// None if it is lost.
+    pub(super) target: Option<StoredTarget>,
+    /// The programs of the target.
+    pub(super) programs: Programs,
+}
+
+/// What a start leads to, unless it is refused.
+pub(super) struct Judged {
+    pub(super) options: Options,
+    pub(super) changes: Vec<Change>,
+    pub(super) refusals: Vec<Refusal>,
+}
+
+impl Found {
+    /// None if the service has never begun.
+    pub(super) fn read(
+        store: &Store,
+        started: &Started,
+        served: &Served,
+    ) -> Result<Option<Self>, StoreError> {
+        let Some(stored) = store.load()? else {
+            return Ok(None);
+        };
+        let last = store.start_options()?;
+        let is_new = last.as_ref() != Some(&started.given.to_json());
+        let mut record = stored.record.clone();
+        name_recipes(&mut record, store)?;
+        // What a start says of the same programs is no change of them.
+        for recipe in record.recipes_mut() {
+            recipe.program.adopt(&served.programs);
+        }
+        let target = store.target(&record.target)?;
+        let programs = target.as_ref().map(|it| it.target.program.clone());
+        let mut programs = programs.unwrap_or_else(|| served.programs.clone());
+        programs.adopt(&served.programs);
+        let since = target.as_ref().and_then(options_of).map(|(_, given)| given);
+        Ok(Some(Found {
+            started: as_it_counts(started.clone(), last.as_ref(), since),
+            is_new,
+            stored,
+            record,
+            target,
+            programs,
+        }))
+    }
+
+    /// `old` are the stored options. The changes are told from `from` on: these options, or the
+    /// same in the process of this start.
+    pub(super) fn judge(&self, old: &Options, from: &Options, served: &Served) -> Judged {
+        let new = &self.started.options;
+        let (options, judged) = if self.is_new {
+            (new.clone(), judge_change(from, new, Asked::AtStart))
+        } else {
+            // The options of the last start change nothing but the process.
+            let options = old.in_process_of(new);
+            let changes = etcd_config::changes(from, &options);
+            (options, Ok(changes))
+        };
+        let (changes, mut refusals) = match judged {
+            Ok(changes) => (changes, Vec::new()),
+            Err(refusals) => (Vec::new(), refusals),
+        };
+        if brought::is_touched(&changes) {
+            refusals.extend(served.unusable.iter().cloned());
+        }
+        let (programs, record) = (&self.programs, &self.record);
+        refusals.extend(etcd_choice::judge(served, programs, record, &options));
+        refusals.extend(signer::judge(old, &options, record));
+        Judged {
+            options,
+            changes,
+            refusals,
+        }
+    }
+
+    /// Which options and programs hold, of those that the stored target was made from and
+    /// those of this start.
+    pub(super) fn hold(&self, served: &Served) -> Held {
+        let started = &self.started;
+        let as_started = Held {
+            options: started.options.clone(),
+            given: started.given.clone(),
+            programs: served.programs.clone(),
+            verdict: Verdict::Taken,
+        };
+        let Some((old, old_given)) = self.target.as_ref().and_then(options_of) else {
+            warn!(
+                target = self.record.target.0,
+                "the stored options are missing or from another release; the scheduler uses \
+                 the options of this start"
+            );
+            return as_started;
+        };
+        let in_process = old.in_process_of(&started.options);
+        let judged = self.judge(&old, &in_process, served);
+        for change in &judged.changes {
+            info!(%change, "an option has changed since the last start");
+        }
+        if !self.is_new && !etcd_config::changes(&in_process, &started.options).is_empty()
+        {
+            info!(
+                "the options of this start are the same as at the last start; changes \
+                 made since then stay in force"
+            );
+        }
+        if judged.refusals.is_empty() {
+            return match self.is_new {
+                true => as_started,
+                false => Held {
+                    options: judged.options,
+                    given: old_given,
+                    verdict: Verdict::AsBefore,
+                    ..as_started
+                },
+            };
+        }
+        let errors: Vec<String> =
+            judged.refusals.iter().map(Refusal::to_string).collect();
+        for error in &errors {
+            warn!(error, "refused an option or a program of this start");
+        }
+        warn!("the service keeps its stored options and its programs");
+        Held {
+            options: signer::kept(&old, &without_new_programs(&old, &started.options)),
+            given: old_given,
+            programs: self.programs.clone(),
+            verdict: Verdict::Refused(errors),
+        }
+    }
+}
+
+/// A start changes what differs from the `last` one, and nothing that requests have set `since`. A
+/// permission that the last start had does not count again.
+///
+/// DC/OS gives all options at each start, also those of requests, so they count as they are. Its
+/// `update start` takes the permission back.
+fn as_it_counts(
+    mut started: Started,
+    last: Option<&Value>,
+    since: Option<GivenOptions>,
+) -> Started {
+    let Some(last) = last.filter(|_| started.marathon.app.is_none()) else {
+        return started;
+    };
+    if let (Ok(last), Some(since)) = (read_given(last), since) {
+        let defaults = Options::default().in_process_of(&started.options);
+        started.given = since.changed_by(&last, &started.given);
+        started.options = started.given.applied_to(&defaults);
+    }
+    if last.pointer("/service/allow_scale_in") == Some(&Value::Bool(true)) {
+        started.options.service.allow_scale_in = false;
+    }
+    started
+}

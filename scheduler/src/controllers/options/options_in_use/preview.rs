@@ -1,0 +1,111 @@
+//! What a start would change, found out without one.
+
+use etcd_config::{Change, ChangeClass, find_option};
+use etcd_launch::PodIndex;
+use etcd_planner::programs::Programs;
+use etcd_planner::record::Seat;
+use etcd_planner::{Model, Record, Target, restart_order};
+
+use super::{Found, NotProposed, Started, options_of};
+use crate::adapters::store::{Store, StoreError};
+use crate::controllers::options::etcd_choice::Served;
+use crate::controllers::options::target::target;
+
+/// What a start would change.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Preview {
+    /// The options that differ.
+    pub changes: Vec<Change>,
+    /// The programs of the present target.
+    pub present: Programs,
+    /// Those that the start would bring.
+    pub wanted: Programs,
+    /// Members that would be restarted or exchanged for it, and whether a task of
+    /// theirs is known to run; those without one first, as it would be.
+    pub members: Vec<(PodIndex, bool)>,
+}
+
+/// What a start would change, or why it would not.
+///
+/// # Errors
+///
+/// When the store cannot be read.
+pub fn preview(
+    store: &Store,
+    started: &Started,
+    served: &Served,
+) -> Result<Result<Preview, NotProposed>, StoreError> {
+    let Some(found) = Found::read(store, started, served)? else {
+        return Ok(Err(NotProposed::PresentUnknown));
+    };
+    let Some((old, _)) = found.target.as_ref().and_then(options_of) else {
+        return Ok(Err(NotProposed::PresentUnknown));
+    };
+    let judged = found.judge(&old, &old, served);
+    if !judged.refusals.is_empty() {
+        return Ok(Err(NotProposed::Refused(judged.refusals)));
+    }
+    let mut changes = judged.changes;
+    let (record, present) = (found.record, found.programs);
+    let wanted = served.programs.clone();
+    if wanted == present {
+        // The same programs from elsewhere.
+        for change in changes.iter_mut().filter(|it| names_a_program(it)) {
+            change.class = ChangeClass::Scheduler;
+        }
+    }
+    let members = affected(record, &changes, target(&judged.options, wanted.clone()));
+    Ok(Ok(Preview {
+        changes,
+        present,
+        wanted,
+        members,
+    }))
+}
+
+/// Whether an option says where a program comes from.
+fn names_a_program(change: &Change) -> bool {
+    let rule = find_option(change.option).map(|row| row.change);
+    rule.is_some_and(|rule| rule.only_at_start && rule.class.restarts_members())
+}
+
+/// Who would be restarted or exchanged, and whether a task of theirs is known to run. A recipe is
+/// what members are restarted for; the place and its amounts stand beside it.
+pub fn affected(
+    record: Record,
+    changes: &[Change],
+    target: Target,
+) -> Vec<(PodIndex, bool)> {
+    let is_about_places = changes.iter().any(|change| {
+        matches!(
+            change.class,
+            ChangeClass::Resize | ChangeClass::RollingReplace
+        )
+    });
+    let model = Model::new(record.target.clone(), target, record);
+    let target = &model.target;
+    let launched = restart_order(&model).into_iter().filter_map(|index| {
+        let pod = model.record.seats.get(index)?;
+        let launch = pod.launch.as_ref()?;
+        let stays = !index.is_leaving() && index.0 < target.members;
+        let differs = (is_about_places && !has_place(pod, target)) || {
+            let own = pod.wish.recipe.as_ref();
+            own != Some(&target.recipe_for(pod))
+                || own.is_some_and(|it| it.tls != target.tls)
+        };
+        (stays && differs).then_some((index, launch.end.is_none()))
+    });
+    launched.collect()
+}
+
+/// Whether a pod has the amounts, the disk, the user and the network that are wanted.
+fn has_place(pod: &Seat, target: &Target) -> bool {
+    pod.placement.as_ref().is_some_and(|place| {
+        let disk = place.disk.as_ref().map(|disk| &disk.source);
+        let (user, network) = (place.user.as_ref(), place.network.as_ref());
+        place.needs == target.needs
+            && target.disk.is_met_by(disk)
+            && user.is_none_or(|user| *user == target.user)
+            && network.is_none_or(|network| *network == target.network)
+    })
+}

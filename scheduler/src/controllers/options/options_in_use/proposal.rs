@@ -1,0 +1,121 @@
+//! Options that an operator asks for while the scheduler runs.
+
+use etcd_config::load::{LoadErrors, Origin};
+use etcd_config::{Asked, Change, GivenOptions, Options, Refusal, Warning, judge_change};
+use etcd_planner::alarms::megabytes;
+
+use super::stored::{
+    is_about_the_service, options_of, stored_target, without_new_programs,
+};
+use super::{Started, lines};
+use crate::adapters::store::StoredTarget;
+use crate::controllers::options::etcd_choice;
+
+/// A requested change that is allowed.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    /// The target that it leads to.
+    pub wanted: StoredTarget,
+    /// What differs from the present one.
+    pub changes: Vec<Change>,
+    /// What the operator should know of the new options.
+    pub warnings: Vec<Warning>,
+}
+
+/// Why a requested change is refused.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum NotProposed {
+    /// What was sent is not understood.
+    #[error("{0}")]
+    NotUnderstood(LoadErrors),
+    /// It is understood, and refused.
+    #[error("{}", lines(.0))]
+    Refused(Vec<Refusal>),
+    /// The present options are of another release.
+    #[error(
+        "Another release stored the current options. Restart the scheduler with the new options."
+    )]
+    PresentUnknown,
+}
+
+/// Checks requested options, either merged with the current ones or instead of them.
+///
+/// # Errors
+///
+/// Every reason why not.
+pub fn propose(
+    started: &Started,
+    present: &StoredTarget,
+    sent: &[u8],
+    replace: bool,
+) -> Result<Proposal, NotProposed> {
+    let sent = GivenOptions::parse(sent, &Origin::Request)
+        .map_err(NotProposed::NotUnderstood)?;
+    let (old, old_given) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
+    let old = without_new_programs(&old, &started.options);
+    let programs = present.target.program.clone();
+    let base = match replace {
+        true => GivenOptions::default(),
+        false => old_given,
+    };
+    let given = sent.only(is_about_the_service).onto(&base);
+    let defaults = Options::default().in_process_of(&old);
+    let new = given.applied_to(&defaults);
+    // What a start alone can change may be sent, if it is what holds already.
+    let asked = sent.only(|row| !is_about_the_service(row)).applied_to(&new);
+    let how = match started.marathon.app {
+        // DC/OS starts the scheduler again with the new options.
+        Some(_) => Asked::AtStart,
+        None => Asked::WhileRunning,
+    };
+    let changes = judge_change(&old, &asked, how).map_err(NotProposed::Refused)?;
+    if let Some(refusal) = etcd_choice::judge_options(&programs, &new) {
+        return Err(NotProposed::Refused(vec![refusal]));
+    }
+    let (_, mut warnings) = new.check();
+    // These options add up, and whoever sets one may expect just that number.
+    if let Some(change) = changes
+        .iter()
+        .find(|it| it.option.starts_with("backup.keep_"))
+    {
+        warnings.push(Warning {
+            option: change.option,
+            message: format!("the store keeps {}", asked.backup.kept()),
+        });
+    }
+    Ok(Proposal {
+        wanted: stored_target(&new, &given, programs),
+        changes,
+        warnings,
+    })
+}
+
+/// Refuses a quota that is smaller than a database: after its restart, the member would
+/// take no writes. `largest` is the size of the largest known database file in bytes.
+///
+/// # Errors
+///
+/// Why not.
+pub fn judge_quota(proposal: &Proposal, largest: u64) -> Result<(), NotProposed> {
+    let mut changes = proposal.changes.iter();
+    let Some(change) = changes.find(|change| change.option == QUOTA) else {
+        return Ok(());
+    };
+    let quota = proposal.wanted.target.tuning.quota_backend_bytes;
+    if largest < quota {
+        return Ok(());
+    }
+    let reason = format!(
+        "a database has {} MB, and the quota must be larger. Shrink the database first \
+         with `defragment`",
+        megabytes(largest)
+    );
+    Err(NotProposed::Refused(vec![Refusal {
+        option: QUOTA,
+        from: Some(change.from.clone()),
+        to: change.to.clone(),
+        reason,
+    }]))
+}
+
+const QUOTA: &str = "etcd.quota";

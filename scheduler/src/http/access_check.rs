@@ -1,0 +1,155 @@
+//! The middleware that authenticates and authorizes each request.
+
+use std::sync::Arc;
+
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::{HeaderMap, HeaderValue, Method, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use etcd_api::routes::Who;
+
+use super::tls::Shown;
+use crate::api::access::{
+    Access, given_token, judge_scope, needed_scope, scope_of_certificate,
+};
+use crate::api::answer;
+use crate::api::refusal::Refusal;
+use crate::web_ui;
+
+/// The middleware that stands before every route, unknown ones included. It
+/// tells those behind it who asks, and what they may.
+pub(crate) async fn check(
+    State(access): State<Arc<Access>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let route = request.extensions().get::<MatchedPath>();
+    let route = route.map(MatchedPath::as_str);
+    let needed = needed_scope(request.method(), route);
+    let is_page = route.is_some_and(web_ui::has);
+    let is_change = !matches!(*request.method(), Method::GET | Method::HEAD);
+    // A request cannot be shared between threads while Admin Router is asked.
+    let (path, headers) = (request.uri().path().to_owned(), request.headers().clone());
+    let token = given_token(&headers).map(str::to_owned);
+    let token = token.or_else(|| web_ui::token(&headers).filter(|_| is_page));
+    let shown = request.extensions().get::<Shown>().cloned();
+    // Where everyone may do everything, a token says nothing.
+    let is_known =
+        !matches!(*access, Access::Open) && (shown.is_some() || token.is_some());
+    let judged = match shown {
+        // Admin Router adds the token of whoever has logged in, also for other sites.
+        _ if is_change && is_of_other_site(&headers) => Err(Refusal::OtherSite),
+        _ if !is_page && is_of_web_page(needed, &headers) => Err(Refusal::WebPage),
+        Some(Shown(actor)) => {
+            let scope = scope_of_certificate(&actor.to_string());
+            judge_scope(scope, needed).map(|()| (actor, scope))
+        }
+        None => access.judge(needed, &path, token.as_deref()).await,
+    };
+    let judged = judged.and_then(|(actor, mut scope)| {
+        if is_page && !is_known {
+            scope = scope.min(Who::Readers);
+        }
+        if is_page {
+            judge_page(scope, needed, is_change, &headers)?;
+        }
+        Ok((actor, scope))
+    });
+    match judged {
+        Ok((actor, scope)) => {
+            request.extensions_mut().insert(actor);
+            request.extensions_mut().insert(scope);
+            next.run(request).await
+        }
+        Err(refusal) if is_page => {
+            web_ui::refused(&refusal.to_string(), refuse(refusal, &path))
+        }
+        Err(refusal) => refuse(refusal, &path),
+    }
+}
+
+fn refuse(refusal: Refusal, path: &str) -> Response {
+    match refusal {
+        Refusal::NoToken => challenge(refusal, "Bearer realm=\"etcd-scheduler\""),
+        Refusal::WrongToken => {
+            tracing::warn!(path, "refused an API request with an unknown token");
+            challenge(
+                refusal,
+                "Bearer realm=\"etcd-scheduler\", error=\"invalid_token\"",
+            )
+        }
+        refusal => refusal.into_response(),
+    }
+}
+
+/// The page takes commands only from itself, and only from those who have shown who they are. Else a
+/// page of another site could send them.
+fn judge_page(
+    scope: Who,
+    needed: Who,
+    is_change: bool,
+    headers: &HeaderMap,
+) -> Result<(), Refusal> {
+    if needed > scope {
+        return Err(Refusal::WebPage);
+    }
+    match is_change && !is_own(headers) {
+        true => Err(Refusal::OtherSite),
+        false => Ok(()),
+    }
+}
+
+/// Whether a page of another site or of a neighbour sends the request. Browsers name the origin of all that
+/// changes something. Over HTTP they say nothing else. Programs name none.
+fn is_of_other_site(headers: &HeaderMap) -> bool {
+    web_ui::is_foreign(headers)
+        || (headers.contains_key(header::ORIGIN) && !is_own(headers))
+}
+
+/// Whether a document at the address of the scheduler sends the request. Admin Router passes on `Host`.
+/// Proxies that change it keep it in another header, which no page can set.
+fn is_own(headers: &HeaderMap) -> bool {
+    let asked = headers.get("x-forwarded-host").and_then(|hosts| {
+        let first = hosts.to_str().ok()?.split(',').next()?;
+        HeaderValue::from_str(first.trim()).ok()
+    });
+    let Some(asked) = asked else {
+        return web_ui::is_own(headers);
+    };
+    let mut headers = headers.clone();
+    headers.insert(header::HOST, asked);
+    web_ui::is_own(&headers)
+}
+
+/// Whether a web page in an operator's browser sends a command. The browser may add the
+/// operator's certificate by itself, but no token. It names the page in such requests; the CLI
+/// and curl name none.
+fn is_of_web_page(needed: Who, headers: &HeaderMap) -> bool {
+    headers.contains_key(header::ORIGIN)
+        && !headers.contains_key(header::AUTHORIZATION)
+        && needed > Who::Readers
+}
+
+/// RFC 9110: 401 says which kind of token is needed.
+fn challenge(refusal: Refusal, challenge: &'static str) -> Response {
+    let challenge = HeaderValue::from_static(challenge);
+    let header = (header::WWW_AUTHENTICATE, challenge);
+    answer::with_headers(refusal.into_response(), [header])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn web_pages_send_no_commands() {
+        let mut headers = HeaderMap::new();
+        assert!(!is_of_web_page(Who::Operators, &headers));
+        headers.insert(header::ORIGIN, HeaderValue::from_static("http://x.example"));
+        assert!(is_of_web_page(Who::Operators, &headers));
+        assert!(!is_of_web_page(Who::Readers, &headers));
+        // Only a page that knows the token can send it.
+        headers.insert(header::AUTHORIZATION, HeaderValue::from_static("token=x"));
+        assert!(!is_of_web_page(Who::Operators, &headers));
+    }
+}

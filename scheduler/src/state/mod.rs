@@ -1,0 +1,5 @@
+//! What every layer shares: the clock, the command queue and the published state.
+
+pub mod clock;
+pub mod commands;
+pub mod published;

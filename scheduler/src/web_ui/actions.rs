@@ -1,0 +1,162 @@
+//! What operators can do from here. An action is shown before it is done: whether it is accepted now,
+//! and what comes first. The event loop judges it both times, as it does for the rest of the API.
+
+use axum::extract::{Extension, Form, Query, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use etcd_api::asks::{ASKS, Ask, Given, Kind};
+use etcd_api::routes::Who;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::document::Frame;
+use crate::api::access::judge_scope;
+use crate::api::refusal::Refusal;
+use crate::api::{ApiState, asking, orders};
+use crate::state::commands::{Actor, Command};
+
+/// What is asked for, as forms name it.
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Asked {
+    #[serde(rename = "do")]
+    action: String,
+    /// A pod, an agent, a plan or a backup.
+    #[serde(default)]
+    on: String,
+    /// The operator knows what becomes of the data.
+    sure: Option<String>,
+}
+
+/// A row of the table that has a button, with what it is about.
+struct Action {
+    ask: &'static Ask,
+    title: String,
+    /// None for a backup, in which the event loop has no part.
+    command: Option<Command>,
+}
+
+/// A button that leads to the preview of an action. Those who may only read see none.
+pub(super) fn button(scope: Who, action: &str, on: &str, label: &str) -> Markup {
+    html! {
+        @if scope >= Who::Operators {
+            form.action action="ask" {
+                input type="hidden" name="do" value=(action);
+                input type="hidden" name="on" value=(on);
+                button.plain { (label) }
+            }
+        }
+    }
+}
+
+fn understood(Asked { action, on, .. }: &Asked) -> Option<Action> {
+    let mut buttons = ASKS.iter().filter_map(|ask| Some((ask, ask.button?)));
+    let (ask, (_, title)) = buttons.find(|(_, (name, _))| name == action)?;
+    let given = match ask.arguments.first() {
+        Some(first) if first.kind == Kind::Switch => {
+            Given::to(ask).with(first.name, "true")
+        }
+        Some(first) if first.is_required || !on.is_empty() => {
+            Given::to(ask).with(first.name, on)
+        }
+        _ => Given::to(ask),
+    };
+    Some(Action {
+        ask,
+        title: given.fill(title),
+        command: match ask.words {
+            "backup create" => None,
+            _ => Some(orders::command(&given).ok()?),
+        },
+    })
+}
+
+/// The action, if whoever asks may do it.
+fn judged(asked: &Asked, scope: Who) -> Result<Action, Refusal> {
+    let unknown = || Refusal::NoSuchPath(format!("This action on {}", asked.on));
+    let action = understood(asked).ok_or_else(unknown)?;
+    judge_scope(scope, action.ask.who)?;
+    Ok(action)
+}
+
+/// Shows what would come of an action.
+pub(super) async fn ask(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Extension(scope): Extension<Who>,
+    Query(asked): Query<Asked>,
+    headers: HeaderMap,
+) -> Response {
+    let action = match judged(&asked, scope) {
+        Ok(action) => action,
+        Err(refusal) => {
+            return super::refused(&refusal.to_string(), refusal.into_response());
+        }
+    };
+    let preview = match &action.command {
+        Some(command) => asking::preview(&state, by, command.clone()).await,
+        None => Ok(None),
+    };
+    let content = html! {
+        h1 { (action.title) }
+        p { (action.ask.summary()) }
+        @match &preview {
+            Err(refusal) => {
+                p.trouble role="alert" { "Not possible now. " (refusal) }
+                p { a href="./" { "Back to the overview" } }
+            }
+            Ok(said) => {
+                @if let Some(said) = said { p.panel { (said) } }
+                (confirmation(&asked, &action))
+            }
+        }
+    };
+    let frame = Frame {
+        service: &state.published().target.service,
+        title: &action.title,
+        scope,
+        seen_ms: None,
+    };
+    frame.around(&headers, &content)
+}
+
+fn confirmation(asked: &Asked, action: &Action) -> Markup {
+    html! {
+        form.confirm method="post" action="do" {
+            input type="hidden" name="do" value=(asked.action);
+            input type="hidden" name="on" value=(asked.on);
+            @if !action.ask.risk.is_empty() {
+                label { input type="checkbox" name="sure" value="yes" required; " " (action.ask.risk) }
+            }
+            button { (action.title) }
+            a.button.plain href="./" { "Back" }
+        }
+    }
+}
+
+/// Does what was shown.
+pub(super) async fn carry_out(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Extension(scope): Extension<Who>,
+    Form(asked): Form<Asked>,
+) -> Response {
+    let done = match judged(&asked, scope) {
+        Ok(Action { ask, .. }) if !ask.risk.is_empty() && asked.sure.is_none() => {
+            let answer = StatusCode::BAD_REQUEST.into_response();
+            return super::refused(&format!("Confirm this first: {}", ask.risk), answer);
+        }
+        Ok(action) => match action.command {
+            Some(command) => orders::carry_out(&state, by, command).await.map(drop),
+            None => state
+                .backups
+                .begin(&by.to_string())
+                .map(drop)
+                .map_err(Refusal::from),
+        },
+        Err(refusal) => Err(refusal),
+    };
+    match done {
+        Ok(()) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
+        Err(refusal) => super::refused(&refusal.to_string(), refusal.into_response()),
+    }
+}

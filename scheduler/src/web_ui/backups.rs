@@ -1,0 +1,84 @@
+//! The backups in the store, and the way back to them.
+
+use axum::extract::{Extension, State};
+use axum::http::HeaderMap;
+use axum::response::Response;
+use etcd_api::backups::{Backup, BackupList, BackupState};
+use etcd_api::routes::Who;
+use maud::{Markup, html};
+
+use super::actions::button;
+use super::document::Frame;
+use super::quantities::{bytes, moment, since};
+use crate::api::ApiState;
+use crate::state::clock;
+
+/// Asks the store each time, so the document does not follow by itself.
+pub(super) async fn show(
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Who>,
+    asked: HeaderMap,
+) -> Response {
+    let now = clock::now().0;
+    let content = html! {
+        h1 { "Backups" }
+        (button(scope, "back-up", "", "Back up now"))
+        @match state.backups.list().await {
+            Ok(list) => (table(&list, scope, now)),
+            Err(why) => p.trouble { (why) },
+        }
+    };
+    let frame = Frame {
+        service: &state.published().target.service,
+        title: "Backups",
+        scope,
+        seen_ms: None,
+    };
+    frame.around(&asked, &content)
+}
+
+fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
+    html! {
+        p {
+            "In " code { (list.store) } ". "
+            @match list.next_at_ms {
+                Some(next) => { "The next one is due at " (moment(next, now)) "." }
+                None => "None is scheduled.",
+            }
+        }
+        @if list.backups.is_empty() { p.faint { "There is no backup yet." } }
+        ul.backups {
+            @for backup in list.backups.iter().rev() { (row(backup, scope, now)) }
+        }
+    }
+}
+
+fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
+    let (tone, word) = match (backup.state, &backup.verified) {
+        (BackupState::Running, _) => ("busy", "under way"),
+        (BackupState::Failed, _) => ("bad", "failed"),
+        (BackupState::Complete, None) => ("idle", "complete"),
+        (BackupState::Complete, Some(verified)) => match &verified.error {
+            None => ("good", "verified"),
+            Some(_) => ("bad", "cannot be restored"),
+        },
+    };
+    let verified = backup.verified.as_ref().and_then(|it| it.error.as_ref());
+    let why = backup.error.as_ref().or(verified).or(backup.doubt.as_ref());
+    html! {
+        li.panel {
+            div {
+                h2 { (backup.id) }
+                p {
+                    span class={ "mark " (tone) } { (word) } " "
+                    (since(backup.begun_at_ms, now)) " ago, " (bytes(backup.database_bytes))
+                    ", by " (backup.by)
+                }
+                @if let Some(why) = why { p.trouble { (why) } }
+            }
+            @if backup.state == BackupState::Complete && scope >= Who::Writers {
+                (button(scope, "restore", &backup.id, "Restore"))
+            }
+        }
+    }
+}

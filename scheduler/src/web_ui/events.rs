@@ -1,0 +1,180 @@
+//! What happened, the newest first. A request and what it has led to are one line that opens.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Extension, Query, State};
+use axum::http::HeaderMap;
+use axum::response::Response;
+use etcd_api::routes::Who;
+use etcd_api::{Event, What};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::document::Frame;
+use super::quantities::{moment, since, with_code};
+use crate::api::ApiState;
+use crate::told::events::{EVENTS_KEPT, EventLog};
+
+/// Events on one page.
+pub(super) const MANY: usize = 200;
+
+/// Which events are shown.
+#[derive(Default, Deserialize)]
+pub(super) struct Wanted {
+    /// Lines that began before this sequence.
+    before: Option<u64>,
+    /// Those of this pod, and of its old member.
+    pod: Option<String>,
+}
+
+impl Wanted {
+    pub(super) fn of_pod(name: &str) -> Self {
+        let pod = Some(name.to_owned());
+        Wanted { before: None, pod }
+    }
+
+    fn is_about(&self, event: &Event) -> bool {
+        let successor = |name: &str| name.trim_end_matches("-leaving").to_owned();
+        let wanted = self.pod.as_deref().map(successor);
+        wanted.is_none() || event.pod.as_deref().map(successor) == wanted
+    }
+}
+
+/// An event, and those that it has led to, the oldest first.
+struct Line<'a> {
+    event: &'a Event,
+    led_to: Vec<&'a Event>,
+}
+
+/// All events that are kept, the newest first.
+pub(super) fn newest(log: &EventLog) -> Vec<Arc<Event>> {
+    let mut events = log.after(None, EVENTS_KEPT).events;
+    events.reverse();
+    events
+}
+
+/// Since when a pod, or the service, has waited for this reason. `events` has the newest first.
+pub(super) fn waits_since(
+    events: &[Arc<Event>],
+    pod: Option<&str>,
+    code: &str,
+) -> Option<u64> {
+    let mut changes = events.iter().filter_map(|event| match &event.what {
+        What::WaitingChanged { code } if event.pod.as_deref() == pod => {
+            Some((code.as_deref(), event.at_ms))
+        }
+        _ => None,
+    });
+    let (newest, at_ms) = changes.next()?;
+    (newest == Some(code)).then_some(at_ms)
+}
+
+/// The page behind the link `Older events`.
+pub(super) async fn older(
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Who>,
+    Query(wanted): Query<Wanted>,
+    asked: HeaderMap,
+) -> Response {
+    let published = state.published();
+    let content = html! {
+        h1 { "Older events" @if let Some(pod) = &wanted.pod { " of " (pod) } }
+        (list(&newest(&state.events), &wanted, MANY, published.at.0))
+    };
+    let frame = Frame {
+        service: &published.target.service,
+        title: "Older events",
+        scope,
+        seen_ms: None,
+    };
+    frame.around(&asked, &content)
+}
+
+/// The newest lines, until they have [`MANY`] events. No request is divided.
+pub(super) fn list(
+    events: &[Arc<Event>],
+    wanted: &Wanted,
+    most_lines: usize,
+    now_ms: u64,
+) -> Markup {
+    let lines = lines(events, wanted);
+    let mut count = 0;
+    let has_room = |line: &&Line<'_>| {
+        let has_room = count < MANY;
+        count += 1 + line.led_to.len();
+        has_room
+    };
+    let shown: Vec<&Line<'_>> =
+        lines.iter().take(most_lines).take_while(has_room).collect();
+    let cut_at = shown.last().filter(|_| shown.len() < lines.len());
+    html! {
+        @if shown.is_empty() {
+            p.faint { "No event is known." }
+        } @else {
+            ol.events { @for line in &shown { (one(line, now_ms)) } }
+        }
+        @if let Some(last) = cut_at {
+            form.action action="events" {
+                input type="hidden" name="before" value=(last.event.sequence);
+                @if let Some(pod) = &wanted.pod { input type="hidden" name="pod" value=(pod); }
+                button.plain { "Older events" }
+            }
+        }
+    }
+}
+
+/// Both lists have the newest first. Events whose request is no longer kept stand alone.
+fn lines<'a>(events: &'a [Arc<Event>], wanted: &Wanted) -> Vec<Line<'a>> {
+    let mut lines: BTreeMap<u64, Line<'a>> = BTreeMap::new();
+    for event in events.iter().rev() {
+        match event.follows.and_then(|request| lines.get_mut(&request)) {
+            Some(line) if wanted.is_about(event) => line.led_to.push(event),
+            Some(_) => {}
+            None => {
+                let led_to = Vec::new();
+                lines.insert(event.sequence, Line { event, led_to });
+            }
+        }
+    }
+    let is_wanted = |line: &Line<'_>| {
+        wanted.before.is_none_or(|it| line.event.sequence < it)
+            && (wanted.is_about(line.event) || !line.led_to.is_empty())
+    };
+    lines.into_values().rev().filter(is_wanted).collect()
+}
+
+/// By its id, the script keeps a line open while newer ones come.
+fn one(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Markup {
+    html! {
+        li id={ "event-" (event.sequence) } {
+            @match led_to.last() {
+                None => div.event { (told(event, now_ms, &html! {})) },
+                Some(last) => details {
+                    @let plural = if led_to.len() == 1 { "" } else { "s" };
+                    summary.event {
+                        (told(event, now_ms, &html! {
+                            " " span.mark.idle.opens {
+                                (led_to.len()) " event" (plural) " in " (since(event.at_ms, last.at_ms))
+                            }
+                        }))
+                    }
+                    ol { @for event in led_to { li.event { (told(event, now_ms, &html! {})) } } }
+                },
+            }
+        }
+    }
+}
+
+fn told(event: &Event, now_ms: u64, more: &Markup) -> Markup {
+    let by = event.asked_by.as_ref().filter(|_| event.follows.is_none());
+    html! {
+        (moment(event.at_ms, now_ms))
+        span {
+            (event.text)
+            @if let Some(by) = by { span.by { " by " (by) } }
+            (more)
+            @if let Some(why) = &event.why { span.faint.below { (with_code(why)) } }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Which member is where: zones, their agents, and the pods and kept volumes there.
+
+use std::collections::BTreeMap;
+
+use etcd_api::ServiceStatus;
+use etcd_api::agents::{Agent, AgentState};
+use etcd_api::routes::Who;
+use etcd_api::status::{PodStatus, Role};
+use etcd_planner::record::Placement;
+use maud::{Markup, html};
+
+use super::actions::button;
+use super::quantities::{bytes, moment, with_code};
+use crate::api::agents::agents;
+use crate::state::published::Published;
+
+/// Members answer at different moments, and clients write in between.
+const IN_SYNC_WITHIN: u64 = 1000;
+
+pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Who) -> Markup {
+    let mut zones: BTreeMap<String, Vec<Agent>> = BTreeMap::new();
+    for agent in agents(published) {
+        let zone = zone_of(published, &agent);
+        zones.entry(zone).or_default().push(agent);
+    }
+    let placed = |pod: &&PodStatus| pod.host.is_none();
+    let without_agent: Vec<&PodStatus> = status.pods.iter().filter(placed).collect();
+    for agents in zones.values_mut() {
+        // Those with only old volumes come last.
+        agents.sort_by_key(|agent| (agent.pods.is_empty(), agent.pods.first().cloned()));
+    }
+    html! {
+        @for (zone, agents) in &zones {
+            @if !zone.is_empty() { h3 { "Zone " (zone) } }
+            ul.agents {
+                @for agent in agents { (on_agent(published, status, agent, scope)) }
+            }
+        }
+        @if !without_agent.is_empty() {
+            @if !zones.is_empty() { h3 { "Without an agent" } }
+            ul.agents {
+                @for pod in without_agent { li { (card(published, status, pod)) } }
+            }
+        }
+    }
+}
+
+/// The zone that an agent was in when a pod got its place there.
+fn zone_of(published: &Published, agent: &Agent) -> String {
+    let pods = published.record.seats.values();
+    let kept = published.record.abandoned.iter().map(|old| &old.placement);
+    let mut places = pods.filter_map(|pod| pod.placement.as_ref()).chain(kept);
+    let is_there = |place: &&Placement| place.agent_id.0 == agent.agent_id;
+    let domain = places
+        .find(is_there)
+        .and_then(|place| place.domain.as_ref());
+    domain.map_or_else(String::new, |domain| domain.zone.clone())
+}
+
+fn on_agent(
+    published: &Published,
+    status: &ServiceStatus,
+    agent: &Agent,
+    scope: Who,
+) -> Markup {
+    let state = match agent.state {
+        AgentState::Reached | AgentState::Unknown => None,
+        AgentState::Unreachable => Some("not reached"),
+        AgentState::Gone => Some("gone"),
+    };
+    let is_there = |pod: &&PodStatus| agent.pods.contains(&pod.name);
+    html! {
+        li {
+            div.agent {
+                span { "Agent " (agent.host) }
+                @if let Some(state) = state { span.mark.bad { (state) } }
+                @if !agent.pods.is_empty() { (button(scope, "drain", &agent.host, "Drain")) }
+            }
+            @if let Some(from) = agent.maintenance_from_ms {
+                p { "Maintenance from " (moment(from, status.at_ms)) }
+            }
+            @for pod in status.pods.iter().filter(is_there) {
+                (card(published, status, pod))
+            }
+            @for volume in &agent.volumes {
+                @if let Some(why) = &volume.kept_because {
+                    p.kept {
+                        "Old volume of " (volume.pod) ", " (volume.size_mb) " MB, is kept: "
+                        (why)
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// What a pod is in the cluster.
+pub(super) fn role(pod: &PodStatus) -> &'static str {
+    match pod.role {
+        _ if pod.leader => "leader",
+        Role::Absent => "no member yet",
+        Role::Founder => "founder",
+        Role::Adding => "being added",
+        Role::Learner => "learner",
+        Role::Voter => "voter",
+        Role::Lost => "lost",
+    }
+}
+
+/// How a pod is, as a colour and in words.
+fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
+    match pod.role {
+        _ if pod.healthy => ("good", "healthy"),
+        Role::Voter | Role::Lost => ("bad", "not healthy"),
+        Role::Absent | Role::Founder | Role::Adding | Role::Learner => {
+            ("busy", "not ready yet")
+        }
+    }
+}
+
+/// Whether a pod is healthy, also without colours.
+pub(super) fn health(pod: &PodStatus) -> Markup {
+    let (tone, words) = health_of(pod);
+    html! { span class={ "mark " (tone) } { (words) } }
+}
+
+/// How far a member is behind the one that has the most.
+pub(super) fn lag(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
+    let newest = status.pods.iter().filter_map(|pod| pod.raft_index).max()?;
+    Some(match newest - pod.raft_index? {
+        0..IN_SYNC_WITHIN => "in sync".to_owned(),
+        behind => format!("{behind} log entries behind"),
+    })
+}
+
+/// For how many days the certificates of a pod are valid.
+pub(super) fn certificate_days(published: &Published, pod: &PodStatus) -> Option<u64> {
+    let days = published.days_left();
+    let own = days.filter(|(index, ..)| index.to_string() == pod.name);
+    own.map(|(.., days)| days).min()
+}
+
+fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Markup {
+    let (tone, _) = health_of(pod);
+    html! {
+        article class={ "member " (tone) } {
+            h4 { a href={ "pod?name=" (pod.name) } { (pod.name) } }
+            p { (role(pod)) " " (health(pod)) }
+            @if let Some(waiting) = &pod.waiting { p.why { (with_code(&waiting.text)) } }
+            dl {
+                @if let Some(version) = &pod.etcd_version { dt { "etcd" } dd { (version) } }
+                @if let Some(size) = pod.db_size_bytes {
+                    dt { "Database" }
+                    dd { (database(size, pod.db_quota_bytes)) }
+                }
+                @if let Some(lag) = lag(status, pod) { dt { "Log" } dd { (lag) } }
+                @if let Some(days) = certificate_days(published, pod) {
+                    dt { "Certificate" } dd { (days) " days left" }
+                }
+            }
+            @for alarm in &pod.alarms { p.trouble { (alarm) } }
+        }
+    }
+}
+
+/// A size, and how much of the quota it is.
+pub(super) fn database(size: u64, quota: Option<u64>) -> Markup {
+    let quota = quota.filter(|quota| *quota > 0);
+    let share = quota.map(|quota| (size.saturating_mul(100) / quota).min(100));
+    html! {
+        (bytes(size))
+        @if let (Some(quota), Some(share)) = (quota, share) {
+            " of " (bytes(quota))
+            svg.bar viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" {
+                rect.all width="100" height="4" {}
+                rect.part width=(share.max(1)) height="4" {}
+            }
+        }
+    }
+}

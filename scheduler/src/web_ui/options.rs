@@ -1,0 +1,268 @@
+//! Changes of options. What a change means, or all that is wrong with it, is shown before it begins.
+
+use axum::body::to_bytes;
+use axum::extract::{Extension, Form, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use etcd_api::Problem;
+use etcd_api::configurations::{ChangeReason, ChangeRefused, TargetChange};
+use etcd_api::routes::Who;
+use etcd_config::{Kind, Options};
+use maud::{Markup, html};
+use serde_json::json;
+
+use super::document::Frame;
+use super::option_form::{self, Entered, changeable, written};
+use crate::api::ApiState;
+use crate::api::configurations::changing::{self, Sent, Wanted};
+use crate::api::refusal::Refused;
+use crate::state::commands::Actor;
+
+/// Field names of the second form. Options have a dot in their names.
+const CHANGES: &str = "changes";
+const TARGET: &str = "target";
+/// In place of changes. Its value says whether the operator has seen what the step back means.
+const PREVIOUS: &str = "previous";
+const SHOW: &str = "show";
+
+/// A field as an options file holds it. What is no number is refused there.
+fn read(kind: Kind, text: &str) -> serde_json::Value {
+    let text = text.trim();
+    match kind {
+        Kind::Switch => json!(text == "true"),
+        Kind::Whole { .. } | Kind::OneOf(_) | Kind::Cpus { .. } => {
+            serde_json::from_str(text).unwrap_or_else(|_| json!(text))
+        }
+        _ => json!(text),
+    }
+}
+
+/// What differs from the present options, as an options file.
+fn changed(present: &Options, fields: &[(String, String)]) -> serde_json::Value {
+    let mut changes = json!({});
+    for row in changeable() {
+        let sent = fields.iter().find(|(name, _)| name == row.name);
+        let sent = sent.filter(|(_, text)| *text != written(&(row.value)(present)));
+        if let (Some((_, text)), Some((section, key))) = (sent, row.name.split_once('.'))
+        {
+            changes[section][key] = read(row.kind, text);
+        }
+    }
+    changes
+}
+
+pub(super) async fn show(
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Who>,
+    asked: HeaderMap,
+) -> Response {
+    form(&state, scope, &asked, &Entered::default()).await
+}
+
+/// The form, with what was typed into it and what is wrong there.
+async fn form(
+    state: &ApiState,
+    scope: Who,
+    asked: &HeaderMap,
+    entered: &Entered<'_>,
+) -> Response {
+    let present = match changing::present_options(state).await {
+        Ok(present) => present.in_process_of(&state.started.options),
+        Err(refused) => return explained(refused).await,
+    };
+    let is_kept_elsewhere = state.started.marathon.app.is_some();
+    let may_change = scope >= Who::Writers && !is_kept_elsewhere;
+    let target_id = state.published().target_id.clone();
+    let before = changing::options_before(state, &target_id).await;
+    let can_go_back = may_change && before.is_ok_and(|options| options.is_some());
+    let content = html! {
+        h1 { "Options" }
+        @if is_kept_elsewhere {
+            p.panel {
+                "DC/OS keeps the options of this service. Change them with "
+                code { "dcos etcd update start --options=FILE" } ". To go back to the previous ones, \
+                type " code { "dcos etcd update cancel" } "."
+            }
+        } @else if !may_change {
+            p.panel { "You can only read here. Sign in with a " code { "write:" } " token to change options." }
+        }
+        @if can_go_back {
+            form.action method="post" action="options" {
+                input type="hidden" name=(PREVIOUS) value=(SHOW);
+                button.plain { "Back to the previous options" }
+            }
+        }
+        (option_form::all(&present, entered, may_change))
+    };
+    framed(state, scope, asked, &content)
+}
+
+fn framed(state: &ApiState, scope: Who, asked: &HeaderMap, content: &Markup) -> Response {
+    let frame = Frame {
+        service: &state.published().target.service,
+        title: "Options",
+        scope,
+        seen_ms: None,
+    };
+    frame.around(asked, content)
+}
+
+/// First shows what a change means. The second form starts it.
+pub(super) async fn change(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Extension(scope): Extension<Who>,
+    asked: HeaderMap,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> Response {
+    let field = |wanted: &str| {
+        let found = fields.iter().find(|(name, _)| name == wanted);
+        found.map(|(_, text)| text.as_str())
+    };
+    let mut headers = HeaderMap::new();
+    if let Some(target) = field(TARGET).and_then(|it| HeaderValue::from_str(it).ok()) {
+        headers.insert(header::IF_MATCH, target);
+    }
+    let changes = match (field(CHANGES), changing::present_options(&state).await) {
+        (Some(changes), _) => changes.to_owned(),
+        (None, Ok(present)) => changed(&present, &fields).to_string(),
+        (None, Err(refused)) => return explained(refused).await,
+    };
+    let (wanted, dry_run, again) = match field(PREVIOUS) {
+        Some(step) => (Wanted::Previous, step == SHOW, (PREVIOUS, "change")),
+        None => {
+            let wanted = Wanted::Merged(changes.as_bytes());
+            (wanted, field(CHANGES).is_none(), (CHANGES, &*changes))
+        }
+    };
+    let sent = Sent {
+        wanted,
+        dry_run,
+        headers: &headers,
+    };
+    match changing::change(&state, &by, &sent).await {
+        Ok(change) if change.dry_run => {
+            framed(&state, scope, &asked, &preview(&change, again))
+        }
+        Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
+        Err(refused) if dry_run && field(PREVIOUS).is_none() => {
+            let entered = Entered {
+                fields: &fields,
+                mistakes: all_mistakes(&state, &by, &changes, refused).await,
+            };
+            let form = form(&state, scope, &asked, &entered).await;
+            (StatusCode::BAD_REQUEST, form).into_response()
+        }
+        Err(refused) => explained(refused).await,
+    }
+}
+
+/// A change is judged in stages, and the first one with a mistake ends it. So the rest is judged again
+/// without the wrong options, until nothing more is found.
+async fn all_mistakes(
+    state: &ApiState,
+    by: &Actor,
+    changes: &str,
+    mut refused: Refused,
+) -> Vec<ChangeReason> {
+    let mut rest: serde_json::Value = serde_json::from_str(changes).unwrap_or_default();
+    let mut mistakes: Vec<ChangeReason> = Vec::new();
+    loop {
+        let mut is_less = false;
+        let mut found = reasons(refused).await;
+        found.retain(|new| mistakes.iter().all(|known| known.option != new.option));
+        for option in found.iter().filter_map(|it| it.option.as_deref()) {
+            let (section, key) = option.split_once('.').unwrap_or_default();
+            let section = rest.get_mut(section).and_then(|it| it.as_object_mut());
+            is_less |= section.and_then(|it| it.remove(key)).is_some();
+        }
+        mistakes.extend(found);
+        if !is_less {
+            return mistakes;
+        }
+        let rest = rest.to_string();
+        let sent = Sent {
+            wanted: Wanted::Merged(rest.as_bytes()),
+            dry_run: true,
+            headers: &HeaderMap::new(),
+        };
+        match changing::change(state, by, &sent).await {
+            Ok(_) => return mistakes,
+            Err(again) => refused = again,
+        }
+    }
+}
+
+async fn reasons(refused: Refused) -> Vec<ChangeReason> {
+    let body = to_bytes(refused.into_response().into_body(), usize::MAX).await;
+    let body = body.unwrap_or_default();
+    if let Ok(ChangeRefused { reasons, .. }) = serde_json::from_slice(&body) {
+        return reasons;
+    }
+    let reason = match serde_json::from_slice(&body) {
+        Ok(Problem { message, .. }) => message,
+        Err(_) => String::from_utf8_lossy(&body).into_owned(),
+    };
+    let option = None;
+    vec![ChangeReason { option, reason }]
+}
+
+/// `again` is the field by which the second form repeats the request.
+fn preview(change: &TargetChange, again: (&str, &str)) -> Markup {
+    html! {
+        h1 { "Change options" }
+        @if change.changes.is_empty() { p { "Nothing changes." } }
+        @for option in &change.changes {
+            div.panel {
+                h2 { (option.option) }
+                p { code { (option.from) } " becomes " code { (option.to) } }
+                p { "Meaning: " (option.meaning) "." }
+            }
+        }
+        @if let Some(restarts) = change.restarts() { p { (restarts) "." } }
+        @for warning in &change.warnings { p.trouble { (warning) } }
+        @if !change.changes.is_empty() {
+            form.confirm method="post" action="options" {
+                input type="hidden" name=(again.0) value=(again.1);
+                input type="hidden" name=(TARGET) value=(change.previous_id);
+                button { "Change these options" }
+                a.button.plain href="options" { "Back" }
+            }
+        }
+    }
+}
+
+async fn explained(refused: Refused) -> Response {
+    let (status, words) = refused.in_text().await;
+    super::refused(&words, status.into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changed_fields_are_sent() {
+        let present = Options::default();
+        let fields = changeable().map(|row| {
+            let text = written(&(row.value)(&present));
+            (row.name.to_owned(), text)
+        });
+        let mut fields: Vec<(String, String)> = fields.collect();
+        assert_eq!(changed(&present, &fields), json!({}));
+        for (name, text) in [
+            ("etcd.heartbeat_interval", "120"),
+            ("etcd.tls_enabled", "true"),
+            ("node.cpus", "0.5"),
+            ("node.mem", "much"),
+        ] {
+            let field = fields.iter_mut().find(|field| field.0 == name);
+            field.unwrap().1 = text.to_owned();
+        }
+        let expected = json!({
+            "etcd": {"heartbeat_interval": 120, "tls_enabled": true},
+            "node": {"cpus": 0.5, "mem": "much"},
+        });
+        assert_eq!(changed(&present, &fields), expected);
+    }
+}

@@ -1,0 +1,99 @@
+//! Plans with their phases and steps.
+
+use etcd_api::routes::Who;
+use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
+use maud::{Markup, html};
+
+use super::actions::button;
+use super::quantities::with_code;
+use crate::state::published::Published;
+
+/// Those that have something to do, and below them the others in short.
+pub(super) fn all(published: &Published, scope: Who) -> Markup {
+    let (active, others): (Vec<_>, Vec<_>) =
+        published.plans.iter().partition(|plan| plan.is_active());
+    html! {
+        @for plan in &active { (one(plan, scope)) }
+        @if active.is_empty() {
+            p.faint { "No plan has anything to do." }
+        }
+        @if !others.is_empty() {
+            details {
+                summary { "Other plans" }
+                ul.steps {
+                    @for plan in &others {
+                        li { (mark(plan.status)) " " (plan.name) " " (reason(plan)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn reason(plan: &PlanView) -> Markup {
+    html! {
+        @if let Some(reason) = &plan.waiting { span.faint { (with_code(&reason.to_string())) } }
+    }
+}
+
+fn one(plan: &PlanView, scope: Who) -> Markup {
+    let steps = || plan.phases.iter().flat_map(|phase| &phase.steps);
+    let done = steps()
+        .filter(|step| step.status == Status::Complete)
+        .count();
+    let all = steps().count();
+    let label = format!("Plan {}", plan.name);
+    html! {
+        section.plan aria-label=(label) {
+            h3 { (plan.name) " " span.faint { (done) " of " (all) " steps complete" } }
+            progress max=(all) value=(done) aria-label=(label) {}
+            (reason(plan))
+            @for error in &plan.errors { p.trouble { (error) } }
+            @for phase in &plan.phases { (phase_of(phase)) }
+            @match waits_for_operator(plan) {
+                true => (button(scope, "continue", plan.name, "Continue")),
+                false => (button(scope, "interrupt", plan.name, "Pause")),
+            }
+        }
+    }
+}
+
+/// Whether the plan, or one of its phases, goes on only if an operator says so.
+fn waits_for_operator(plan: &PlanView) -> bool {
+    let phases = plan
+        .phases
+        .iter()
+        .filter_map(|phase| phase.waiting.as_ref());
+    plan.waiting.iter().chain(phases).next().is_some()
+}
+
+fn phase_of(phase: &PhaseView) -> Markup {
+    html! {
+        div.phase {
+            @if phase.steps.len() > 1 { h4 { (phase.name) } }
+            @if let Some(reason) = &phase.waiting { p { (with_code(&reason.to_string())) } }
+            ol.steps { @for step in &phase.steps { (step_of(step)) } }
+        }
+    }
+}
+
+fn step_of(step: &StepView) -> Markup {
+    html! {
+        li {
+            (mark(step.status)) " " (step.pod)
+            @if let Some(reason) = &step.waiting { ": " (with_code(&reason.to_string())) }
+        }
+    }
+}
+
+/// The status as a word that also tells it without colours.
+fn mark(status: Status) -> Markup {
+    let tone = match status {
+        Status::Complete => "good",
+        Status::Error | Status::Delayed => "bad",
+        Status::Pending => "idle",
+        _ => "busy",
+    };
+    let word = status.as_str().to_ascii_lowercase().replace('_', " ");
+    html! { span class={ "mark " (tone) } { (word) } }
+}

@@ -1,0 +1,148 @@
+//! One pod: what it waits for, what happened to it, and what it has.
+
+use axum::extract::{Extension, Query, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use etcd_api::ServiceStatus;
+use etcd_api::routes::Who;
+use etcd_api::status::PodStatus;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::actions::button;
+use super::document::Frame;
+use super::quantities::{bytes, moment, with_code};
+use super::{events, log, members};
+use crate::api::{ApiState, logs, status};
+use crate::state::published::Published;
+
+/// Lines with events. Few enough that the facts and the log are near.
+const NEWEST: usize = 12;
+
+#[derive(Deserialize)]
+pub(super) struct Wanted {
+    name: String,
+}
+
+pub(super) async fn show(
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Who>,
+    Query(Wanted { name }): Query<Wanted>,
+    asked: HeaderMap,
+) -> Response {
+    // First, since all else has to be of now.
+    let lines = logs::newest(&state, &name).await;
+    let published = state.published();
+    let status = status::whole(&state);
+    let Some(pod) = status.pods.iter().find(|pod| pod.name == name) else {
+        return no_such_pod(&name);
+    };
+    let events = events::newest(&state.events);
+    let of_pod = events::Wanted::of_pod(&name);
+    let content = html! {
+        h1 { (pod.name) }
+        p { (members::role(pod)) " " (members::health(pod)) }
+        @if let Some(waiting) = &pod.waiting { p.why { (with_code(&waiting.text)) } }
+        (actions(&published, pod, scope))
+        section aria-labelledby="events" {
+            h2 #events { "Events" }
+            (events::list(&events, &of_pod, NEWEST, status.at_ms))
+        }
+        section aria-labelledby="facts" {
+            h2 #facts { "Facts" }
+            (facts(&published, &status, pod))
+        }
+        section aria-labelledby="log" {
+            h2 #log { "Last lines of etcd" }
+            (log::last_lines(&lines))
+        }
+    };
+    let frame = Frame {
+        service: &status.service,
+        title: &format!("{}: {}", status.service, pod.name),
+        scope,
+        seen_ms: Some(status.at_ms),
+    };
+    frame.around(&asked, &content)
+}
+
+/// What can be done with a pod. One that leaves is left alone.
+fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
+    let mut pods = published.record.seats.iter();
+    let recorded = pods.find(|(index, _)| index.to_string() == pod.name);
+    let Some((index, recorded)) = recorded.filter(|(index, _)| !index.is_leaving())
+    else {
+        return html! {};
+    };
+    let is_replaced =
+        recorded.is_to_be_replaced() || published.record.seats.has(index.leaving());
+    let does = |action, label| button(scope, action, &pod.name, label);
+    html! {
+        div.actions {
+            (does("restart", "Restart"))
+            @match is_replaced {
+                true => (does("keep", "Keep the old member")),
+                false => { (does("replace", "Replace")) (does("reset", "Reset")) }
+            }
+            @match recorded.wish.paused.is_some() {
+                true => (does("resume", "Resume")),
+                false => (does("pause", "Pause")),
+            }
+            (does("defragment", "Defragment"))
+        }
+    }
+}
+
+/// A pod that has left, or never was there.
+fn no_such_pod(name: &str) -> Response {
+    let answer = StatusCode::NOT_FOUND.into_response();
+    super::refused(&format!("Pod {name} not found"), answer)
+}
+
+fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Markup {
+    let row = |name: &str, value: Option<Markup>| {
+        html! {
+            @if let Some(value) = value { dt { (name) } dd { (value) } }
+        }
+    };
+    let text = |value: &Option<String>| value.as_ref().map(|it| html! { (it) });
+    let code = |value: &Option<String>| value.as_ref().map(|it| html! { code { (it) } });
+    let size = pod.db_size_bytes;
+    let needs = published.record.seats.iter();
+    let needs = needs.filter(|(index, _)| index.to_string() == pod.name);
+    let needs = needs.filter_map(|(_, pod)| Some(pod.placement.as_ref()?.needs));
+    let days = members::certificate_days(published, pod);
+    let failures = &pod.failures;
+    html! {
+        dl.facts {
+            (row("Agent", text(&pod.host)))
+            (row("Client URL", code(&pod.client_url)))
+            (row("Member", code(&pod.member_id)))
+            (row("etcd", text(&pod.etcd_version)))
+            (row("Database", size.map(|it| members::database(it, pod.db_quota_bytes))))
+            (row("Free on its disk", pod.disk_free_bytes.map(|it| html! { (bytes(it)) })))
+            (row("Log", members::lag(status, pod).map(|it| html! { (it) })))
+            (row("Certificate", days.map(|it| html! { (it) " days left" })))
+            @for needs in needs {
+                dt { "Resources" }
+                dd {
+                    (needs.cpus.0 as f64 / 1000.0) " cpus, " (needs.mem.0) " MB of memory, "
+                    (needs.volume.0) " MB of disk"
+                }
+            }
+            (row("Task", code(&pod.task_id)))
+            (row("State in Mesos", text(&pod.task_state)))
+            (row("Executor", text(&pod.executor)))
+            (row("No answer", text(&pod.probe_error)))
+            (row("Down since", pod.down_since_ms.map(|it| moment(it, status.at_ms))))
+            (row("Replaced from", pod.replaced_from_ms.map(|it| moment(it, status.at_ms))))
+            @if failures.in_a_row > 0 {
+                dt { "Failed launches" }
+                dd {
+                    (failures.in_a_row) " in a row"
+                    @if let Some(last) = &failures.last { ": " (last) }
+                }
+            }
+        }
+    }
+}

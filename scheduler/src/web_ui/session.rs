@@ -1,0 +1,127 @@
+//! Signing in: a cookie carries the token to the page, and to nothing else.
+//!
+//! The cookie names no path. So browsers bind it to the directory of the page, whatever a proxy
+//! puts before that. It holds the token itself: it works as long as the token does, also after the
+//! scheduler was restarted.
+
+use axum::extract::{Form, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use etcd_api::routes::Who;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::api::ApiState;
+use crate::api::refusal::Refusal;
+
+/// For a long shift, in seconds.
+const VALID_FOR: u32 = 12 * 3600;
+
+/// Other schedulers on the same host have other ports, which browsers do not tell apart.
+fn cookie(headers: &HeaderMap) -> String {
+    let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
+    let port = host.and_then(|host| host.rsplit_once(':'));
+    let port = port.filter(|(_, port)| port.bytes().all(|it| it.is_ascii_digit()));
+    format!("etcd-token{}", port.map_or("", |(_, port)| port))
+}
+
+/// The token of whoever has signed in.
+pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
+    let wanted = cookie(headers);
+    let cookies = headers.get_all(header::COOKIE).iter();
+    let cookies = cookies.filter_map(|it| it.to_str().ok());
+    let mut pairs = cookies
+        .flat_map(|it| it.split(';'))
+        .filter_map(|it| it.trim().split_once('='));
+    let (_, value) = pairs.find(|(name, _)| *name == wanted)?;
+    String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(value).ok()?).ok()
+}
+
+/// Browsers say in it where a request comes from, over HTTPS and to this machine.
+const SITE: &str = "sec-fetch-site";
+
+/// Whether the browser says that a page of another site sends the request.
+pub(crate) fn is_foreign(headers: &HeaderMap) -> bool {
+    headers.get(SITE).is_some_and(|site| site == "cross-site")
+}
+
+/// Whether the browser says that a document of this scheduler sends the request. If it does not name
+/// the site, it names the origin of all that change something.
+pub(crate) fn is_own(headers: &HeaderMap) -> bool {
+    if let Some(site) = headers.get(SITE) {
+        return site == "same-origin";
+    }
+    let text = |name| {
+        headers
+            .get(name)
+            .and_then(|it: &HeaderValue| it.to_str().ok())
+    };
+    let origin = text(header::ORIGIN).and_then(|origin| origin.split_once("://"));
+    origin.is_some_and(|(_, host)| Some(host) == text(header::HOST))
+}
+
+#[derive(Deserialize)]
+pub(super) struct SignIn {
+    token: String,
+}
+
+pub(super) async fn sign_in(
+    State(state): State<ApiState>,
+    headers: HeaderMap,
+    Form(SignIn { token }): Form<SignIn>,
+) -> Response {
+    let token = token.trim();
+    let judged = state.access.judge(Who::Readers, "", Some(token)).await;
+    match judged {
+        Ok(_) => {
+            let value = BASE64_URL_SAFE_NO_PAD.encode(token);
+            back_with(&headers, &value, VALID_FOR)
+        }
+        Err(refusal) => {
+            let answer = StatusCode::UNAUTHORIZED.into_response();
+            super::refused(&refusal.to_string(), answer)
+        }
+    }
+}
+
+pub(super) async fn sign_out(headers: HeaderMap) -> Response {
+    back_with(&headers, "", 0)
+}
+
+/// Leads to the overview, and sets the cookie.
+fn back_with(headers: &HeaderMap, value: &str, seconds: u32) -> Response {
+    let origin = headers.get(header::ORIGIN);
+    let is_secure = origin.is_some_and(|it| it.as_bytes().starts_with(b"https:"));
+    let cookie = format!(
+        "{}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{}",
+        cookie(headers),
+        if is_secure { "; Secure" } else { "" }
+    );
+    let headers = [
+        (header::LOCATION, "./".to_owned()),
+        (header::SET_COOKIE, cookie),
+    ];
+    (StatusCode::SEE_OTHER, headers).into_response()
+}
+
+/// Where the token is given.
+pub(super) fn form(words: &str) -> Markup {
+    html! {
+        h1 { "Sign in to etcd" }
+        @if words != Refusal::NoToken.to_string() {
+            p.trouble role="alert" { (words) }
+        }
+        form #sign-in method="post" action="sign-in" {
+            label for="token" { "Token" }
+            input #token name="token" type="password" autocomplete="current-password"
+                required autofocus aria-describedby="which";
+            p #which.faint {
+                "One of the scheduler's token file. On DC/OS, open this page from there, or use \
+                 the output of " code { "dcos config show core.dcos_acs_token" } "."
+            }
+            button { "Sign in" }
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Which prefixes fill the database. The reader keeps no value for this, so none can be shown.
+
+use axum::extract::{Extension, Query, State};
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::Response;
+use etcd_api::keys::{PrefixUsage, Usage, size};
+use etcd_api::routes::Who;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::document::Frame;
+use super::quantities::moment;
+use crate::api::ApiState;
+use crate::state::clock;
+
+#[derive(Deserialize)]
+pub(super) struct Below {
+    #[serde(default)]
+    prefix: String,
+}
+
+/// Each measurement reads all data of a member, so the document follows only until it has one.
+pub(super) async fn show(
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Who>,
+    Query(Below { prefix }): Query<Below>,
+    asked: HeaderMap,
+) -> Response {
+    let measured = state.backups.recent_usage(&prefix).await;
+    let content = html! {
+        h1 { "What fills the database" }
+        form.confirm action="usage" {
+            input name="prefix" value=(prefix) placeholder="/" aria-label="Prefix";
+            button.plain { "Show this prefix" }
+            @if !prefix.is_empty() { a href="usage" { "All keys" } }
+        }
+        @match &measured {
+            Err(doing) => p.panel role="status" { "The scheduler is measuring: " (doing) },
+            Ok(measured) => {
+                @match &measured.usage {
+                    Ok(usage) => (prefixes(usage)),
+                    Err(why) => p.trouble { (why) },
+                }
+                p.faint {
+                    "Measured at " (moment(measured.at_ms, clock::now().0))
+                    ". After a minute, a reload measures again."
+                }
+            }
+        }
+    };
+    let frame = Frame {
+        service: &state.published().target.service,
+        title: "Usage",
+        scope,
+        seen_ms: None,
+    };
+    let mut answer = frame.around(&asked, &content);
+    if measured.is_err() {
+        let seconds = HeaderValue::from_static("2");
+        answer.headers_mut().insert(header::REFRESH, seconds);
+    }
+    answer
+}
+
+fn prefixes(usage: &Usage) -> Markup {
+    html! {
+        div.panel {
+            h2 { (amounts(&usage.total)) }
+            p.faint {
+                "The file has " (size(usage.file_bytes)) " at revision " (usage.revision) ". "
+                (size(usage.free_bytes)) " of it are free."
+            }
+        }
+        @if !usage.prefixes.is_empty() {
+            ol.panel.steps {
+                @for it in &usage.prefixes {
+                    @let name = html! { code { (it.prefix) } };
+                    @if it.prefix.ends_with('/') && it.prefix != usage.total.prefix {
+                        (row(&html! { a href=(link(&it.prefix)) { (name) } }, it))
+                    } @else {
+                        (row(&name, it))
+                    }
+                }
+                @if let Some(others) = &usage.others { (row(&html! { "All others" }, others)) }
+            }
+        }
+    }
+}
+
+fn row(name: &Markup, it: &PrefixUsage) -> Markup {
+    let percent = format!("{:.1}", it.share * 100.0);
+    html! {
+        li {
+            (name) " " strong { (percent) " %" } " " span.faint { (amounts(it)) }
+            svg.bar viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" {
+                rect.all width="100" height="4" {}
+                rect.part width=(percent) height="4" {}
+            }
+        }
+    }
+}
+
+fn amounts(it: &PrefixUsage) -> String {
+    let (now, old) = (size(it.bytes), size(it.old_bytes));
+    let keys = if it.keys == 1 { "key" } else { "keys" };
+    format!("{} {keys}, {now} now, {old} of old revisions", it.keys)
+}
+
+fn link(prefix: &str) -> String {
+    let encoded = prefix.bytes().map(|byte| match byte {
+        b'/' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    });
+    format!("usage?prefix={}", encoded.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_text_and_lead_deeper() {
+        let prefix = PrefixUsage {
+            prefix: "/<b>&a/".into(),
+            share: 0.25,
+            ..PrefixUsage::default()
+        };
+        let usage = Usage {
+            prefixes: vec![prefix],
+            ..Usage::default()
+        };
+        let text = prefixes(&usage).into_string();
+        let link = r#"href="usage?prefix=/%3Cb%3E%26a/"><code>/&lt;b&gt;&amp;a/</code>"#;
+        assert!(
+            text.contains(link) && text.contains(r#"width="25.0""#),
+            "{text}"
+        );
+    }
+}
