@@ -1,7 +1,7 @@
 //! Holds `docs/options.md` equal to the option table.
 //!
 //! The text above the mark is written by hand; everything below is made here.
-//! `UPDATE_DOCS=1 cargo test -p etcd-config` writes it anew.
+//! `UPDATE_EXPECT=1 make test` writes it anew.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::path::Path;
 use etcd_config::load::OF_ETCD;
 use etcd_config::{OptionRow, Options, Value, option_table, section_title};
 
-const END_OF_MARK: &str = "run `UPDATE_DOCS=1 cargo test -p etcd-config`. -->\n";
+const END_OF_MARK: &str = "run `UPDATE_EXPECT=1 make test`. -->\n";
 
 /// The documentation of a field as Markdown: its lines without the space that
 /// stands before each in the source.
@@ -70,17 +70,9 @@ fn generated() -> String {
 fn the_options_page_says_what_the_table_says() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/options.md");
     let page = std::fs::read_to_string(&path).expect("docs/options.md");
-    let (by_hand, below) = page.split_once(END_OF_MARK).expect("the mark in the page");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        let page = format!("{by_hand}{END_OF_MARK}{}", generated());
-        std::fs::write(&path, page).expect("docs/options.md written");
-    } else {
-        assert!(
-            below == generated(),
-            "docs/options.md is not what the option table says; run \
-             `UPDATE_DOCS=1 cargo test -p etcd-config` and commit the page"
-        );
-    }
+    let (by_hand, _) = page.split_once(END_OF_MARK).expect("the mark in the page");
+    let page = format!("{by_hand}{END_OF_MARK}{}", generated());
+    expect_test::expect_file![path].assert_eq(&page);
 }
 
 #[test]

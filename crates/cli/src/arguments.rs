@@ -197,17 +197,8 @@ pub(crate) fn since(text: &str) -> Result<Since, String> {
     if let Ok(sequence) = text.parse() {
         return Ok(Since::Sequence(sequence));
     }
-    let (number, unit) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        "d" => 86_400,
-        _ => 0,
-    };
-    let number: Option<u64> = number.parse().ok().filter(|_| seconds > 0);
-    let time = number.and_then(|number| number.checked_mul(seconds));
-    time.map(Since::Seconds).ok_or_else(|| {
+    let time = humantime::parse_duration(text);
+    time.map(|it| Since::Seconds(it.as_secs())).map_err(|_| {
         "must be a sequence number, or a time such as 5m, 2h or 1d".to_owned()
     })
 }

@@ -6,6 +6,7 @@ use axum::response::Response;
 use etcd_api::keys::{PrefixUsage, Usage, size};
 use etcd_api::routes::Who;
 use maud::{Markup, html};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use super::document::Frame;
@@ -107,11 +108,8 @@ fn amounts(it: &PrefixUsage) -> String {
 }
 
 fn link(prefix: &str) -> String {
-    let encoded = prefix.bytes().map(|byte| match byte {
-        b'/' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    });
-    format!("usage?prefix={}", encoded.collect::<String>())
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
+    format!("usage?prefix={}", utf8_percent_encode(prefix, ESCAPED))
 }
 
 #[cfg(test)]

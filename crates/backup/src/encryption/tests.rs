@@ -5,10 +5,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::*;
 
+const TAG_BYTES: usize = 16;
+
 /// As `age-keygen` prints it.
 pub(crate) const KEY: &str =
     "AGE-SECRET-KEY-1JGDHT7UJTS2FCH5FZUDPS43G4PNN8TMDFX9SK6Z42R2CNVQK8ZRS28NPC0";
-pub(super) const OTHER_KEY: &str =
+const OTHER_KEY: &str =
     "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
 
 /// What release 0.1.0 has stored, with a part that means nothing.
@@ -22,18 +24,14 @@ mIJ7uZcVuhZCyV4ggPy2WQ
 ";
 const DATA: &str = "RLRAkwuPvInk0RqfwwsNe0j0eZgVDMXfMy3Djh+AFDdr/G0ZSu4e8tRb7BucrjfIgfyw3jCMsmB2yovwQR2KD5VX";
 
-pub(super) fn read_key(text: &str) -> Result<Key, String> {
+fn read_key(text: &str) -> Result<Key, String> {
     let settings = [(SETTING.to_owned(), text.to_owned())];
     let key = key(&settings).map_err(|why| why.to_string());
     key.map(Option::unwrap)
 }
 
 /// Decrypts a file that comes in pieces of so many bytes.
-pub(super) async fn decrypt(
-    file: &[u8],
-    pieces: usize,
-    key: &str,
-) -> Result<Vec<u8>, String> {
+async fn decrypt(file: &[u8], pieces: usize, key: &str) -> Result<Vec<u8>, String> {
     let pieces: Vec<_> = file.chunks(pieces).map(Bytes::copy_from_slice).collect();
     let archive = stream::iter(pieces).map(Ok).boxed();
     let data = decrypted(archive, &read_key(key).unwrap()).await;
@@ -64,6 +62,19 @@ async fn a_backup_of_the_first_release_is_read() {
     let file = [changed.as_bytes(), &BASE64.decode(DATA).unwrap()].concat();
     let refused = decrypt(&file, 7, KEY).await.unwrap_err();
     assert!(refused.contains("is damaged"), "{refused}");
+}
+
+#[tokio::test]
+async fn an_archive_of_release_1_0_0_is_read() {
+    let header = "\
+age-encryption.org/v1
+-> X25519 Xf7dO2vUf2+ijuFdlp1bsOpTd01Ii9r53xxuASSz7yI
+nBTQlVKtxeAoJb5T2kAyKH5zV6YGWrPy0qjoSp9plu8
+--- OCL4nlwzvsrTt+YF/SdRawK8E18h7s753zOUtBocF1Y
+";
+    let data = "AgICAgICAgICAgICAgICAsCaIf+hbjmK5GaMtBM9aWryINt6DXAWOz/M";
+    let file = [header.as_bytes(), &BASE64.decode(data).unwrap()].concat();
+    assert_eq!(decrypt(&file, 7, KEY).await.unwrap(), b"a snapshot");
 }
 
 /// Around the ends of pieces, where mistakes would be.

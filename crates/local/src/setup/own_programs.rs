@@ -39,7 +39,10 @@ pub(crate) fn ensure(
     let built = target.join(BUILT);
     let build = || {
         progress("building scheduler, executor and command line (about 4 minutes, once)");
-        run(source, Command::new(source.join("crates/local/install-protoc")))?;
+        run(
+            source,
+            Command::new(source.join("crates/local/install-protoc")),
+        )?;
         let mut cargo = Command::new("cargo");
         cargo
             .args(["build", "--locked", "--workspace", "--target-dir"])

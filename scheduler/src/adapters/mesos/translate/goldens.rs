@@ -20,9 +20,6 @@ use super::tasks;
 use crate::adapters::artifacts::{Fetch, FetchUri};
 use crate::samples;
 
-/// Set in order to write the texts anew instead of comparing with them.
-const WRITE: &str = "ETCD_WRITE_GOLDENS";
-
 /// The message without what is absent, two blanks for each level.
 fn render(message: &impl Debug) -> String {
     let mut text = String::new();
@@ -62,14 +59,7 @@ fn check(name: &str, message: &impl Debug) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
         .join(name);
-    if std::env::var_os(WRITE).is_some() {
-        std::fs::write(&path, &found).unwrap();
-    }
-    let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(
-        found, expected,
-        "{name} differs; if the new text is right, run the test with {WRITE}=1"
-    );
+    expect_test::expect_file![path].assert_eq(&found);
 }
 
 fn virtual_network(name: &str, maps_ports: bool, labels: &[(&str, &str)]) -> Network {
