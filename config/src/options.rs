@@ -134,7 +134,7 @@ section! {
         /// `FATAL` is the same as `ERROR`, and `ALL` is the same as `TRACE`.
         log_level: LogLevel = LogLevel::Info, Kind::Word(LogLevel::WORDS), PROCESS;
 
-        /// How the cluster is formed. With `parallel`, the first members form it
+        /// How the cluster is bootstrapped. With `parallel`, the first members form it
         /// together. With `serial`, one member forms it, and the others join one by one.
         /// With `serial-canary` and `parallel-canary`, an operator approves the first
         /// member and then the others. To approve, run `plan resume deploy`.
@@ -152,7 +152,7 @@ section! {
         update_timeout: Seconds = Seconds(600),
             Kind::Whole { unit: "seconds", min: 30, max: 86_400 }, FREE;
 
-        /// Whether a member gets its old options and programs back if it does not become
+        /// Whether a member gets its old options and binaries back if it does not become
         /// healthy after an update.
         update_rollback: bool = true, Kind::Switch, FREE;
 
@@ -161,7 +161,7 @@ section! {
         /// shows what is missing.
         move_on_resize: bool = false, Kind::Switch, FREE;
 
-        /// Whether a new cluster is founded although agents have reservations of an earlier
+        /// Whether a new cluster is bootstrapped although agents have reservations of an earlier
         /// service of this name. Set it only if the earlier service and its data are not
         /// needed any more. Volumes of that service are deleted if `status` has named them
         /// before. To see and delete the others, run `dcos-etcd debug reservations --release`.
@@ -177,9 +177,9 @@ section! {
         replace_after: Seconds = Seconds(0),
             Kind::Whole { unit: "seconds", min: 0, max: 31_536_000 }, FREE;
 
-        /// After how many seconds without a quorum the cluster begins anew with the newest
+        /// After how many seconds without a quorum the cluster is re-bootstrapped from the newest
         /// data that is left: 0 for never, or at least 600. This happens only if the data of
-        /// most members is gone for good. Writes that only the lost members had are lost.
+        /// most members is permanently gone. Writes that only the lost members had are lost.
         reseed_after: Seconds = Seconds(0),
             Kind::Whole { unit: "seconds", min: 0, max: 31_536_000 }, FREE;
     }
@@ -202,7 +202,7 @@ section! {
 
         /// Memory of each member in MB (2^20 bytes), without the executor's memory.
         ///
-        /// Most of it holds the newest entries of the log. If the agent enforces the limit, etcd keeps
+        /// Most of it holds the newest raft log entries. If the agent enforces the limit, etcd keeps
         /// as many as fit, and starts again when clients begin to write larger values. Each key needs
         /// about 0.5 KB for the index. The database need not fit. If it does not, a start of the member
         /// takes from half a minute to two minutes for each gigabyte.
@@ -213,14 +213,14 @@ section! {
         mem: Megabytes = Megabytes(1_024), megabytes(128), RESIZE;
 
         /// Size of each member's volume in MB (2^20 bytes). It must be at least
-        /// `etcd.quota` and 400 MB for the log.
+        /// `etcd.quota` and 400 MB for the WAL.
         ///
         /// An empty member already uses 123 MB. Defragmentation writes a second copy of
-        /// the database, and so does a member that catches up. Under heavy load, the log
+        /// the database, and so does a member that catches up. Under heavy load, the WAL
         /// can grow to 1.3 GB.
         ///
         /// The default holds a full database of 2048 MB, its second copy, and 1 GB of
-        /// log. The original package's default was 100 MB, which is less than an empty
+        /// WAL. The original package's default was 100 MB, which is less than an empty
         /// member uses.
         disk: Megabytes = Megabytes(5_120), megabytes(512), RESIZE;
 
@@ -230,8 +230,8 @@ section! {
         disk_type: DiskType = DiskType::Root, Kind::Word(DiskType::WORDS), REPLACE;
 
         /// The allowed profiles of a `MOUNT` disk, as the administrator named them. Empty
-        /// for disks without a profile. Give a list, or one text with commas. DC/OS accepts
-        /// only the text: `fast,large`.
+        /// for disks without a profile. Give a list, or a comma-separated string. DC/OS accepts
+        /// only the string: `fast,large`.
         disk_profiles: Vec<String> = Vec::new(), Kind::List(text::PROFILE), REPLACE;
     }
 }
@@ -239,34 +239,34 @@ section! {
 section! {
     /// How etcd itself runs.
     pub struct EtcdOptions in etcd {
-        /// The port for clients, on every member and on the VIP.
+        /// The client port, on every member and on the VIP.
         client_port: Port = Port(2379), PORT, RESIZE;
 
-        /// The port for traffic between members.
+        /// The peer port, for traffic between members.
         peer_port: Port = Port(2380), PORT, REPLACE;
 
-        /// Whether clients and members use TLS. The scheduler has certificate authorities of
+        /// Whether clients and members use TLS. The scheduler has CAs of
         /// its own and renews all certificates. `tls authority` gives the certificates that
         /// clients need. A running cluster switches while clients write: see `plan status
         /// switch-tls`.
         tls_enabled: bool = false, Kind::Switch, RESTART;
 
-        /// Whether each member signs its own certificate, if `etcd.tls_ca` is `auto` and there
+        /// Whether each member uses a self-signed certificate, if `etcd.tls_ca` is `auto` and there
         /// is no service account. Then nobody can check who answers, and everyone who reaches
         /// the ports can read, write, and speak as a member. It can change only while TLS is
         /// off.
         use_auto_tls: bool = false, Kind::Switch, SIGNER;
 
-        /// Who signs certificates: `managed` for the scheduler, `dcos` for the authority of DC/OS
+        /// Who signs certificates: `managed` for the scheduler, `dcos` for the CA of DC/OS
         /// Enterprise. `auto` is `dcos` if there is a service account, or else `managed`, unless
         /// `etcd.use_auto_tls` is on. It can change only while TLS is off.
         tls_ca: TlsCa = TlsCa::Auto, Kind::Word(TlsCa::WORDS), SIGNER;
 
-        /// Whether clients need a certificate. `tls issue` makes one. It needs
+        /// Whether client certificates are required (mTLS). `tls issue` makes one. It needs
         /// `etcd.tls_enabled`.
         client_cert_auth: bool = false, Kind::Switch, RESTART;
 
-        /// Whether etcd's own users and roles are on. The name in a client's certificate is that
+        /// Whether etcd authentication (users and roles) is enabled. The name in a client's certificate is that
         /// of its user, and `root` may do everything. Create users and roles with `etcdctl`. It
         /// needs `etcd.client_cert_auth`.
         auth_enabled: bool = false, Kind::Switch, FREE;
@@ -276,7 +276,7 @@ section! {
         /// `etcd.auth_enabled` is switched on. Without it, `root` needs a certificate.
         root_password: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), FREE;
 
-        /// The URL of the key that encrypts the certificate authorities in the state store: at
+        /// The URL of the key that encrypts the CAs in the state store: at
         /// least 32 random characters. Anyone who can read the options sees the URL. It is for
         /// clusters without a secret store. See also `scheduler.ca_key_file`.
         tls_ca_key_uri: Option<String> = None, Kind::OptionalText(text::URL), PROCESS;
@@ -285,7 +285,7 @@ section! {
         /// key itself here.
         tls_ca_key_secret: String = String::new(), Kind::Text(text::ONE_LINE), PROCESS;
 
-        /// The path on the agents of your own certificate for the port for clients. It has to
+        /// The path on the agents of your own certificate for the client port. It has to
         /// name the address of its agent. Replace the file in time: etcd reads it for each
         /// connection. Needs `etcd.tls_key`, and `etcd.tls_ca_certificate` to check it.
         tls_certificate: Option<PathBuf> = None, Kind::OptionalText(text::PATH), RESTART;
@@ -293,9 +293,9 @@ section! {
         /// The path on the agents of the private key of `etcd.tls_certificate`.
         tls_key: Option<PathBuf> = None, Kind::OptionalText(text::PATH), RESTART;
 
-        /// The certificate of your own authority for the port for clients: a file for the
+        /// The certificate of your own CA for the client port: a file for the
         /// scheduler, a URL, or `secret:PATH` for the secret store of DC/OS Enterprise. Without
-        /// it, the scheduler makes an authority. The next exchange of the authorities reads it
+        /// it, the scheduler generates a CA. The next CA rotation reads it
         /// again. Needs `etcd.tls_ca_key`, or `etcd.tls_certificate`.
         tls_ca_certificate: Option<String> = None,
             Kind::OptionalText(text::SECRET_PLACE), PROCESS;
@@ -304,7 +304,7 @@ section! {
         /// encrypted copy.
         tls_ca_key: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), PROCESS;
 
-        /// The start of the cluster token. The scheduler adds a random part for each new
+        /// The prefix of the cluster token. The scheduler adds a random part for each new
         /// cluster. So members of two clusters never connect by mistake.
         initial_cluster_token: String = "dcos".to_owned(),
             Kind::Text(text::TOKEN_PREFIX), TOKEN;
@@ -319,7 +319,7 @@ section! {
         election_timeout: Millis = Millis(1_000),
             Kind::Whole { unit: "milliseconds", min: 50, max: 50_000 }, RESTART;
 
-        /// After how many writes etcd saves a snapshot of its state and shortens its log.
+        /// After how many writes etcd saves a snapshot of its state and truncates its raft log.
         /// etcd reads the newer entries into memory when it starts. So it saves a snapshot
         /// earlier if they might not fit (see `node.mem`).
         ///
@@ -376,7 +376,7 @@ section! {
 
         /// The etcd release archive, if agents do not fetch etcd from the scheduler. The
         /// URL must end in a name such as `etcd-v3.5.30-linux-amd64.tar.gz`. The archive
-        /// must contain a directory of that name without the ending. Needs `etcd.sha256`
+        /// must contain a directory of that name without the extension. Needs `etcd.sha256`
         /// and `etcd.version`.
         uri: Option<String> = None, Kind::OptionalText(text::URL), PROGRAM;
 
@@ -399,7 +399,7 @@ section! {
 section! {
     /// Backups, and what a new cluster is made from.
     pub struct BackupOptions in backup {
-        /// A new cluster begins with the data of this snapshot. It is a URL, or a path on the
+        /// A new cluster is bootstrapped from this snapshot. It is a URL, or a path on the
         /// agents. Once the cluster has formed, this option has no effect. An archive must
         /// contain `etcd_snapshot.db`. Everyone who can read the state of the Mesos master sees
         /// the URL.
@@ -407,11 +407,11 @@ section! {
 
         /// Where backups are stored: `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`,
         /// `az://CONTAINER/FOLDER` or `file:///DIRECTORY`. For WebDAV, SFTP and all others,
-        /// `rclone://REMOTE:FOLDER` uses the program `rclone` on the scheduler's host. Without
+        /// `rclone://REMOTE:FOLDER` uses the `rclone` binary on the scheduler's host. Without
         /// this option, backups are in `scheduler.state_dir`, and only the newest three are kept.
         store: Option<String> = None, Kind::OptionalText(text::BACKUP_STORE), PROCESS;
 
-        /// Whether each new backup is restored into an etcd of its own, to see whether that is
+        /// Whether each new backup is restored into a temporary etcd, to see whether that is
         /// possible. This takes as many resources of an agent as a member for some seconds. They
         /// are not reserved.
         verify: bool = true, Kind::Switch, PROCESS;
@@ -446,10 +446,10 @@ section! {
 section! {
     /// How the scheduler process runs.
     pub struct SchedulerOptions in scheduler {
-        /// The Mesos masters, each as `host:port`: a list, or one text with commas. One
+        /// The Mesos masters, each as `host:port`: a list, or a comma-separated string. One
         /// running master is enough, because it names the leader. Or where the masters are
         /// registered in ZooKeeper: `zk://host:port,host:port/mesos`. DC/OS accepts only a
-        /// text. On plain Mesos there is no default.
+        /// string. On plain Mesos there is no default.
         masters: Vec<String> = Vec::new(), Kind::List(text::MASTER), PROCESS;
 
         /// A file with the credential for Mesos masters that demand one, as Mesos' own agents
@@ -462,23 +462,23 @@ section! {
         dcos_url: Option<String> = None, Kind::OptionalText(text::URL), PROCESS;
 
         /// A certificate for the API, in PEM format, with all certificates between it and its
-        /// authority. The API then has TLS. A new file is read without a restart.
+        /// CA. The API then has TLS. A new file is read without a restart.
         tls_certificate: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
         /// The private key of `scheduler.tls_certificate`.
         tls_key: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
-        /// A file with certificate authorities, in PEM format. A client with a certificate of one
+        /// A file with CA certificates, in PEM format. A client with a certificate of one
         /// of them may do everything in the API, without a token. Needs
         /// `scheduler.tls_certificate`.
         client_ca: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
-        /// Where agents fetch programs if the API has TLS: without TLS, since the fetcher of
-        /// Mesos cannot check the certificate. Backups are encrypted on this way. Empty for any free
+        /// Where agents fetch binaries if the API has TLS: without TLS, since the fetcher of
+        /// Mesos cannot check the certificate. Backups are encrypted in transit. Empty for any free
         /// port beside the API.
         programs_listen: Option<String> = None, Kind::OptionalText(text::LISTEN), PROCESS;
 
-        /// A file with at least 32 random characters. They encrypt the certificate authorities
+        /// A file with at least 32 random characters. They encrypt the CAs
         /// in the state store. Empty for a file that the scheduler makes in
         /// `scheduler.state_dir`. Without this file no certificate can be renewed.
         ca_key_file: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
@@ -487,7 +487,7 @@ section! {
         /// connect can then delete all data.
         insecure_api: bool = false, Kind::Switch, PROCESS;
 
-        /// A file with the certificate authorities of the Mesos masters, in PEM format.
+        /// A file with the CA certificates of the Mesos masters, in PEM format.
         /// Masters from ZooKeeper are then connected with `https`. On DC/OS Enterprise it is
         /// `.ssl/ca-bundle.crt`.
         mesos_ca: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
@@ -521,18 +521,18 @@ section! {
         /// connect can use the API.
         token_file: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
-        /// The executor program that agents fetch from the scheduler. Empty for the file
-        /// `etcd-executor` next to the scheduler's own program.
+        /// The executor binary that agents fetch from the scheduler. Empty for the file
+        /// `etcd-executor` next to the scheduler's own binary.
         executor: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROGRAM;
 
-        /// The URL of the executor program, if agents do not fetch it from the scheduler.
+        /// The URL of the executor binary, if agents do not fetch it from the scheduler.
         /// Needs `scheduler.executor_sha256`.
         executor_uri: Option<String> = None, Kind::OptionalText(text::URL), PROGRAM;
 
-        /// The SHA-256 sum of the program at `scheduler.executor_uri`.
+        /// The SHA-256 sum of the binary at `scheduler.executor_uri`.
         executor_sha256: Option<String> = None, Kind::OptionalText(text::SHA256), PROGRAM;
 
-        /// The directory with the programs `etcd` and `etcdctl` that agents fetch from
+        /// The directory with the binaries `etcd` and `etcdctl` that agents fetch from
         /// the scheduler. If the directory has `etcdutl`, agents fetch that too. Set
         /// either this option or `etcd.uri`.
         etcd_dir: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROGRAM;
@@ -558,7 +558,7 @@ section! {
         /// Memory of each executor in MB, in addition to `node.mem`.
         executor_mem: Megabytes = Megabytes(32), megabytes(32), RESIZE;
 
-        /// Disk space of each executor for programs and logs in MB, in addition to
+        /// Disk space of each executor for binaries and logs in MB, in addition to
         /// `node.disk`.
         executor_disk: Megabytes = Megabytes(256), megabytes(128), RESIZE;
     }

@@ -19,7 +19,7 @@ pub enum NotText {
     #[error("it is a binary file, and not text")]
     Binary,
     /// For example Latin-1.
-    #[error("line {0} has a letter that is not UTF-8. Save the file as UTF-8")]
+    #[error("line {0} has a character that is not UTF-8. Save the file as UTF-8")]
     OtherLetters(usize),
     /// A certificate or key in another format.
     #[error(

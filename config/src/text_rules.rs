@@ -86,7 +86,7 @@ pub(crate) const TOKEN_PREFIX: TextRule = string(
 );
 
 pub(crate) const MASTER: TextRule = TextRule {
-    allowed: "host:port of a Mesos master, like 10.0.0.1:5050, or one place in ZooKeeper, \
+    allowed: "host:port of a Mesos master, like 10.0.0.1:5050, or one ZooKeeper URL, \
         like zk://10.0.0.1:2181,10.0.0.2:2181/mesos, without a user and password",
     type_name: "string",
     // A place in ZooKeeper comes in parts, too: its servers are separated by commas.

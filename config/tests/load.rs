@@ -207,7 +207,7 @@ fn single_values_are_refused_with_what_is_allowed() {
         r#"{"scheduler": {"masters": ["ftp://a:5050"]}}"#,
         &format!(
             "scheduler.masters = [\"ftp://a:5050\"] is refused {from}; allowed: a \
-             list, each item host:port of a Mesos master, like 10.0.0.1:5050, or one place in ZooKeeper, like zk://10.0.0.1:2181,10.0.0.2:2181/mesos, without a user and password"
+             list, each item host:port of a Mesos master, like 10.0.0.1:5050, or one ZooKeeper URL, like zk://10.0.0.1:2181,10.0.0.2:2181/mesos, without a user and password"
         ),
     );
     check(
@@ -320,7 +320,7 @@ fn options_are_checked_against_each_other() {
     check(
         r#"{"node": {"disk": 1000}}"#,
         "node.disk = 1000 is refused (options file options.json; etcd.quota: default); \
-         allowed: at least 2448 MB, 2048 MB for etcd.quota and 400 MB for the log. Or \
+         allowed: at least 2448 MB, 2048 MB for etcd.quota and 400 MB for the WAL. Or \
          reduce etcd.quota",
     );
     check(
@@ -388,14 +388,17 @@ fn all_errors_are_told_at_once() {
 fn broken_files_are_told_with_line_and_column() {
     check(
         "{\n  \"node\": {\n    \"count\": 3,\n  }\n}",
-        "options.json:4:3: not JSON: trailing comma",
+        "options.json:4:3: invalid JSON: trailing comma",
     );
     check(
         "{\n  // three is enough\n  \"node\": {}\n}",
-        "options.json:2:3: not JSON: JSON has no comments. Delete this one",
+        "options.json:2:3: invalid JSON: JSON has no comments. Delete this one",
     );
     check("", "cannot read the options file options.json: it is empty");
-    check("{} {}", "options.json:1:4: not JSON: trailing characters");
+    check(
+        "{} {}",
+        "options.json:1:4: invalid JSON: trailing characters",
+    );
     check(
         "[]",
         "the whole file is [] (options file options.json); expected an object of \
@@ -534,7 +537,7 @@ fn names_of_etcd_lead_to_the_option_and_its_value() {
         (
             "listen_metrics_urls",
             "http://0.0.0.0:2381",
-            "/metrics of the port for clients",
+            "/metrics of the client port",
         ),
         ("metrics", "extensive", "the basic metrics"),
         ("cert_file", "/server.crt", "set etcd.tls_certificate"),

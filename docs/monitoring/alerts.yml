@@ -36,8 +36,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Writes to the log of {{ $labels.pod }} take up to {{ $value | humanizeDuration }}."
-          description: Stop other work on that disk, or give members disks of their own with node.disk_type.
+          summary: "WAL fsyncs of {{ $labels.pod }} take up to {{ $value | humanizeDuration }}."
+          description: Stop other work on that disk, or give members dedicated disks with node.disk_type.
 
       # A service that never had a backup has the time 0.
       - alert: EtcdNoNewBackup
@@ -57,4 +57,4 @@ groups:
           severity: warning
         annotations:
           summary: 'Prometheus gets no metrics from {{ or $labels.instance "any member" }}.'
-          description: The process is down, or the token or the certificate of Prometheus has ended.
+          description: The process is down, or the token or the certificate of Prometheus has expired.

@@ -76,7 +76,7 @@ pub fn check_age(reached: Option<LogPosition>, end: &LogEnd) -> Result<(), Refus
     Err(match &end.damage {
         Some(damage) => Refusal::DataDamaged {
             what: format!(
-                "{}: {}; the log can be read up to {ends_at}, the member had reached \
+                "{}: {}; the WAL can be read up to {ends_at}, the member had reached \
                  {reached}",
                 file_name(&damage.file),
                 damage.problem
@@ -103,7 +103,7 @@ pub fn is_unused(
     }
     if has_answered {
         return Err(Refusal::DataMissing {
-            what: "etcd has answered clients before, and its log is empty".to_owned(),
+            what: "etcd has answered clients before, and its WAL is empty".to_owned(),
         });
     }
     Ok(start == ClusterStart::New)
@@ -135,7 +135,7 @@ fn without_guard(identity: &Identity, history: &DataHistory, found: &DataDir) ->
         DataDir::Absent | DataDir::Empty | DataDir::NoWal if history.was_started => {
             missing("etcd was started here before, and the volume is empty")
         }
-        DataDir::NoWal => foreign("etcd's files without a log and without a guard file"),
+        DataDir::NoWal => foreign("etcd's files without a WAL and without a guard file"),
         // A member in the sandbox itself would be deleted with the sandbox.
         DataDir::Absent => Gate::Refuse(Refusal::VolumeUnusable {
             why: format!(
@@ -159,7 +159,7 @@ fn behind_own_guard(identity: &Identity, guard: &Guard, found: &DataDir) -> Gate
             ))
         }
         DataDir::Damaged(damage) => damaged(damage),
-        _ if guard.wal_seen => missing("etcd's log was there before, and is gone"),
+        _ if guard.wal_seen => missing("etcd's WAL was there before, and is gone"),
         // The guard file shows that this is the right volume. etcd ended before it wrote
         // a log.
         _ => Gate::StartFresh,

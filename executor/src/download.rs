@@ -17,7 +17,7 @@ const SILENT_AT_MOST: Duration = Duration::from_secs(60);
 const WRITTEN_AT_ONCE: usize = 1 << 20;
 
 const NO_AUTHORITIES: &str =
-    "the agent has no certificate authorities for HTTPS. Install ca-certificates there";
+    "the agent has no CA certificates for HTTPS. Install ca-certificates there";
 
 /// Writes what is at the URL into the file. A scheduler with a key in its URL encrypts what it sends.
 ///
@@ -139,7 +139,7 @@ mod tests {
                 assert_eq!(downloaded, Ok(()));
                 assert_eq!(std::fs::read(&file).unwrap(), DATA);
             } else {
-                assert!(downloaded.unwrap_err().contains("its end is missing"));
+                assert!(downloaded.unwrap_err().contains("is truncated"));
             }
         }
     }

@@ -27,13 +27,13 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Mode {
-    /// Becomes etcd, and ends together with the executor.
+    /// Becomes etcd, and exits together with the executor.
     #[command(hide = true)]
     RunEtcd {
         /// The process id of the executor.
         #[arg(long)]
         parent_pid: i32,
-        /// The program and its arguments.
+        /// The binary and its arguments.
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
     },

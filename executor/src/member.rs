@@ -207,7 +207,7 @@ impl<R: Reporter> Member<'_, R> {
                 }
                 let times = self.damaged_starts;
                 Err(Refusal::DataDamaged {
-                    what: format!("etcd ended {times} times in a row with: {words}"),
+                    what: format!("etcd exited {times} times in a row with: {words}"),
                 })
             }
             None => {

@@ -63,7 +63,7 @@ pub async fn run() -> anyhow::Result<()> {
     let (handle, mut events) = ExecutorSession::start(environment, authorities)?;
     let waited = tokio::time::timeout(TASK_WITHIN, first_task(&mut events)).await;
     let Ok(Some(task)) = waited else {
-        info!("no task was launched; ending");
+        info!("no task was launched; exiting");
         return Ok(());
     };
     let data = task.data.as_deref().unwrap_or_default();
@@ -128,7 +128,7 @@ async fn run_member(
         }
         let settled = tokio::time::timeout(LAST_REPORT_WITHIN, reporter.settled());
         if settled.await.is_err() {
-            warn!("the agent has not acknowledged the last report; ending anyway");
+            warn!("the agent has not acknowledged the last report; exiting anyway");
         }
     };
     tokio::select! {

@@ -136,7 +136,7 @@ async fn judge(spec: &LaunchSpec, snapshot: &Path) -> Result<(), String> {
     if contents.has_users
         && !(spec.tuning.client_cert_auth && spec.tls.has_certificates())
     {
-        let why = "it has etcd's users switched on. Set etcd.tls_enabled, \
+        let why = "it has authentication enabled. Set etcd.tls_enabled, \
                    etcd.client_cert_auth and etcd.auth_enabled";
         return Err(why.to_owned());
     }
@@ -154,7 +154,7 @@ async fn finish(
     let uncommitted = etcd_admin::commit_all(former).map_err(|why| why.to_string())?;
     tracing::info!(
         uncommitted,
-        "keeping all entries of the log; clients may have an answer for uncommitted ones"
+        "keeping all WAL entries; clients may have an answer for uncommitted ones"
     );
     let quota = "--quota-backend-bytes=";
     let mut arguments: Vec<String> = etcd_arguments(spec, None, "", false)
@@ -206,5 +206,5 @@ pub(crate) async fn run(
     }
     let said = String::from_utf8_lossy(&ended.stderr);
     let last = said.lines().rfind(|line| !line.trim().is_empty());
-    Err(last.unwrap_or("etcdutl failed and said nothing").to_owned())
+    Err(last.unwrap_or("etcdutl failed without output").to_owned())
 }

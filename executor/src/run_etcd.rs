@@ -16,7 +16,7 @@ use crate::container_limits::ContainerLimits;
 /// Becomes etcd. Returns only if that fails, with the reason.
 pub fn become_etcd(parent: i32, program: &OsString, arguments: &[OsString]) -> String {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
-        return format!("cannot make etcd end with its executor: {error}");
+        return format!("cannot make etcd exit with its executor: {error}");
     }
     // The executor may have died before the request to the kernel.
     if getppid().map(Pid::as_raw_nonzero).map(i32::from) != Some(parent) {

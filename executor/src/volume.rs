@@ -158,7 +158,7 @@ pub fn make_room(data: &Path, limit: u64, needed: u64, copies: u64) -> io::Resul
             free = free.min(limit.saturating_sub(size_of(data)?));
         }
         if free < size_of(&aside)?.max(needed) {
-            tracing::warn!(aside = %aside.display(), free, "deleting data that was set aside: the volume has no room for a second copy");
+            tracing::warn!(aside = %aside.display(), free, "deleting data that was set aside: the volume has no space for a second copy");
             delete_set_aside(&aside)?;
         }
     }

@@ -30,7 +30,7 @@ impl Findings<'_> {
                 &["etcd.quota"],
                 format!(
                     "allowed: at least {least}, {quota} for etcd.quota and {LOG_SPACE} for \
-                     the log. Or reduce etcd.quota"
+                     the WAL. Or reduce etcd.quota"
                 ),
             );
         } else if node.disk < ample {

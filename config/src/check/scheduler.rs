@@ -94,7 +94,7 @@ impl Findings<'_> {
             self.refuse(
                 "etcd.tls_ca_certificate",
                 &["etcd.tls_certificate"],
-                "etcd.tls_certificate needs the certificate of the authority that signed it",
+                "etcd.tls_certificate needs the certificate of the CA that signed it",
             );
         }
     }
@@ -114,7 +114,7 @@ impl Findings<'_> {
                 etcd.tls_enabled && scheduler.zookeeper.is_some() && !has_key,
                 "scheduler.ca_key_file",
                 &["etcd.tls_enabled", "scheduler.zookeeper"],
-                "it encrypts the certificate authorities in ZooKeeper. On DC/OS, set \
+                "it encrypts the CAs in ZooKeeper. On DC/OS, set \
                  etcd.tls_ca_key_secret or etcd.tls_ca_key_uri",
             ),
             (
@@ -133,7 +133,7 @@ impl Findings<'_> {
                 members_sign && etcd.client_cert_auth,
                 "etcd.client_cert_auth",
                 &["etcd.use_auto_tls"],
-                "it needs an authority that signs for clients. Set etcd.use_auto_tls = false",
+                "it needs a CA that signs client certificates. Set etcd.use_auto_tls = false",
             ),
             (
                 members_sign && etcd.tls_certificate.is_some(),
@@ -145,7 +145,7 @@ impl Findings<'_> {
                 members_sign && self.options.service.virtual_network_enabled,
                 "etcd.use_auto_tls",
                 &["service.virtual_network_enabled"],
-                "members on a virtual network cannot sign for their own address. Set \
+                "members on a virtual network cannot self-sign a certificate for their address. Set \
                  etcd.use_auto_tls = false",
             ),
             (

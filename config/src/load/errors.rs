@@ -48,7 +48,7 @@ pub enum LoadError {
         reason: String,
     },
     /// The options file is not JSON.
-    #[error("{place}:{}:{}: not JSON: {}", why.line, why.column, why.reason)]
+    #[error("{place}:{}:{}: invalid JSON: {}", why.line, why.column, why.reason)]
     BrokenJson {
         /// The file, or what else it was.
         place: String,

@@ -130,7 +130,7 @@ fn meant(before: &str, rest: &str, said: &str) -> Option<(bool, String)> {
     let is_name = said.starts_with("key must be a string");
     if said.starts_with("control character") {
         return at_quote(
-            "a text must end in the line where it begins. Is a '\"' missing?",
+            "a string must end on the line where it begins. Is a '\"' missing?",
         );
     }
     if COMMENTS.iter().any(|it| rest.starts_with(it)) {
@@ -140,7 +140,7 @@ fn meant(before: &str, rest: &str, said: &str) -> Option<(bool, String)> {
         return here("JSON begins with '{'");
     }
     if next == '\\' || before.ends_with('"') && (is_word || next == '@') {
-        return at_quote("this '\"' ends the text. Write \\\" for one inside a text");
+        return at_quote("this '\"' ends the string. Write \\\" for one inside a string");
     }
     if OTHER_QUOTES.contains(next) {
         return here("write \" for quotes");
@@ -161,11 +161,11 @@ fn meant(before: &str, rest: &str, said: &str) -> Option<(bool, String)> {
             here("a number must not have a ','. Write 1000 or 0.5")
         }
         _ if is_name && is_word => here("names need double quotes"),
-        _ if is_word && said == "expected value" => here("texts need double quotes"),
+        _ if is_word && said == "expected value" => here("strings need double quotes"),
         _ => match said.strip_prefix("EOF while parsing ")? {
             "an object" => here("the end is missing. Is a '}' missing?"),
             "a list" => here("the end is missing. Is a ']' missing?"),
-            "a string" => at_quote("the end of this text is missing. Is a '\"' missing?"),
+            "a string" => at_quote("unterminated string. Is a '\"' missing?"),
             _ => here("the end is missing"),
         },
     }
@@ -197,11 +197,11 @@ mod tests {
         // A rule with half of its quotes escaped, and with none.
         check(
             r#"{ "c": "[[\"hostname\", \"LIKE", \"10.0.0.1\"]]" }"#,
-            "column 31: this '\"' ends the text",
+            "column 31: this '\"' ends the string",
         );
         check(
             r#"{ "c": "[["hostname", "UNIQUE"]]" }"#,
-            "column 11: this '\"' ends the text",
+            "column 11: this '\"' ends the string",
         );
         check("{'a': 1}", "column 2: write \" for quotes");
         check("{\u{201c}a\u{201d}: 1}", "write \" for quotes");
@@ -209,12 +209,15 @@ mod tests {
         check("{\"a\": no}", "write false");
         check("{\"a\": None}", "write null");
         check("{a: 1}", "names need double quotes");
-        check("{\"a\": UNIQUE}", "texts need double quotes");
+        check("{\"a\": UNIQUE}", "strings need double quotes");
         check("{\"a\": 1,024}", "must not have a ','");
         check("{\u{a0}\"a\": 1}", "character U+00A0");
-        check("{\"a\": \"x\n\"}", "column 7: a text must end in the line");
+        check(
+            "{\"a\": \"x\n\"}",
+            "column 7: a string must end on the line",
+        );
         check("{\"a\": {\"b\": 1}", "Is a '}' missing?");
-        check("{\"a\": \"b}", "column 7: the end of this text is missing");
+        check("{\"a\": \"b}", "column 7: unterminated string");
         check("node:\n  count: 3\n", "line 1, column 1: this is YAML");
         check("# of etcd\nquota-backend-bytes: 8\n", "this is YAML");
         check("{\"a\": 1 \"b\": 2}", "expected `,` or `}`");
@@ -237,7 +240,7 @@ mod tests {
         check(r#"["hunter2"]"#, "principal is missing");
         check(
             r#"{"secret": hunter2}"#,
-            "line 1, column 12: texts need double quotes",
+            "line 1, column 12: strings need double quotes",
         );
     }
 }

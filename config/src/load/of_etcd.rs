@@ -58,7 +58,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "peer-cert-allowed-*",
             "peer-skip-client-san-verification",
         ],
-        here: "set etcd.tls_enabled. The scheduler makes the certificates between members",
+        here: "set etcd.tls_enabled. The scheduler issues the peer certificates",
     },
     OfEtcd {
         flags: &["listen-client-*", "advertise-client-urls"],
@@ -79,15 +79,15 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["data-dir"],
-        here: "set node.disk, the size of the volume. Mesos chooses its place",
+        here: "set node.disk, the size of the volume. Mesos chooses its location",
     },
     OfEtcd {
         flags: &["wal-dir"],
-        here: "the log is on the volume, too. For a disk of its own, set node.disk_type = MOUNT",
+        here: "the WAL is on the volume, too. For a dedicated disk, set node.disk_type = MOUNT",
     },
     OfEtcd {
         flags: &["listen-metrics-urls"],
-        here: "members have their metrics at /metrics of the port for clients",
+        here: "members have their metrics at /metrics of the client port",
     },
     OfEtcd {
         flags: &["metrics"],
@@ -119,7 +119,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "peer-crl-file",
             "client-cert-allowed-hostname",
         ],
-        here: "members accept each certificate of their authority. To end old ones, run the plan rotate-ca",
+        here: "members accept each certificate of their CA. To invalidate old ones, run the plan rotate-ca",
     },
     OfEtcd {
         flags: &["auth-token", "auth-token-ttl", "bcrypt-cost"],
@@ -127,7 +127,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["cors", "host-whitelist", "enable-grpc-gateway"],
-        here: "the JSON gateway is as etcd has it by default. To limit who gets in, set etcd.client_cert_auth",
+        here: "the JSON gateway is as etcd has it by default. To restrict access, set etcd.client_cert_auth",
     },
     OfEtcd {
         flags: &["force-new-cluster"],
@@ -145,7 +145,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["unsafe-no-fsync"],
-        here: "members always write through to the disk, so that no acknowledged write is lost",
+        here: "members always fsync, so that no acknowledged write is lost",
     },
     OfEtcd {
         flags: &[
@@ -153,7 +153,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "corrupt-check-time",
             "compact-hash-check-*",
         ],
-        here: "the scheduler chooses the checks of data for each version of etcd",
+        here: "the scheduler chooses the corruption checks for each version of etcd",
     },
     OfEtcd {
         flags: &["bootstrap-defrag-threshold-megabytes"],
@@ -282,7 +282,7 @@ mod tests {
             8_589_934_592_u64.into(),
             "set etcd.quota = 8192,",
         );
-        check("etcd.wal_dir", "/wal".into(), "the log is on the volume");
+        check("etcd.wal_dir", "/wal".into(), "the WAL is on the volume");
         check("etcd.tls_key", "/key".into(), "");
     }
 

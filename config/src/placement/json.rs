@@ -83,7 +83,7 @@ impl Reader {
                 match self.peek() {
                     Some(',') => self.place += 1,
                     Some(']') => break,
-                    _ => return Err(self.wrong("',' and a text, or ']'")),
+                    _ => return Err(self.wrong("',' and a string, or ']'")),
                 }
             }
         }
@@ -100,15 +100,15 @@ impl Reader {
             Some('0'..='9' | '-') => self.number(),
             Some('\\') => {
                 return Err(self.wrong(
-                    "a text in double quotes (they are escaped once more than needed)",
+                    "a string in double quotes (they are escaped once more than needed)",
                 ));
             }
             Some('[') => {
                 return Err(
-                    self.wrong("a text in double quotes (there is one '[' too many)")
+                    self.wrong("a string in double quotes (there is one '[' too many)")
                 );
             }
-            _ => return Err(self.wrong("a text in double quotes")),
+            _ => return Err(self.wrong("a string in double quotes")),
         };
         Ok(Word { text, character })
     }
@@ -131,7 +131,7 @@ impl Reader {
                 Some('"') => break,
                 Some('\\') => text.push(self.escape()?),
                 Some(&character) if character >= ' ' => text.push(character),
-                _ => return Err(self.wrong("the '\"' that ends a text")),
+                _ => return Err(self.wrong("the '\"' that ends a string")),
             }
             self.place += 1;
         }

@@ -92,7 +92,7 @@ mod tests {
             assert!(why.ends_with(&expected), "{text}: {why}");
         }
         let unique = r#"[["hostname", "UNIQUE"]]"#;
-        let brackets = "constraint 1, character 3: found \"[\", expected a text";
+        let brackets = "constraint 1, character 3: found \"[\", expected a string";
         check(r#"[[["hostname", "UNIQUE"]]]"#, brackets, unique);
         check(
             r#"[["hostname"], ["UNIQUE"]]"#,

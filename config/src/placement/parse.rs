@@ -148,7 +148,7 @@ impl RowReader<'_> {
     fn word(&self, place: usize, expected: &str) -> Result<&Word, BadConstraint> {
         let (found, character) = match self.row.words.get(place) {
             Some(word) if !word.text.trim().is_empty() => return Ok(word),
-            Some(word) => ("an empty text", word.character),
+            Some(word) => ("an empty string", word.character),
             None => ("the end of the constraint", self.row.end),
         };
         Err(self.error(character, found.to_owned(), expected))

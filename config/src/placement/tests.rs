@@ -95,15 +95,15 @@ fn wrong_words_are_named_with_their_place() {
     );
     refuse(
         "rack:",
-        &format!("constraint 1, character 6: found an empty text, {OPERATORS}"),
+        &format!("constraint 1, character 6: found an empty string, {OPERATORS}"),
     );
     refuse(
         ":UNIQUE",
-        &format!("constraint 1, character 1: found an empty text, {FIELDS}"),
+        &format!("constraint 1, character 1: found an empty string, {FIELDS}"),
     );
     refuse(
         "hostname:UNIQUE,",
-        &format!("constraint 2, character 17: found an empty text, {FIELDS}"),
+        &format!("constraint 2, character 17: found an empty string, {FIELDS}"),
     );
     refuse(
         r#"[["hostname", "UNIQUE"], []]"#,
@@ -128,7 +128,7 @@ fn parameters_are_those_of_the_operator() {
     );
     refuse(
         "rack:UNLIKE:",
-        "constraint 1, character 13: found an empty text, expected after UNLIKE a regular \
+        "constraint 1, character 13: found an empty string, expected after UNLIKE a regular \
          expression",
     );
     refuse(
@@ -143,7 +143,7 @@ fn parameters_are_those_of_the_operator() {
     );
     refuse(
         "rack:CLUSTER:",
-        "constraint 1, character 14: found an empty text, expected after CLUSTER nothing \
+        "constraint 1, character 14: found an empty string, expected after CLUSTER nothing \
          or the value to share",
     );
     refuse(
@@ -191,11 +191,11 @@ fn json_is_balanced_and_nothing_follows_it() {
     for (text, expected) in [
         (
             "[",
-            "constraint 1, character 2: found the end of the text, expected a text in double quotes",
+            "constraint 1, character 2: found the end of the text, expected a string in double quotes",
         ),
         (
             r#"[["rack-id", "MAX_PER", "2""#,
-            "constraint 1, character 28: found the end of the text, expected ',' and a text, or ']'",
+            "constraint 1, character 28: found the end of the text, expected ',' and a string, or ']'",
         ),
         (
             r#"[["rack-id", "MAX_PER", "2"]"#,
@@ -203,7 +203,7 @@ fn json_is_balanced_and_nothing_follows_it() {
         ),
         (
             r#"[["rack-id", "MAX"#,
-            "constraint 1, character 18: found the end of the text, expected the '\"' that ends a text",
+            "constraint 1, character 18: found the end of the text, expected the '\"' that ends a string",
         ),
         (
             r#"["hostname","UNIQUE"],["#,
@@ -223,19 +223,19 @@ fn json_is_balanced_and_nothing_follows_it() {
         ),
         (
             r#"[["hostname","UNIQUE",]]"#,
-            "constraint 1, character 23: found \"]\", expected a text in double quotes",
+            "constraint 1, character 23: found \"]\", expected a string in double quotes",
         ),
         (
             "[[hostname,UNIQUE]]",
-            "constraint 1, character 3: found \"h\", expected a text in double quotes",
+            "constraint 1, character 3: found \"h\", expected a string in double quotes",
         ),
         (
             "[['hostname','UNIQUE']]",
-            "constraint 1, character 3: found \"'\", expected a text in double quotes",
+            "constraint 1, character 3: found \"'\", expected a string in double quotes",
         ),
         (
             r#"[[\"hostname\",\"UNIQUE\"]]"#,
-            "constraint 1, character 3: found \"\\\\\", expected a text in double quotes (they are escaped once more than needed)",
+            "constraint 1, character 3: found \"\\\\\", expected a string in double quotes (they are escaped once more than needed)",
         ),
         (
             r#"[["rack","LIKE","\d"]]"#,
@@ -247,7 +247,7 @@ fn json_is_balanced_and_nothing_follows_it() {
         ),
         (
             r#"[["rack","IS",null]]"#,
-            "constraint 1, character 15: found \"n\", expected a text in double quotes",
+            "constraint 1, character 15: found \"n\", expected a string in double quotes",
         ),
     ] {
         refuse(text, expected);

@@ -21,20 +21,20 @@ pub struct BackupList {
     /// The ids of those that are deleted after the next good backup.
     #[serde(default)]
     pub deleted_next: Vec<String>,
-    /// The oldest one comes first. The newest one can be under way or have failed.
+    /// The oldest one comes first. The newest one can be in progress or have failed.
     pub backups: Vec<Backup>,
 }
 
 /// A backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backup {
-    /// The name of the backup, from the time when it was begun.
+    /// The name of the backup, from the time when it was started.
     pub id: String,
     /// Whether it can be used.
     pub state: BackupState,
     /// Who asked for it.
     pub by: String,
-    /// When it was begun, in milliseconds since 1970.
+    /// When it was started, in milliseconds since 1970.
     pub begun_at_ms: u64,
     /// How much of the database was copied, in bytes.
     pub copied_bytes: u64,
@@ -50,8 +50,8 @@ pub struct Backup {
     /// The newest verification. `None` if it was never verified.
     #[serde(default)]
     pub verified: Option<BackupVerified>,
-    /// What it lacks compared to an older backup. It does not displace that one until somebody deletes
-    /// the older one.
+    /// What it lacks compared to an older backup. The older backup is kept until an operator deletes
+    /// it.
     #[serde(default)]
     pub doubt: Option<String>,
     /// The URL of the store that has it, if `backup.store` was changed since.
@@ -59,7 +59,7 @@ pub struct Backup {
     pub earlier_store: Option<String>,
 }
 
-/// A backup was restored into an etcd of its own.
+/// A backup was restored into a temporary etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupVerified {
     /// When, in milliseconds since 1970.

@@ -220,14 +220,14 @@ pub enum VolumeSpec {
 /// What a task runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CommandSpec {
-    /// The program. Its arguments are made for each launch.
+    /// The binary. Its arguments are made for each launch.
     pub value: String,
     /// etcd's settings that do not differ between members, under the names that
     /// etcd has for them. They are passed as arguments.
     pub environment: BTreeMap<String, String>,
 }
 
-/// `PUT /v1/configurations/target`, when it was taken or would be.
+/// `PUT /v1/configurations/target`, when it was accepted or would be.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TargetChange {
     /// The id of the target that the service is brought to from now on.
@@ -238,7 +238,7 @@ pub struct TargetChange {
     pub dry_run: bool,
     /// What changes.
     pub changes: Vec<OptionChange>,
-    /// Whether members that run are restarted or exchanged for it.
+    /// Whether members that run are restarted or replaced for it.
     pub restarts_members: bool,
     /// If so, which ones, in the order of their restarts as the members are now: those that are not
     /// well, then followers, the leader last.
@@ -259,7 +259,7 @@ impl TargetChange {
         let classes = ["rolling_restart", "resize", "rolling_replace"];
         let mut changes = self.changes.iter();
         let restarts = changes.any(|change| classes.contains(&&*change.class));
-        restarts.then(|| "No member restarts: none runs with other options".to_owned())
+        restarts.then(|| "No restart needed".to_owned())
     }
 }
 
@@ -279,10 +279,10 @@ pub struct OptionChange {
     pub meaning: String,
 }
 
-/// `PUT /v1/configurations/target`, when it was not taken. Nothing was changed.
+/// `PUT /v1/configurations/target`, when it was rejected. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeRefused {
-    /// Fixed, for programs: `not_understood`, `refused`, `managed_elsewhere`,
+    /// A stable code, for scripts: `not_understood`, `refused`, `managed_elsewhere`,
     /// `no_previous`.
     pub code: String,
     /// All reasons, one a line.
@@ -318,7 +318,7 @@ pub struct ConfigurationDiff {
 pub struct ConfigurationOptions {
     /// The target's id.
     pub target_id: String,
-    /// What somebody gave, as an options file holds it: what changes are merged
+    /// The options that were set explicitly, as an options file holds it: what changes are merged
     /// onto. Null for targets of releases that did not note it.
     pub given: Option<serde_json::Value>,
     /// All options.

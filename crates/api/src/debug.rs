@@ -24,7 +24,7 @@ pub struct DebugPlans {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum SchedulerState {
-    /// The deployment is under way.
+    /// The deployment is in progress.
     Deploying,
     /// The deployment is complete.
     Deployed,

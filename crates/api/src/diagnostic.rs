@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::backups::Backup;
 use crate::tls::Certificate;
 
-/// How all members are.
+/// The status of all members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnostic {
     /// When they were asked, in milliseconds since 1970.
@@ -21,7 +21,7 @@ pub struct Diagnostic {
     /// Voters that do not answer, and what their executors see of their data.
     #[serde(default)]
     pub silent: Vec<SilentMember>,
-    /// The member list, as the member with the newest log knows it.
+    /// The member list, as the member with the newest raft log knows it.
     pub members: MemberList,
     /// Hashes of all keys at one revision, from the last comparison.
     pub hashes: Vec<EndpointHash>,
@@ -57,7 +57,7 @@ pub struct EndpointStatus {
     pub pod: String,
     /// What it says.
     pub status: MemberStatus,
-    /// The last entry of its log, if nothing is written to it.
+    /// The last entry of its WAL, if nothing is written to it.
     #[serde(default)]
     pub last_entry: Option<LogEntry>,
 }
@@ -69,11 +69,11 @@ pub struct SilentMember {
     pub pod: String,
     /// Whether it serves clients. Null if that is not known.
     pub serves: Option<bool>,
-    /// The last entry of its log, if nothing is written to it.
+    /// The last entry of its WAL, if nothing is written to it.
     pub last_entry: Option<LogEntry>,
 }
 
-/// An entry of the log. One with a higher term is newer.
+/// A raft log entry. One with a higher term is newer.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -173,14 +173,14 @@ pub struct KeysHash {
     pub hash_revision: i64,
 }
 
-/// How fast the disk under a member is. etcd needs less than 10 ms for its log, and less than 25 ms
+/// How fast the disk under a member is. etcd needs less than 10 ms for its WAL, and less than 25 ms
 /// for its database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiskLatency {
     /// The pod.
     pub pod: String,
-    /// 99 of 100 writes to the log took at most so long, in microseconds.
+    /// The 99th percentile of the WAL fsync duration, in microseconds.
     pub log_p99_us: Option<u64>,
-    /// 99 of 100 writes to the database took at most so long, in microseconds.
+    /// The 99th percentile of the backend commit duration, in microseconds.
     pub database_p99_us: Option<u64>,
 }

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/endpoints/api`. Answered with 404 until the cluster has formed, so
-/// that nobody writes to a cluster whose birth may still be given up.
+/// that nobody writes to a cluster whose bootstrap may still be abandoned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Endpoint {
     /// `host:port` of every voter, in the order of the pods.

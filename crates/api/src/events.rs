@@ -83,21 +83,21 @@ pub enum What {
         /// Whether it was taken on; if not, nothing was changed.
         taken: bool,
     },
-    /// The pod was given a place on an agent; its resources are being reserved.
+    /// The pod was placed on an agent; its resources are being reserved.
     PlacementChosen {
         /// The agent.
         agent_id: String,
         /// Its host name.
         host: String,
     },
-    /// The place could not be had.
+    /// The reservation failed.
     ReservationFailed {
         /// The agent.
         agent_id: String,
         /// Its host name.
         host: String,
     },
-    /// A place that the pod had is gone or given up.
+    /// The pod's reservation was lost or released.
     PlacementLost {
         /// The agent.
         agent_id: String,
@@ -125,8 +125,8 @@ pub enum What {
         /// What the executor reported with it.
         reported: Option<String>,
     },
-    /// The cluster has a new member. A founder votes at once, others learn
-    /// first.
+    /// The cluster has a new member. An initial member votes at once, others join
+    /// as learners.
     MemberAdded {
         /// Its member id.
         member_id: String,
@@ -136,13 +136,13 @@ pub enum What {
         /// Its member id.
         member_id: String,
     },
-    /// The pod begins anew with another member. The present one goes on under a name of
+    /// The pod gets a new member. The current one continues under a name of
     /// its own, and leaves once its successor has joined.
     MemberLeaves {
         /// That name.
         goes_on_as: String,
     },
-    /// The member's data is gone for good; it will be removed.
+    /// The member's data is permanently gone; it will be removed.
     MemberLost {
         /// Its member id.
         member_id: String,
@@ -174,7 +174,7 @@ pub enum What {
         /// The same after.
         bytes_after: u64,
     },
-    /// etcd's own users were switched on or off.
+    /// Authentication was enabled or disabled.
     UsersSwitched {
         /// On or off.
         on: bool,
@@ -189,7 +189,7 @@ pub enum What {
         /// The id that it would have had.
         id: String,
     },
-    /// A backup was restored into an etcd of its own, and has all data.
+    /// A backup was restored into a temporary etcd, and has all data.
     BackupVerified {
         /// Its id.
         id: String,
@@ -199,7 +199,7 @@ pub enum What {
         /// Its id.
         id: String,
     },
-    /// A backup was checked, and members begin with it.
+    /// A backup was checked, and members are restored from it.
     RestoreBegins {
         /// The id of the backup.
         id: String,
@@ -222,7 +222,7 @@ pub enum What {
         /// Whole days until it expires.
         days: u64,
     },
-    /// The ids of a new cluster's founders are fixed.
+    /// The ids of a new cluster's initial members are fixed.
     ClusterForming {
         /// The cluster's id.
         cluster_id: String,
@@ -232,7 +232,7 @@ pub enum What {
         /// The cluster's id.
         cluster_id: String,
     },
-    /// The birth of a cluster failed; it starts over.
+    /// The bootstrap of a cluster failed; it starts over.
     BirthAbandoned {
         /// The id that it would have had.
         cluster_id: String,

@@ -22,7 +22,7 @@ pub enum HealthCode {
     Error,
     /// Never subscribed at a Mesos master yet.
     Initializing,
-    /// The deployment is under way.
+    /// The deployment is in progress.
     Deploying,
     /// What is left of the deployment waits after failures.
     Delayed,

@@ -19,7 +19,7 @@ pub struct PartialRestore {
     pub by: String,
     /// When, in milliseconds since 1970.
     pub begun_at_ms: u64,
-    /// Whether it goes on.
+    /// Whether it is in progress.
     pub state: PartialState,
     /// What it waits for, or why it has failed.
     pub why: Option<String>,
@@ -31,13 +31,13 @@ pub struct PartialRestore {
     pub keys: Tally,
 }
 
-/// Whether the restore of a prefix goes on.
+/// Whether the restore of a prefix is in progress.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum PartialState {
-    /// It does, also after a restart of the scheduler.
+    /// In progress. It continues after a restart of the scheduler.
     #[default]
     Running,
     /// All keys are back, apart from those that a client or the operator has decided on.
@@ -52,7 +52,7 @@ impl PartialState {
     /// What follows "the restore" in a sentence.
     pub fn said(self) -> &'static str {
         match self {
-            PartialState::Running => "is under way",
+            PartialState::Running => "is in progress",
             PartialState::Complete => "is complete",
             PartialState::Failed => "has failed",
             PartialState::Stopped => "was stopped",

@@ -14,7 +14,7 @@ pub struct Message {
 /// text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// Fixed, for programs: `unauthorized`, `forbidden`, `not_found`, ...
+    /// A stable code, for scripts: `unauthorized`, `forbidden`, `not_found`, ...
     pub code: String,
     /// For people: what is wrong, and what to do about it.
     pub message: String,

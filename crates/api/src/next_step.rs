@@ -15,7 +15,7 @@ pub struct NextStep {
 /// The reason itself says what to do, after its first sentence.
 const AS_SAID: &str = "";
 const LOST_HOST: &str =
-    "Bring back agent HOST. If the host is lost for good, run `pod replace POD`";
+    "Bring back agent HOST. If the host is permanently lost, run `pod replace POD`";
 const BAD_DATA: &str =
     "If the data of POD is not needed, run `pod reset POD`. It copies that of the others";
 const READ_LOG: &str = "Read the member's log: `logs POD`";
@@ -46,7 +46,7 @@ const OF_PODS: [(&str, &str); 24] = [
     ("data_behind", BAD_DATA),
     (
         "update_failed",
-        "Read `logs POD`, and correct the options. To take them back, run `update cancel`",
+        "Read `logs POD`, and correct the options. To roll them back, run `update cancel`",
     ),
     (
         "back_off",
@@ -75,12 +75,12 @@ const OF_PODS: [(&str, &str); 24] = [
     ),
     (
         "cannot_move",
-        "Add members, or take the options back with `update cancel`",
+        "Add members, or roll back the options with `update cancel`",
     ),
     ("no_room_to_grow", AS_SAID),
     (
         "no_place_to_move",
-        "Make room on an agent, or take the options back with `update cancel`",
+        "Free up capacity on an agent, or roll back the options with `update cancel`",
     ),
     ("awaits_approval", AS_SAID),
     ("clients_switch", AS_SAID),
@@ -177,11 +177,11 @@ impl PodStatus {
     pub fn slow_disk(&self) -> Option<NextStep> {
         Some(NextStep {
             cause: format!(
-                "The disk of {} is slow: a write to the log takes {} ms, and should take less than 10 ms",
+                "The disk of {} is slow: a WAL fsync takes {} ms, and should take less than 10 ms",
                 self.name, self.slow_write_ms?
             ),
             advice: format!(
-                "Stop other work on the disk of agent {}, or give members disks of their own with node.disk_type",
+                "Stop other work on the disk of agent {}, or give members dedicated disks with node.disk_type",
                 self.host.as_ref()?
             ),
         })

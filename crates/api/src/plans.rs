@@ -53,9 +53,9 @@ pub struct StepInfo {
     pub status: String,
     /// For example `etcd-0:[node]`.
     pub name: String,
-    /// Free text for people: the step's status, and why it does not go on.
+    /// Free text for people: the step's status, and why it is waiting.
     pub message: String,
-    /// Why the step does not go on, by itself. The SDK has no such field.
+    /// Why the step is waiting, by itself. The SDK has no such field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<String>,
 }

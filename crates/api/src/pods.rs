@@ -65,7 +65,7 @@ pub struct TaskRecord {
     pub status: Option<TaskStatus>,
 }
 
-/// The part of Mesos' TaskInfo that the scheduler knows for good.
+/// The part of Mesos' TaskInfo that the scheduler persists.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskInfo {

@@ -149,13 +149,13 @@ pub(crate) const PLAN_COMMAND: &[Answer] = &[
 pub(crate) const POD_NOT_FOUND: Answer = says("404", "There is no such pod.");
 
 pub(crate) const POD_COMMAND: &[Answer] = &[
-    gives::<PodCommandResult>("200", "Taken, and stored; it is carried out next."),
+    gives::<PodCommandResult>("200", "Accepted and stored; it is carried out next."),
     POD_NOT_FOUND,
-    refuses("409", "Not in the state that the pod is in."),
+    refuses("409", "Not possible in the pod's current state."),
 ];
 
 pub(crate) const AGENT_COMMAND: &[Answer] = &[
-    gives::<AgentCommandResult>("200", "Taken and stored, or what would be done."),
+    gives::<AgentCommandResult>("200", "Accepted and stored, or what would be done."),
     says("400", "The query is wrong."),
     refuses("409", "No pod is there, or it cannot be done now."),
 ];
@@ -173,20 +173,17 @@ pub(crate) const THE_SPEC: Answer = gives::<ServiceSpec>("200", "The configurati
 pub(crate) const TARGET_CHANGE: &[Answer] = &[
     gives::<TargetChange>(
         "200",
-        "Taken and stored, or what would be. The header `ETag` is the target's id; \
+        "Accepted and stored, or what would be. The header `ETag` is the target's id; \
          `If-Match` with an id makes sure that nobody else has changed it meanwhile.",
     ),
-    gives::<ChangeRefused>(
-        "400",
-        "The options are not understood, or wrong by themselves.",
-    ),
+    gives::<ChangeRefused>("400", "The options cannot be parsed, or are invalid."),
     gives::<ChangeRefused>(
         "409",
-        "The change is refused, or somebody else keeps the options.",
+        "The change is refused, or the options are managed elsewhere.",
     ),
     refuses(
         "412",
-        "`If-Match` names another target than the present one.",
+        "`If-Match` names another target than the current one.",
     ),
     says("413", "More than 1 MB."),
 ];
@@ -207,7 +204,7 @@ pub(crate) const EVENTS: &[Answer] = &[
         &[json::<EventList>(), Content::Other("text/event-stream")],
     ),
     refuses("400", "The query is wrong."),
-    refuses("503", "Too many follow already."),
+    refuses("503", "Too many event streams are open."),
 ];
 
 pub(crate) const LOG: &[Answer] = &[
@@ -226,7 +223,7 @@ pub(crate) const NO_MASTER: Answer =
 
 pub(crate) const NO_TLS: Answer = refuses("404", "The cluster has no TLS.");
 pub(crate) const CERTIFICATE_REFUSED: Answer =
-    refuses("409", "The certificate authorities cannot be used now.");
+    refuses("409", "The CAs cannot be used now.");
 
 pub(crate) const NO_BACKUP: Answer = refuses("404", "There is no such backup.");
 pub(crate) const NO_STORE: Answer =
@@ -252,10 +249,10 @@ pub(crate) const SNAPSHOT: &[Answer] = &[
         "The database file, and behind it its SHA-256 in 32 bytes, as etcd's tools \
          take it. Headers: `Etcd-Snapshot-Revision` (it holds at least this), \
          `Etcd-Snapshot-Member`, `Etcd-Snapshot-Pod`, `Etcd-Snapshot-Version`, and a \
-         file name in `Content-Disposition`. If the answer breaks off, it is none.",
+         file name in `Content-Disposition`. A truncated response is not a valid snapshot.",
         BYTES,
     ),
-    refuses("429", "Others take snapshots just now; come back."),
+    refuses("429", "Other snapshots are in progress; retry later."),
     refuses("503", "No member can give one now; the message says why."),
 ];
 
@@ -264,11 +261,11 @@ pub(crate) const HTML: &[Answer] = &[
     answer("304", "`If-None-Match` names what would be sent.", &[]),
 ];
 
-pub(crate) const LEADS: &[Answer] = &[answer("303", "Leads to the page.", &[])];
+pub(crate) const LEADS: &[Answer] = &[answer("303", "Redirects to the web UI.", &[])];
 
 pub(crate) const DONE: &[Answer] = &[
     answer("200", "What would change.", &[Content::Other("text/html")]),
-    answer("303", "Done. Leads to the page.", &[]),
+    answer("303", "Done. Redirects to the web UI.", &[]),
 ];
 
 pub(crate) const BYTES: &[Content] = &[Content::Other("application/octet-stream")];

@@ -20,7 +20,7 @@ pub struct ServiceStatus {
     pub framework_id: Option<String>,
     /// The connection to Mesos.
     pub mesos: MesosStatus,
-    /// The life of the cluster.
+    /// The lifecycle of the cluster.
     pub cluster: ClusterStatus,
     /// The leader, where a member knows one.
     pub leader: Option<Leader>,
@@ -31,12 +31,12 @@ pub struct ServiceStatus {
     /// The newest snapshot that was taken before members got another etcd.
     #[serde(default)]
     pub update_snapshot: Option<SnapshotFile>,
-    /// When the newest backup was begun. Later writes would be lost with all members.
+    /// When the newest backup was started. Later writes would be lost with all members.
     #[serde(default)]
     pub newest_backup_at_ms: Option<u64>,
-    /// Why the service as a whole does not go on.
+    /// Why the service as a whole is waiting.
     pub waiting: Option<Waiting>,
-    /// What an operator should know although all goes on: known data bugs of
+    /// What an operator should know although nothing is blocked: known data bugs of
     /// the etcd version, alarms, reservations that nobody knows.
     pub warnings: Vec<String>,
 }
@@ -50,7 +50,7 @@ pub struct SnapshotFile {
     pub revision: i64,
     /// Its size.
     pub size_bytes: u64,
-    /// When it was whole.
+    /// When it was complete.
     pub taken_at_ms: u64,
     /// Before the change to which target.
     pub target_id: String,
@@ -79,28 +79,28 @@ pub enum MesosState {
     Disconnected,
 }
 
-/// The life of the cluster.
+/// The lifecycle of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
-    /// Where it stands.
+    /// Its state.
     pub state: ClusterState,
     /// Its id, once it is fixed.
     pub cluster_id: Option<String>,
     /// When its ids were fixed.
     pub since_ms: Option<u64>,
-    /// Why its birth is given up, if it is.
+    /// Why its bootstrap was abandoned, if it was.
     pub why: Option<String>,
 }
 
-/// Where the cluster stands in its life.
+/// The lifecycle state of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ClusterState {
     /// No member was ever launched.
     Unborn,
-    /// Founders are launched; there was no quorum yet.
+    /// The initial members are launched; there was no quorum yet.
     Forming,
-    /// The birth failed and is being cleared away.
+    /// The bootstrap failed and is being cleaned up.
     Abandoning,
     /// It had quorum once.
     Formed,
@@ -131,7 +131,7 @@ pub struct PodStatus {
     pub client_url: Option<String>,
     /// The id of the newest launch.
     pub task_id: Option<String>,
-    /// Mesos' newest word on it: `TASK_RUNNING`, or, once it has ended, how.
+    /// Its latest Mesos state: `TASK_RUNNING`, or, once it has ended, how.
     pub task_state: Option<String>,
     /// What the executor last reported.
     pub executor: Option<String>,
@@ -153,7 +153,7 @@ pub struct PodStatus {
     pub etcd_version: Option<String>,
     /// Size of the database file.
     pub db_size_bytes: Option<u64>,
-    /// How much of it holds data; the rest a defragmentation gives back.
+    /// How much of it holds data; defragmentation releases the rest.
     #[serde(default)]
     pub db_size_in_use_bytes: Option<u64>,
     /// The most that it may grow to before etcd refuses writes.
@@ -163,7 +163,7 @@ pub struct PodStatus {
     /// tells twice a minute.
     #[serde(default)]
     pub disk_free_bytes: Option<u64>,
-    /// How long a write to its log took of late, if the disk is slow.
+    /// How long a WAL fsync took recently, if the disk is slow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_write_ms: Option<u64>,
     /// Raft term.
@@ -175,7 +175,7 @@ pub struct PodStatus {
     pub alarms: Vec<String>,
     /// Why there is no answer, when it was asked and did not answer.
     pub probe_error: Option<String>,
-    /// Why the pod does not go on.
+    /// Why the pod is waiting.
     pub waiting: Option<Waiting>,
     /// Failed launches.
     pub failures: PodFailures,
@@ -192,7 +192,7 @@ pub struct PodStatus {
 pub enum Role {
     /// None (yet).
     Absent,
-    /// A founder of a cluster that has not formed yet.
+    /// An initial member of a cluster that has not formed yet.
     Founder,
     /// Being added as a learner.
     Adding,
@@ -204,10 +204,10 @@ pub enum Role {
     Lost,
 }
 
-/// Why something does not go on.
+/// Why something is waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Waiting {
-    /// Fixed, for programs and metrics: `no_suitable_offer`.
+    /// A stable code, for scripts and metrics: `no_suitable_offer`.
     pub code: String,
     /// For people.
     pub text: String,

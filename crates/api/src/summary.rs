@@ -154,13 +154,14 @@ impl ServiceStatus {
             false => Safety::Safe,
         };
         let may_fail = match count {
-            0 => "none".to_owned(),
-            count => count.to_string(),
+            0 => "cannot tolerate another failure".to_owned(),
+            1 => "tolerates 1 failure".to_owned(),
+            count => format!("tolerates {count} failures"),
         };
         let zone = self.too_large_a_zone(count);
-        let zone = zone.map(|zone| format!(", but not all of zone {zone}"));
+        let zone = zone.map(|zone| format!(", but not the loss of zone {zone}"));
         let health = format!(
-            "{healthy} of {voters} voters healthy; {may_fail} may fail{}",
+            "{healthy} of {voters} voters healthy; {may_fail}{}",
             zone.unwrap_or_default()
         );
         (safety, health)
@@ -388,14 +389,14 @@ pub(crate) mod tests {
         fn check(change: impl FnOnce(&mut ServiceStatus), expected: &str) {
             assert_eq!(status(change).headline(), expected);
         }
-        check(|_| {}, "3 of 3 voters healthy; 1 may fail");
+        check(|_| {}, "3 of 3 voters healthy; tolerates 1 failure");
         check(
             |status| {
                 unhealthy(&mut status.pods[1], "launching", "starting etcd");
                 status.pods[1].down_since_ms = Some(88_000);
                 status.plans[1].status = "STARTING".to_owned();
             },
-            "2 of 3 voters healthy; none may fail \
+            "2 of 3 voters healthy; cannot tolerate another failure \
              (etcd-1: starting etcd, down for 12 s)",
         );
         check(
@@ -429,12 +430,12 @@ pub(crate) mod tests {
         };
         check(
             |status| in_zones(status, ["a", "b", "a"]),
-            "3 of 3 voters healthy; 1 may fail, but not all of zone a",
+            "3 of 3 voters healthy; tolerates 1 failure, but not the loss of zone a",
         );
         for all_may_fail in [["a", "b", "c"], ["a", "a", "a"]] {
             check(
                 |status| in_zones(status, all_may_fail),
-                "3 of 3 voters healthy; 1 may fail",
+                "3 of 3 voters healthy; tolerates 1 failure",
             );
         }
         let service_waits = |status: &mut ServiceStatus, code: &str, text: &str| {
@@ -461,7 +462,7 @@ pub(crate) mod tests {
                 unhealthy(&mut status.pods[2], "no_offer", "waiting for an offer");
                 status.pods[2].role = Role::Absent;
             },
-            "2 of 2 voters healthy; none may fail. \
+            "2 of 2 voters healthy; cannot tolerate another failure. \
              etcd-2 is being replaced (step 2 of 4: waiting for an offer)",
         );
         check(
@@ -471,7 +472,7 @@ pub(crate) mod tests {
                 unhealthy(&mut old, "stopping", "etcd is stopping");
                 status.pods.push(old);
             },
-            "3 of 4 voters healthy; none may fail. \
+            "3 of 4 voters healthy; cannot tolerate another failure. \
              etcd-2 is being replaced (step 4 of 4: etcd is stopping)",
         );
         check(
@@ -481,7 +482,7 @@ pub(crate) mod tests {
                 wait(&mut status.pods[0], "one_at_a_time", "etcd-1 comes first");
                 unhealthy(&mut status.pods[1], "stopping", "etcd is stopping");
             },
-            "2 of 3 voters healthy; none may fail. \
+            "2 of 3 voters healthy; cannot tolerate another failure. \
              Plan update: 1 of 3 steps complete (etcd-1: etcd is stopping)",
         );
         check(
@@ -491,14 +492,14 @@ pub(crate) mod tests {
                     ("preparing_restore".to_owned(), "checking".to_owned());
                 status.plans[2].waiting = Some(Waiting { code, text });
             },
-            "3 of 3 voters healthy; 1 may fail. Plan update: 3 of 3 steps complete (checking)",
+            "3 of 3 voters healthy; tolerates 1 failure. Plan update: 3 of 3 steps complete (checking)",
         );
         check(
             |status| {
                 let (code, text) = ("not_connected".to_owned(), "no master".to_owned());
                 status.waiting = Some(Waiting { code, text });
             },
-            "3 of 3 voters healthy; 1 may fail (no master)",
+            "3 of 3 voters healthy; tolerates 1 failure (no master)",
         );
         check(
             |status| {

@@ -12,11 +12,11 @@ pub const LATE_DAYS: u64 = 30;
 pub struct TlsStatus {
     /// Whether members are to use TLS.
     pub enabled: bool,
-    /// Whether clients need a certificate.
+    /// Whether client certificates are required (mTLS).
     pub clients_need_certificates: bool,
-    /// The number of the present certificate authorities.
+    /// The number of the current CAs.
     pub authority: u32,
-    /// Why the scheduler cannot use its certificate authorities.
+    /// Why the scheduler cannot use its CAs.
     pub problem: Option<String>,
     /// Certificates that operators have to renew soon.
     #[serde(default)]
@@ -34,7 +34,7 @@ pub struct Certificate {
     pub port: String,
     /// The serial number, in hexadecimal digits.
     pub serial: String,
-    /// The number of its authority, if that is one of the scheduler's.
+    /// The number of its CA, if that is one of the scheduler's.
     pub authority: Option<u32>,
     /// When it expires, in milliseconds since 1970.
     pub expires_at_ms: u64,
@@ -54,7 +54,7 @@ pub struct ClientRequest {
     pub for_json_gateway: bool,
 }
 
-/// A certificate for a client, in PEM format.
+/// A client certificate, in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClientCertificate {
     /// The certificate.

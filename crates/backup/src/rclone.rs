@@ -69,7 +69,7 @@ fn failed(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
 
 fn not_started(why: io::Error) -> Error {
     match why.kind() {
-        io::ErrorKind::NotFound => failed("the program rclone is not installed"),
+        io::ErrorKind::NotFound => failed("the rclone binary is not installed"),
         _ => failed(why),
     }
 }
@@ -93,7 +93,7 @@ async fn ended(mut child: Child, path: &str) -> Result<()> {
         return Ok(());
     }
     let last = said.lines().rfind(|line| !line.trim().is_empty());
-    let mut why = last.unwrap_or("rclone failed and said nothing").to_owned();
+    let mut why = last.unwrap_or("rclone failed without output").to_owned();
     if why.contains("is it obscured") {
         let what =
             "rclone cannot read the password. Write what `rclone obscure` prints for it";
@@ -244,7 +244,7 @@ impl Rclone {
 }
 
 fn has_ended() -> Error {
-    failed("rclone has ended")
+    failed("rclone has exited")
 }
 
 /// A part of a file, and who waits until it is written.

@@ -234,9 +234,7 @@ fn check_s3(bucket: &str, settings: &Settings) -> Result<(), BackupError> {
         if let Some((name, value)) = value(settings, key)
             && !value.chars().all(|it| it.is_ascii_graphic())
         {
-            return Err(wrong(format!(
-                "{name} has a character that cannot be right"
-            )));
+            return Err(wrong(format!("{name} has an invalid character")));
         }
     }
     for key in [

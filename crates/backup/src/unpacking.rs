@@ -278,7 +278,7 @@ impl<R: Read> Read for Unpacked<R> {
 }
 
 /// A log beside a database has newer writes than that.
-const DATA_DIRECTORY: &str = "the archive has a data directory of etcd, whose log may have newer writes than its \
+const DATA_DIRECTORY: &str = "the archive has a data directory of etcd, whose WAL may have newer writes than its \
                               database. Unpack it, and start an etcd on it: `etcd --data-dir=DIRECTORY \
                               --force-new-cluster`. Then import what `etcdctl snapshot save` gives";
 

@@ -17,8 +17,8 @@ const WHERE_TO_FIND_IT: &str = "\
 Environment: ETCDFW_URL, ETCDFW_TOKEN, ETCDFW_CA_FILE and ETCDFW_CERT_FILE, or SCHEDULER_URL and SCHEDULER_TOKEN. The dcos \
 command line sets its own variables.
 Exit codes: 0 done, 1 refused or not healthy, 64 wrong arguments, 69 scheduler not reached, \
-74 output or file not written, 75 time is up, 76 answer not understood, 77 not permitted. \
-Through the dcos command line, every error ends with 1.";
+74 output or file not written, 75 timed out, 76 answer not understood, 77 not permitted. \
+Through the dcos command line, every error exits with 1.";
 
 /// Options of all commands.
 #[derive(Clone, Debug, Args)]
@@ -46,7 +46,7 @@ pub(crate) struct Common {
     /// Format of answers and errors. `json` is the same as `--json`.
     #[arg(long, short, global = true, value_name = "FORMAT", value_parser = ["json", "text"])]
     pub(crate) output: Option<String>,
-    /// Print each request to the error output. `status` shows all plans and warnings.
+    /// Print each request to stderr. `status` shows all plans and warnings.
     #[arg(long, short, global = true)]
     pub(crate) verbose: bool,
     /// Seconds to wait for one answer: 30 if not given. With `--wait`, it also limits the

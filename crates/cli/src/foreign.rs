@@ -18,7 +18,7 @@ const NO_SNAPSHOTS: [(&str, &str); 2] = [
     ),
 ];
 
-const DATA_DIRECTORY: &str = "it is from a data directory, whose log may have newer writes than its database. \
+const DATA_DIRECTORY: &str = "it is from a data directory, whose WAL may have newer writes than its database. \
                               Start an etcd on a copy of it: `etcd --data-dir=COPY --force-new-cluster`. Then \
                               import what `etcdctl snapshot save` gives";
 
@@ -60,7 +60,7 @@ pub(crate) fn judge_file(
             "newer changes may be in files `Incr-...` beside it. `etcdbrctl compact` joins them",
         ),
         false => is_plain_copy.then_some(
-            "the newest writes may be only in etcd's log (member/wal), and not in this copy",
+            "the newest writes may be only in etcd's WAL (member/wal), and not in this copy",
         ),
     })
 }

@@ -107,7 +107,7 @@ pub(crate) fn wal_files(data_dir: &Path) -> Result<Vec<WalFile>, EtcdError> {
 fn gap_in(files: &[WalFile]) -> Option<WalDamage> {
     files.windows(2).find_map(|pair| match pair {
         [before, after] if before.name.sequence + 1 != after.name.sequence => {
-            Some(after.damage("does not follow the log file before it"))
+            Some(after.damage("does not follow the previous WAL file"))
         }
         _ => None,
     })
@@ -198,14 +198,14 @@ mod tests {
             assert_eq!(damage.problem, expected);
         }
         let head = &real_head();
-        check(look(&[(FIRST, b"")]), "ends before it says whose it is");
+        check(look(&[(FIRST, b"")]), "ends before its metadata record");
         check(
             look(&[(FIRST, head), (THIRD, head)]),
-            "does not follow the log file before it",
+            "does not follow the previous WAL file",
         );
         check(
             look(&[(FIRST, head), (SECOND, b"")]),
-            "ends before it says whose it is",
+            "ends before its metadata record",
         );
         let foreign = &head_of(WalIdentity {
             member_id: 7,

@@ -109,7 +109,7 @@ pub enum EtcdError {
 
     /// A snapshot ended too early, or differs from what the member sent.
     #[error(
-        "the snapshot from etcd at {endpoint} is not whole: {problem}; take it again"
+        "the snapshot from etcd at {endpoint} is incomplete: {problem}; take it again"
     )]
     BadSnapshot {
         /// The client URL of the member.

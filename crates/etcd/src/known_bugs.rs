@@ -166,8 +166,8 @@ pub const DATA_BUGS: &[DataBug] = &[
     },
     DataBug {
         id: "etcd#14571",
-        text: "a member that caught up by snapshot can judge users by an old state \
-               of the accounts, so that members disagree",
+        text: "a member that caught up by snapshot can authorize users with a stale \
+               auth store, so that members disagree",
         affected: &[line(4, 0, 22), line(5, 0, 6)],
     },
     DataBug {
@@ -195,7 +195,7 @@ pub const DATA_BUGS: &[DataBug] = &[
     },
     DataBug {
         id: "etcd#15247",
-        text: "a leader whose disk hangs can revoke the leases of living clients, \
+        text: "a leader whose disk hangs can revoke the leases of live clients, \
                which deletes their keys",
         affected: &[line(4, 0, 31), line(5, 0, 13)],
     },
@@ -260,8 +260,8 @@ pub const DATA_BUGS: &[DataBug] = &[
     },
     DataBug {
         id: "CVE-2026-33343",
-        text: "with authentication on, nested transactions get round the checks \
-               of roles",
+        text: "with authentication on, nested transactions bypass role \
+               checks",
         affected: &[line(4, 0, 42), line(5, 0, 28), line(6, 0, 9)],
     },
     DataBug {

@@ -42,7 +42,7 @@ pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
     }
     let text = String::from_utf8_lossy(&output.stderr);
     let line = text.lines().next().unwrap_or_default();
-    Err(format!("`--version` ended with {}: {line}", output.status))
+    Err(format!("`--version` exited with {}: {line}", output.status))
 }
 
 /// Large enough to keep a disk busy, small enough for the processor's cache.

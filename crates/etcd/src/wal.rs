@@ -100,11 +100,11 @@ pub(crate) fn identity_of_file(
                 }));
             }
             Next::Record { .. } => {}
-            Next::End => return damage("ends before it says whose it is"),
+            Next::End => return damage("ends before its metadata record"),
             Next::Damaged(problem) => return damage(&problem),
         }
     }
-    damage("its first records do not say whose it is")
+    damage("its first records contain no metadata")
 }
 
 /// How large entries of the log are on average: in the last two files that are full, or in the
@@ -241,10 +241,10 @@ pub(crate) mod tests {
 
     #[test]
     fn zeroed_space_and_cut_files_prove_nothing() {
-        assert_eq!(read(&[]).unwrap_err(), "ends before it says whose it is");
+        assert_eq!(read(&[]).unwrap_err(), "ends before its metadata record");
         assert_eq!(
             read(&[0; 4096]).unwrap_err(),
-            "ends before it says whose it is"
+            "ends before its metadata record"
         );
         // The metadata record ends at byte 56. If anything before it is missing, that is
         // an error.
@@ -270,7 +270,7 @@ pub(crate) mod tests {
     fn a_huge_length_is_damage_not_memory() {
         let mut bytes = real_head();
         bytes[6] = 0xff;
-        assert_eq!(read(&bytes).unwrap_err(), "ends amid a record");
+        assert_eq!(read(&bytes).unwrap_err(), "ends in the middle of a record");
     }
 
     #[test]

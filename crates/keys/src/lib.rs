@@ -33,7 +33,7 @@ pub use scratch::Scratch;
 #[derive(Debug, thiserror::Error)]
 pub enum KeysError {
     /// The first page is not one of etcd.
-    #[error("it is no database of etcd")]
+    #[error("it is not an etcd database")]
     NoDatabase,
     /// A page in use is not as etcd writes it.
     #[error("page {page} of its database, at byte {byte}, {what}")]

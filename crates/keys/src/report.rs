@@ -41,11 +41,11 @@ pub struct KeyCounts {
     pub keys: u64,
     /// The number of all leases.
     pub leases: usize,
-    /// etcd's own users.
+    /// etcd's users.
     pub users: Vec<User>,
 }
 
-/// One of etcd's own users.
+/// One of etcd's users.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct User {
     /// The name.
@@ -99,7 +99,7 @@ pub struct Usage {
     pub revision: i64,
     /// The length of its file, which counts for the quota.
     pub file_bytes: u64,
-    /// The length of its free pages. A defragmentation gives them back.
+    /// The length of its free pages. A defragmentation releases them.
     pub free_bytes: u64,
     /// All keys with the prefix that was asked for.
     pub total: PrefixUsage,
@@ -129,11 +129,11 @@ pub struct PrefixUsage {
 pub struct PrefixOrder {
     /// The id of the backup.
     pub backup: String,
-    /// Only keys that begin so are written.
+    /// Only keys with this prefix are written.
     pub prefix: String,
     /// Whether keys that the backup does not have are deleted.
     pub delete_new: bool,
-    /// Whether keys whose lease has ended are written without a lease. Else they are left out.
+    /// Whether keys whose lease has expired are written without a lease. Else they are left out.
     pub drop_ended_leases: bool,
     /// The cluster that the preview has seen.
     pub cluster_id: String,
@@ -163,11 +163,11 @@ pub struct Tally {
     pub kept: u64,
     /// Keys that were as in the backup already.
     pub same: u64,
-    /// Keys that need a look, by reason.
+    /// Keys that need attention, by reason.
     pub named: Vec<NamedKeys>,
 }
 
-/// Keys that need a look for one reason.
+/// Keys that need attention for one reason.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NamedKeys {
     /// The reason.
@@ -178,7 +178,7 @@ pub struct NamedKeys {
     pub keys: Vec<String>,
 }
 
-/// Why a key needs a look.
+/// Why a key needs attention.
 #[derive(
     Clone,
     Copy,
@@ -195,11 +195,13 @@ pub enum KeyRemark {
     /// A client has changed it after the preview.
     #[error("left alone, because a client changed them after the preview")]
     Changed,
-    /// Its lease has ended, and it is not written.
-    #[error("left out, because their lease has ended (--drop-ended-leases writes them)")]
+    /// Its lease has expired, and it is not written.
+    #[error(
+        "left out, because their lease has expired (--drop-ended-leases writes them)"
+    )]
     LeaseEnded,
-    /// Its lease has ended, and it is written without one.
-    #[error("without a lease from now on, because their lease has ended")]
+    /// Its lease has expired, and it is written without one.
+    #[error("without a lease from now on, because their lease has expired")]
     LeaseDropped,
     /// A compaction hides whether a client has deleted it after the preview.
     #[error(

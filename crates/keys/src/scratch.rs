@@ -61,7 +61,7 @@ impl Tape {
         if disk.f_bavail.saturating_mul(disk.f_frsize) < self.scratch.stays_free {
             let limit = self.scratch.stays_free >> 20;
             return Err(io::Error::other(format!(
-                "less than {limit} MB are free. Make room, or name a longer prefix"
+                "less than {limit} MB are free. Free up disk space, or name a longer prefix"
             )));
         }
         file.write_all(&self.rest)?;

@@ -94,7 +94,7 @@ pub enum Refusal {
     /// The volume has an older copy of the member's data. With it, the member would
     /// forget writes that it confirmed, and etcd may not notice.
     #[error(
-        "the data is older than what this member had: its log ends at {ends_at}, the \
+        "the data is older than what this member had: its WAL ends at {ends_at}, the \
          member had reached {reached}; reset or replace it"
     )]
     DataBehind {
@@ -174,7 +174,7 @@ pub enum Refusal {
         why: String,
     },
     /// etcd would be killed while it reads its log.
-    #[error("etcd needs {needed_mb} MB of memory to read its log")]
+    #[error("etcd needs {needed_mb} MB of memory to replay its WAL")]
     TooLittleMemory {
         /// What is enough, in MB.
         needed_mb: u64,
@@ -201,7 +201,7 @@ impl fmt::Display for Phase {
                 ..
             } => write!(
                 f,
-                "etcd ended ({exit}), crash {crashes} in a row, starts again in {:.1} s",
+                "etcd exited ({exit}), crash {crashes} in a row, starts again in {:.1} s",
                 std::time::Duration::from_millis(*restart_in_ms).as_secs_f64()
             ),
             Phase::Refused(refusal) => write!(f, "not started: {refusal}"),

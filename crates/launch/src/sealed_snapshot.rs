@@ -35,7 +35,7 @@ pub enum SealError {
     #[error("cannot encrypt the snapshot: {0}")]
     Cipher(#[from] rustls::Error),
     /// It is not what was sent.
-    #[error("the snapshot was changed on its way, or its end is missing")]
+    #[error("the snapshot was modified in transit, or is truncated")]
     Damaged,
 }
 

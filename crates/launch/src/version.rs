@@ -170,7 +170,7 @@ impl TryFrom<String> for EtcdVersion {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         EtcdVersion::parse(&text)
-            .ok_or_else(|| format!("{text:?} is no version of etcd such as 3.5.30"))
+            .ok_or_else(|| format!("{text:?} is not an etcd version such as 3.5.30"))
     }
 }
 

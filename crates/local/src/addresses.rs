@@ -62,7 +62,7 @@ impl Lease {
         }
         bail!(
             "no free loopback range from 127.{FIRST_RANGE}.0.0/24 to 127.{LAST_RANGE}.0.0/24. \
-             Stop programs that listen there, or check the locks in {}.",
+             Stop processes that listen there, or check the locks in {}.",
             locks.display()
         )
     }

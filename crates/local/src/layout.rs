@@ -127,7 +127,7 @@ impl Layout {
         };
         if root.join("settings.json").exists() {
             bail!(
-                "{} is from an earlier version of this program. Stop it with that version: \
+                "{} is from an earlier version of this binary. Stop it with that version: \
                  make down CLEAN=1",
                 root.display()
             );

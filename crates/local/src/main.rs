@@ -27,9 +27,9 @@ enum Do {
     Up(up::UpArguments),
     /// Stop everything. The data is kept.
     Down(up::DownArguments),
-    /// Show how the cluster is. Exit code 1 if it is not healthy.
+    /// Show the cluster's health. Exit code 1 if it is not healthy.
     Status(up::StatusArguments),
-    /// Play the parts of DC/OS that the dcos clients talk to. `up` starts it.
+    /// Emulate the parts of DC/OS that the dcos clients talk to. `up` starts it.
     #[command(hide = true)]
     Gateway(gateway::GatewayArguments),
     /// Fail, and say why, if agents on this machine cannot enforce limits.

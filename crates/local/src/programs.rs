@@ -106,7 +106,7 @@ impl HelperProgram {
             .map(HelperProgram)
             .with_context(|| {
                 format!(
-                    "no etcd-local program in or above {}. Run: cargo build -p etcd-local",
+                    "no etcd-local binary in or above {}. Run: cargo build -p etcd-local",
                     own.display()
                 )
             })
@@ -143,7 +143,7 @@ pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<MesosPrograms> {
     };
     // Renamed into place when complete, so a look without the lock is enough.
     let is_there = || built.program().is_file();
-    let doing = "builds the Mesos programs";
+    let doing = "builds the Mesos binaries";
     make_once(&cache.join("mesos.lock"), doing, progress, is_there, build)?;
     Ok(built)
 }
@@ -159,7 +159,7 @@ fn fetch_and_build(
         progress("downloading Apache Mesos 1.11.0 (27 MB, once)");
         download::download_library(scratch, &library)?;
     }
-    progress("building the Mesos programs (once)");
+    progress("building the Mesos binaries (once)");
     let build = fresh_directory(&scratch.join("build"))?;
     build_in(&build, &library)?;
     fs::rename(&build, target).or_cannot("move the build to", target)
@@ -213,7 +213,7 @@ fn build_in(build: &Path, library: &Path) -> Result<()> {
         .arg("-L")
         .arg(&libraries)
         .arg("-lmesos-py");
-    run(command, "compile the Mesos programs")?;
+    run(command, "compile the Mesos binaries")?;
     check_that_it_loads(&build.join(PROGRAM_FILE), &log)
 }
 
@@ -222,7 +222,7 @@ fn build_in(build: &Path, library: &Path) -> Result<()> {
 fn check_that_it_loads(program: &Path, log: &Path) -> Result<()> {
     let ended = run(
         Command::new(program),
-        "start the Mesos programs",
+        "start the Mesos binaries",
         START_LIMIT,
         log,
     );

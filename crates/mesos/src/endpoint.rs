@@ -19,7 +19,7 @@ pub enum AddressError {
     #[error("no Mesos master is given: write host:port, several separated by commas")]
     Empty,
     /// A `zk://` address: see [`Masters::set`].
-    #[error("\"{given}\" is a place in ZooKeeper, and not a list of masters")]
+    #[error("\"{given}\" is a ZooKeeper URL, and not a list of masters")]
     ZooKeeperUnsupported {
         /// The text.
         given: String,
@@ -291,11 +291,11 @@ mod tests {
         not_an_address("user:password@a:5050", "...@a:5050");
         check(
             "zk://user:password@z:2181/mesos",
-            "\"zk://...@z:2181/mesos\" is a place in ZooKeeper, and not a list of masters",
+            "\"zk://...@z:2181/mesos\" is a ZooKeeper URL, and not a list of masters",
         );
         check(
             "zk://z:2181/mesos",
-            "\"zk://z:2181/mesos\" is a place in ZooKeeper, and not a list of masters",
+            "\"zk://z:2181/mesos\" is a ZooKeeper URL, and not a list of masters",
         );
     }
 

@@ -13,7 +13,7 @@ use crate::v1::{ExecutorId, FrameworkId};
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum EnvironmentError {
     /// The agent always sets this variable, so the process was not started by an agent.
-    #[error("{name} is not set: this program is to be started by a Mesos agent")]
+    #[error("{name} is not set: this binary must be started by a Mesos agent")]
     Missing {
         /// The variable.
         name: &'static str,
@@ -268,7 +268,7 @@ mod tests {
         );
         check(
             ("MESOS_EXECUTOR_ID", None),
-            "MESOS_EXECUTOR_ID is not set: this program is to be started by a Mesos agent",
+            "MESOS_EXECUTOR_ID is not set: this binary must be started by a Mesos agent",
         );
         check(
             ("MESOS_RECOVERY_TIMEOUT", Some("soon")),

@@ -120,7 +120,7 @@ pub enum WaitingReason {
         healthy_without: usize,
         voters: usize,
     },
-    #[error("waiting for an agent for {}: all founding members start together", listed(.pods))]
+    #[error("waiting for an agent for {}: all initial members start together", listed(.pods))]
     OtherFounders { pods: Vec<PodIndex> },
 
     // New options.
@@ -133,8 +133,8 @@ pub enum WaitingReason {
 
     // Other sizes.
     #[error(
-        "agent {hostname} has no room: {wanted} more needed, {lacking} missing. \
-         Make room there, set service.move_on_resize, or run `pod replace {pod}`"
+        "agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing. \
+         Free up resources there, set service.move_on_resize, or run `pod replace {pod}`"
     )]
     NoRoomToGrow {
         pod: PodIndex,
@@ -143,7 +143,7 @@ pub enum WaitingReason {
         lacking: String,
     },
     #[error(
-        "agent {hostname} has no room: {wanted} more needed, {lacking} missing. \
+        "agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing. \
          No other agent is suitable{}",
         .refusals.after(": ")
     )]
@@ -153,14 +153,14 @@ pub enum WaitingReason {
         lacking: String,
         refusals: Box<OffersRefused>,
     },
-    #[error("waiting for an offer from agent {hostname}, to see whether it has room")]
+    #[error("waiting for an offer from agent {hostname}, to see whether it has capacity")]
     RoomUnknown { hostname: Hostname },
     #[error("reserving {wanted} more on agent {hostname}")]
     Growing { hostname: Hostname, wanted: String },
 
     // Another member in its place.
     #[error(
-        "waiting up to {seconds} s for an agent with room for the new member{}",
+        "waiting up to {seconds} s for an agent with capacity for the new member{}",
         .refusals.after(": ")
     )]
     LookingElsewhere {
@@ -196,7 +196,7 @@ pub enum WaitingReason {
     DataDamaged { why: String, failures: u32 },
 
     // The whole cluster.
-    #[error("all members stop, and the cluster starts anew: {why}")]
+    #[error("all members stop, and the cluster is re-bootstrapped: {why}")]
     AbandoningBirth { why: String },
     #[error("no quorum: {what}")]
     NoQuorum { what: String },
@@ -320,7 +320,7 @@ fn uninstalling(hosts: &[Hostname], lost: &[Hostname]) -> String {
     let mut text = String::new();
     if !hosts.is_empty() {
         let hosts = hosts_listed(hosts);
-        text = format!(": waiting for {hosts} to give back volumes and resources");
+        text = format!(": waiting for {hosts} to release volumes and resources");
     }
     if !lost.is_empty() {
         let hosts = hosts_listed(lost);
@@ -360,7 +360,9 @@ fn trial(not_had: Option<&str>) -> String {
     match not_had {
         None => "checking on the agent that etcd accepts the new options".to_owned(),
         Some(why) => {
-            format!("the agent cannot get the new etcd, and the member runs on: {why}")
+            format!(
+                "the agent cannot get the new etcd, and the member keeps running: {why}"
+            )
         }
     }
 }

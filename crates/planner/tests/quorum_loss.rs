@@ -141,15 +141,15 @@ fn what_is_said_of_voters_that_are_down() {
     );
     check(
         "asks-for-user asks-for-user dead",
-        "clients are served, but etcd's users are on and refuse the scheduler. It repairs, changes and \
-         saves nothing. Run `etcdctl --user root auth disable`. If clients need users, set \
+        "clients are served, but etcd authentication is enabled and rejects the scheduler. It repairs, changes and \
+         saves nothing. Run `etcdctl --user root auth disable`. If clients need authentication, set \
          etcd.auth_enabled after that",
     );
     check("well shut-out shut-out", "");
     check(
         "alone dead unreachable",
         &format!(
-            "no quorum: 1 of 3 voters are up, and 2 are needed. Bring back 1 of: etcd-1 (etcd does not answer), etcd-2 (agent 10.0.0.2 unreachable){rest}. If the others are lost for good, save the data of etcd-0 first"
+            "no quorum: 1 of 3 voters are up, and 2 are needed. Bring back 1 of: etcd-1 (etcd does not answer), etcd-2 (agent 10.0.0.2 unreachable){rest}. If the others are permanently lost, save the data of etcd-0 first"
         ),
     );
     check(
@@ -171,7 +171,7 @@ fn what_is_said_of_voters_that_are_down() {
     check(
         "alone alone dead unreachable ended",
         &format!(
-            "no quorum: 2 of 5 voters are up, and 3 are needed. Bring back 1 of: etcd-2 (etcd does not answer), etcd-3 (agent 10.0.0.3 unreachable), etcd-4 (not running){rest}. If the others are lost for good, save the data of etcd-0 or etcd-1 \
+            "no quorum: 2 of 5 voters are up, and 3 are needed. Bring back 1 of: etcd-2 (etcd does not answer), etcd-3 (agent 10.0.0.3 unreachable), etcd-4 (not running){rest}. If the others are permanently lost, save the data of etcd-0 or etcd-1 \
          first"
         ),
     );

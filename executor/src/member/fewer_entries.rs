@@ -33,7 +33,7 @@ impl<R: Reporter> Member<'_, R> {
                 self.default_grace()
             }
             () = fills_the_memory(&self.data) => {
-                tracing::warn!("the log fills the memory; starting etcd again before the kernel kills it");
+                tracing::warn!("the raft log fills the memory; starting etcd again before the kernel kills it");
                 GRACE_WITHOUT_MEMORY
             }
         }

@@ -68,7 +68,7 @@ impl<R: Reporter> Member<'_, R> {
             return Ok(false);
         };
         let Some(reached) = log? else {
-            tracing::warn!("etcd ended during its first start; it begins anew");
+            tracing::warn!("etcd exited during its first start; bootstrapping it again");
             // First: a guard that has seen a log takes an empty volume for a loss.
             self.write_guard(false)?;
             volume::remove_member(&self.data).map_err(unusable)?;
@@ -124,7 +124,7 @@ impl<R: Reporter> Member<'_, R> {
         let end = read.await.map_err(unusable)?.map_err(unusable)?;
         if let Some(damage) = &end.damage {
             let (file, problem) = (damage.file.display(), &damage.problem);
-            tracing::warn!(%file, problem, "etcd's log cannot be read to its end");
+            tracing::warn!(%file, problem, "etcd's WAL cannot be read to its end");
         }
         data_gate::check_age(self.reached, &end)?;
         let has_answered = volume::is_marked_initialized(&self.data);

@@ -110,7 +110,7 @@ fn a_log_that_is_empty_though_clients_had_answers() {
         &sandbox,
         &spec,
         "the member's data is missing on its volume \
-            (etcd has answered clients before, and its log is empty)",
+            (etcd has answered clients before, and its WAL is empty)",
     );
 }
 
@@ -119,7 +119,7 @@ fn a_guard_without_the_log_that_it_saw() {
     let (sandbox, spec) = stopped_member("data-2");
     assert!(sandbox.guard().unwrap().wal_seen);
     let missing = "the member's data is missing on its volume \
-        (etcd's log was there before, and is gone)";
+        (etcd's WAL was there before, and is gone)";
     fs::remove_dir_all(sandbox.data().join("member/wal")).unwrap();
     check_refused(&sandbox, &spec, missing);
     fs::remove_dir_all(sandbox.data().join("member")).unwrap();
@@ -170,7 +170,7 @@ fn setting_aside_does_not_hide_a_later_loss() {
         &sandbox,
         &spec,
         "the member's data is missing on its volume \
-            (etcd's log was there before, and is gone)",
+            (etcd's WAL was there before, and is gone)",
     );
 }
 
@@ -202,7 +202,7 @@ fn files_without_guard_and_log_are_not_touched() {
         &sandbox,
         &spec,
         "the volume holds other data: \
-            etcd's files without a log and without a guard file",
+            etcd's files without a WAL and without a guard file",
     );
     assert!(fs::read(&database).unwrap() == before);
     assert!(!sandbox.data().join("member/wal").exists());

@@ -62,7 +62,7 @@ fn an_older_copy_is_refused_and_the_newer_one_starts() {
     assert_eq!(
         refusal.to_string(),
         format!(
-            "the data is older than what this member had: its log ends at term {} \
+            "the data is older than what this member had: its WAL ends at term {} \
              index {}, the member had reached term {} index {}; reset or replace it",
             ends_at.term, ends_at.index, reached.term, reached.index
         )
@@ -351,7 +351,7 @@ fn a_database_with_other_values_than_its_peers() {
     };
     let id = specs[follower].identity.member_id;
     let expected = format!(
-        "etcd ended 3 times in a row with: discovery failed: {id} found data \
+        "etcd exited 3 times in a row with: discovery failed: {id} found data \
          inconsistency with peers (either may be the damaged one: compare the hashes \
          of all members first)"
     );

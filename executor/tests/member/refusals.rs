@@ -117,7 +117,7 @@ fn etcd_does_not_run_here() {
     let refusal = Executor::start(&sandbox, &spec).refusal();
     let expected = Refusal::ProgramNotExecutable {
         path: shown(&sandbox, "etcd"),
-        why: "`--version` ended with exit status: 127: a library is missing".into(),
+        why: "`--version` exited with exit status: 127: a library is missing".into(),
     };
     assert_eq!(refusal, expected);
 }

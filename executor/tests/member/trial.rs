@@ -255,6 +255,6 @@ fn what_cannot_be_had_is_said() {
     drop(nobody);
     let secure = uri.replace("http", "https");
     check_program(program(uri), "not had: ");
-    let advice = "not had: the agent has no certificate authorities for HTTPS. Install";
+    let advice = "not had: the agent has no CA certificates for HTTPS. Install";
     check_program(program(secure), advice);
 }

@@ -36,7 +36,7 @@ pub enum ServiceAccountError {
     #[error("cannot use the secret of the service account: {0}")]
     NotASecret(String),
     /// The certificates cannot be used.
-    #[error("cannot use the certificate authorities of scheduler.mesos_ca: {0}")]
+    #[error("cannot use the CAs of scheduler.mesos_ca: {0}")]
     Certificates(reqwest::Error),
     /// DC/OS does not know the account, or its key is another one.
     #[error("{endpoint} refuses the service account {uid}. Check its secret")]

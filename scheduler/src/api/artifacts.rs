@@ -103,12 +103,12 @@ pub(crate) async fn fetch(
     if !program.is_unchanged() {
         tracing::error!(
             program = %program.path().display(),
-            "the program was changed on disk after the scheduler started, and its \
+            "the binary was changed on disk after the scheduler started, and its \
              checksum no longer matches. Restart the scheduler."
         );
         return Refusal::ProgramChanged.into_response();
     }
-    tracing::debug!(%file, bytes = program.bytes(), "sending a program to an agent");
+    tracing::debug!(%file, bytes = program.bytes(), "sending a binary to an agent");
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_LENGTH, program.bytes().to_string()),

@@ -95,7 +95,7 @@ pub(crate) async fn issue(
     let numbers = &in_use(&state.published())?;
     let certificate = state.certificates.issue(numbers, &request).await?;
     let authority = state.certificates.for_clients(numbers)?;
-    info!(%by, name = request.name, "issued a certificate for a client");
+    info!(%by, name = request.name, "issued a client certificate");
     Ok(answer::ok(&ClientCertificate {
         certificate,
         authority,

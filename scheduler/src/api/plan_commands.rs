@@ -253,11 +253,11 @@ mod tests {
         check(r#"{"POD": "etcd-1"}"#, "defragment etcd-1");
         check(
             r#"{"FREE_SPACE": "true"}"#,
-            "free space and keep 0 revisions",
+            "compact all history and defragment",
         );
         check(
             r#"{"FREE_SPACE": "true", "KEEP_REVISIONS": "100"}"#,
-            "free space and keep 100 revisions",
+            "compact all but 100 revisions and defragment",
         );
         check(r#"{"FREE_SPACE": "false"}"#, "defragment all members");
         check(

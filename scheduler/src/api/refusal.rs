@@ -85,7 +85,7 @@ pub(crate) enum Refusal {
     NotForData,
     #[error("etcd has no TLS. Set etcd.tls_enabled.")]
     NoTls,
-    #[error("The scheduler cannot use its certificate authorities: {0}")]
+    #[error("The scheduler cannot use its CAs: {0}")]
     NoCertificate(String),
     #[error("The scheduler does not know this token.")]
     WrongToken,
@@ -117,7 +117,7 @@ pub(crate) enum Refusal {
     BadLastEventId,
     #[error("{0}")]
     BadPod(String),
-    #[error("The body is not what this path takes: {0}")]
+    #[error("Invalid request body: {0}")]
     BadBody(String),
     #[error("Too many clients follow the events. Use GET /v1/events?since=SEQUENCE.")]
     TooManyFollowers,
@@ -150,7 +150,7 @@ pub(crate) enum Refusal {
     #[error("No member can provide a snapshot now: {0}")]
     NoSnapshot(String),
 
-    #[error("The Mesos master does not do it: {0}")]
+    #[error("The request to the Mesos master failed: {0}")]
     NoMaster(String),
     #[error("Reservation {0} does not exist, or a service may need it.")]
     NotUnused(String),
@@ -167,7 +167,7 @@ pub(crate) enum Refusal {
 
     #[error("This path is unknown or has expired. Each launch gets a new path.")]
     NoSuchProgram,
-    #[error("The program was changed on disk. Restart the scheduler.")]
+    #[error("The binary was changed on disk. Restart the scheduler.")]
     ProgramChanged,
 }
 

@@ -142,7 +142,7 @@ fn pieces(
                 Ok(None)
             }
             Err(error) => {
-                tracing::warn!(%pod, %error, "the snapshot was broken off");
+                tracing::warn!(%pod, %error, "the snapshot was interrupted");
                 Err(error)
             }
         }

@@ -42,9 +42,9 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     }
     let is_needed = certificates::are_needed(&published.target, &published.record);
     let why = state.certificates.failure().filter(|_| is_needed);
-    status.warnings.extend(why.map(|why| {
-        format!("The scheduler cannot use its certificate authorities: {why}")
-    }));
+    status
+        .warnings
+        .extend(why.map(|why| format!("The scheduler cannot use its CAs: {why}")));
     status.warnings.extend(of_tls::warnings(state, &published));
     status.warnings.extend(state.access.warning());
     status.warnings.extend(state.backups.warnings());
@@ -242,14 +242,17 @@ fn warnings(published: &Published) -> Vec<String> {
             error.trim_end_matches('.')
         ));
     }
-    warnings.extend(published.set_since.iter().map(|option| {
-        format!("{option}. What `update start` has set stays. Correct the options file")
-    }));
+    warnings.extend(
+        published
+            .set_since
+            .iter()
+            .map(|option| format!("{option}. Correct the options file")),
+    );
     warnings.extend_from_slice(&published.notes);
     warnings.extend(data_bugs(published));
     if let Some(why) = &published.users_refused {
         warnings.push(format!(
-            "etcd's own users are not as the options say, which is tried again: {why}"
+            "etcd authentication does not match the options yet; retrying: {why}"
         ));
     }
     warnings.extend(many_open_files(published));
@@ -266,7 +269,7 @@ fn warnings(published: &Published) -> Vec<String> {
     if !found.is_empty() {
         warnings.push(format!(
             "The scheduler had lost its state, and took over {}. Their options are not known. \
-             Restart them with the present options: `plan start rolling-restart`",
+             Restart them with the current options: `plan start rolling-restart`",
             found.join(", ")
         ));
     }

@@ -67,7 +67,7 @@ pub enum LoopError {
     #[error("the scheduler cannot write its state store")]
     Store(#[from] StoreError),
     /// Mesos will never take us back like this.
-    #[error("Mesos refuses this framework for good")]
+    #[error("Mesos refuses this framework permanently")]
     Mesos(#[source] SubscriptionError),
 }
 

@@ -28,7 +28,7 @@ pub struct CommandLine {
     /// The file with the tokens of the HTTP API: sets scheduler.token_file.
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<String>,
-    /// The executor program for agents: sets scheduler.executor.
+    /// The executor binary for agents: sets scheduler.executor.
     #[arg(long, value_name = "FILE")]
     pub executor: Option<String>,
     /// The directory with etcd and etcdctl for agents: sets scheduler.etcd_dir.

@@ -238,7 +238,7 @@ fn certificates(
         && let Err(error) = certificates.open(&model.record.authority)
     {
         // Members run on. It is tried again, and `status` says so.
-        tracing::warn!(%error, "cannot use the certificate authorities yet");
+        tracing::warn!(%error, "cannot use the CAs yet");
         model.observed.cannot_sign = Some(error.to_string());
     }
     Ok(Arc::new(certificates))
@@ -347,7 +347,7 @@ fn look_for_programs(artifacts: &Artifacts, model: &mut Model) {
         if let Err(why) = artifacts.look_for(&programs)
             && model.observed.why_not_at_hand(&programs).is_none()
         {
-            tracing::error!(%why, "members cannot be launched again: a program is missing");
+            tracing::error!(%why, "members cannot be launched again: a binary is missing");
             let missing = (programs, why.to_string());
             model.observed.not_at_hand.push(missing);
         }

@@ -30,7 +30,7 @@ until the member before is a healthy voter.";
 
 /// A request can change options, and programs only change when the scheduler restarts.
 const KEEPS_PROGRAMS: &str = "\
-The running scheduler keeps its etcd and executor programs. To compare programs, stop the \
+The running scheduler keeps its etcd and executor binaries. To compare binaries, stop the \
 scheduler and run plan-update without --url.";
 
 /// Digits of a checksum that are shown, enough to tell two programs apart.

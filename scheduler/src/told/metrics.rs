@@ -65,8 +65,7 @@ impl Default for Metrics {
         let mut registry = Registry::default();
         let ours = registry.sub_registry_with_prefix(PREFIX);
         let turns = Histogram::new(TURN_BUCKETS);
-        let help =
-            "Time for one turn of the event loop, including writes to the state store";
+        let help = "Time for one iteration of the event loop, including writes to the state store";
         ours.register("turn_duration_seconds", help, turns.clone());
         Metrics {
             offers_received: new(ours, "offers_received", "Offers received from Mesos"),
@@ -101,7 +100,7 @@ impl Default for Metrics {
             newest_backup: new(
                 ours,
                 "newest_backup_timestamp_seconds",
-                "When the newest complete backup was begun. 0 if there is none",
+                "When the newest complete backup was started. 0 if there is none",
             ),
             failed_backups: new(ours, "failed_backups", "Backups that failed"),
             backup_troubles: new(

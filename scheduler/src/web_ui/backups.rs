@@ -55,7 +55,7 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
 
 fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
     let (tone, word) = match (backup.state, &backup.verified) {
-        (BackupState::Running, _) => ("busy", "under way"),
+        (BackupState::Running, _) => ("busy", "in progress"),
         (BackupState::Failed, _) => ("bad", "failed"),
         (BackupState::Complete, None) => ("idle", "complete"),
         (BackupState::Complete, Some(verified)) => match &verified.error {

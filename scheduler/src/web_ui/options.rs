@@ -80,7 +80,7 @@ async fn form(
         @if is_kept_elsewhere {
             p.panel {
                 "DC/OS keeps the options of this service. Change them with "
-                code { "dcos etcd update start --options=FILE" } ". To go back to the previous ones, \
+                code { "dcos etcd update start --options=FILE" } ". To roll back to the previous ones, \
                 type " code { "dcos etcd update cancel" } "."
             }
         } @else if !may_change {

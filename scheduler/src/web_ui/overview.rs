@@ -127,7 +127,7 @@ fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -
     html! {
         @if let Some(activity) = &summary.activity { p.activity { (activity) } }
         @if waiting.is_empty() && summary.activity.is_none() {
-            p { "Nothing is under way, and nothing waits." }
+            p { "Nothing is in progress, and nothing waits." }
         }
         ul.waiting {
             @for (pod, reason) in waiting {

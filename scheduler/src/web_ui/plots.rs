@@ -62,14 +62,14 @@ pub(super) fn all(
             p.faint { "The scheduler takes a sample each half minute. The first ones come soon." }
         } @else {
             (plot("Healthy voters", samples, span, &marks, healthy, |it| it.to_string()))
-            (plot("Write to the log, slowest member", samples, span, &marks, write, milliseconds))
+            (plot("WAL fsync, slowest member", samples, span, &marks, write, milliseconds))
             (plot("Largest database", samples, span, &marks, |it| Some(it.database_bytes), bytes))
             p.axis { (moment(span.from_ms, now_ms)) span { "now" } }
             p.faint {
                 svg.key viewBox="0 0 4 12" aria-hidden="true" { (line("asked", 2, 12)) }
                 " an operator asked for something "
                 svg.key viewBox="0 0 4 12" aria-hidden="true" { (line("moved", 2, 12)) }
-                " another member leads"
+                " leader change"
             }
         }
     };

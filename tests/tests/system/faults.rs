@@ -86,7 +86,7 @@ impl Deployed {
         assert_eq!(
             member_ids(&after),
             member_ids(&before),
-            "no change of members"
+            "no membership change"
         );
         after
     }

@@ -384,7 +384,7 @@ async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
     let preview = "restore latest --prefix /app/ --dry-run";
     let preview = operator.succeed(preview).await.unwrap();
     let words = preview.split_whitespace().collect::<Vec<_>>().join(" ");
-    let ended = "1 left out, because their lease has ended (--drop-ended-leases writes them): \
+    let ended = "1 left out, because their lease has expired (--drop-ended-leases writes them): \
                  /app/lease/ends";
     assert!(
         words.contains("2 added 1 overwritten 0 deleted") && words.contains(ended),

@@ -77,7 +77,7 @@ async fn the_agent_of_the_leader_is_killed_for_good() {
     }
     let ended = service.command_line().unwrap().run("health").await.unwrap();
     assert_eq!(ended.code, 1, "{ended:?}");
-    let degraded = "2 of 3 voters healthy; none may fail";
+    let degraded = "2 of 3 voters healthy; cannot tolerate another failure";
     assert!(ended.out.contains(degraded), "{ended:?}");
 
     let asked = service.dcos_etcd(&format!("pod replace {lost}")).await;

@@ -12,7 +12,7 @@ use reqwest::{Client, Response, header};
 
 const PAGES: usize = 200;
 const MAY_COST_KB: u64 = 10_000;
-const HEALTHY: &str = "3 of 3 voters healthy; 1 may fail";
+const HEALTHY: &str = "3 of 3 voters healthy; tolerates 1 failure";
 /// Of a pod, until it is resumed.
 const PAUSED: &str = "has paused the pod";
 
@@ -98,7 +98,10 @@ async fn open_pages_show_what_is_so_and_cost_little() {
     let before = memory_kb(scheduler, "VmRSS:").unwrap();
     let pages = join_all((0..PAGES).map(|_| Page::open(&address))).await;
     for (command, sentence) in [
-        ("pause", "2 of 3 voters healthy; none may fail"),
+        (
+            "pause",
+            "2 of 3 voters healthy; cannot tolerate another failure",
+        ),
         ("resume", HEALTHY),
     ] {
         let (code, said) = service

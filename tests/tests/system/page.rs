@@ -21,8 +21,8 @@ use etcd_tests::service::{is_healthy, pod};
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-const AT_REST: &str = "Nothing is under way, and nothing waits.";
-const HEALTHY: &str = "3 of 3 voters healthy; 1 may fail";
+const AT_REST: &str = "Nothing is in progress, and nothing waits.";
+const HEALTHY: &str = "3 of 3 voters healthy; tolerates 1 failure";
 
 /// Passes requests on as Admin Router does: without the beginning of the path, and with the same
 /// header `Host`.
@@ -78,7 +78,7 @@ async fn read_why_a_pod_waits(browser: &Browser) {
     browser.click("Pause etcd-1").await.unwrap();
     browser.wait_for("has paused the pod").await.unwrap();
     browser
-        .wait_for("2 of 3 voters healthy; none may fail")
+        .wait_for("2 of 3 voters healthy; cannot tolerate another failure")
         .await
         .unwrap();
     browser.click("etcd-0").await.unwrap();

@@ -148,7 +148,7 @@ async fn a_member_is_added_by_hand_while_its_pod_is_paused() {
     assert_eq!(
         member_id,
         Some(by_hand),
-        "the member that was added by hand"
+        "the member that was added manually"
     );
     assert_eq!(service.agent_of(&after, "etcd-2").unwrap(), agent);
     assert_eq!(member_ids(&after)[..2], member_ids(&before)[..2]);

@@ -80,7 +80,7 @@ async fn by_users_that_somebody_has_switched_on() {
     let said = operator.run("health").await.unwrap();
     assert!(
         said.out
-            .contains("clients are served, but etcd's users are on"),
+            .contains("clients are served, but etcd authentication is enabled"),
         "{said:?}"
     );
     for command in [

@@ -384,7 +384,7 @@ async fn a_cut_snapshot_is_an_error(service: &Service) {
     assert_eq!(code, Some(69));
     assert!(!file.exists() && !part.exists());
     let log = fs::read_to_string(service.scheduler_log()).unwrap();
-    assert!(log.contains("the snapshot was broken off"));
+    assert!(log.contains("the snapshot was interrupted"));
 }
 
 /// The hidden file that a snapshot is first written to, once something is in it.

@@ -125,7 +125,7 @@ async fn members_and_clients_have_certificates() {
     let urls = client_urls(&now);
     // A name that is no user of etcd has no rights.
     let app = Client::new(&operator, &root, "app").await;
-    wait_for(&operator, "events", "etcd's own users are on").await;
+    wait_for(&operator, "events", "authentication is enabled").await;
     assert_refused(&app.put(&urls, "0").await, "permission denied");
     let by_password = [format!("--user=root:{PASSWORD}")];
     let flags = [app.flags(), by_password.to_vec()].concat();

@@ -110,10 +110,10 @@ async fn one_member_becomes_three_and_an_old_file_does_not_undo_it() {
     service.start_scheduler(None).unwrap();
     let differs = |status: &ServiceStatus| {
         has_members(status, 3)
-            && status
-                .warnings
-                .iter()
-                .any(|it| it.contains("node.count") && it.contains("has set stays"))
+            && status.warnings.iter().any(|it| {
+                it.contains("node.count")
+                    && it.contains("(set by `update start`) overrides")
+            })
     };
     service
         .wait_for("the difference is named", differs)
@@ -201,7 +201,7 @@ async fn what_is_refused_keeps_everything_as_it_is() {
     assert!(health.contains("Field: 'node.count'"), "{health}");
     let log = fs::read_to_string(service.scheduler_log()).unwrap();
     assert!(
-        log.contains("refused an option or a program of this start"),
+        log.contains("refused an option or a binary of this start"),
         "{log}"
     );
 

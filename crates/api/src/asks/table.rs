@@ -52,19 +52,19 @@ pub static ASKS: &[Ask] = {
     const FILE_NAME: Argument = parameter("file", Text, "The file's name.");
     const SAVED: Argument = word("id", "BACKUP", "An id from `backup list`, or latest. The command line also \
         takes the file of a snapshot or an archive, and needs no cluster for it.");
-    const PREFIX: Argument = word("prefix", "PREFIX", "Only keys that begin so. `\\xNN` stands for one byte.")
+    const PREFIX: Argument = word("prefix", "PREFIX", "Only keys with this prefix. `\\xNN` stands for one byte.")
         .of(Text).required(false);
     const VALUES: Argument = flag("values", "Show the values, too.");
-    const LIMIT: Argument = option("limit", "COUNT", "Show at most so many keys. All are counted.").of(Count);
+    const LIMIT: Argument = option("limit", "COUNT", "Show at most this many keys. All are counted.").of(Count);
     const PART: &[Argument] = &[PLAN.typed(Typed::Never), PHASE.typed(Typed::Never), STEP.typed(Typed::Never)];
     const REPLACED: &str = "The data of the old member is deleted once the new member votes.";
 &[
-    ask("status", "Show how the cluster is, its pods, and what they wait for.")
+    ask("status", "Show the cluster's health, its pods, and what they wait for.")
         .reads("/v1/status", &[gives::<ServiceStatus>("200", "The service.")]),
     ask("health", "Check each member and the cluster. Exit code 1 if not healthy."),
     api("The state of the service as one number.").with(&[parameter("verbose", Switch, "With reasons.")])
         .reads("/v1/health", &[gives::<Health>("default", "The status is the number.")]),
-    api("Whether the scheduler lives.").at(Get, "/v1/livez", Anyone)
+    api("Whether the scheduler passes its liveness check.").at(Get, "/v1/livez", Anyone)
         .answers(&[says("200", "It does."), says("503", "Its event loop hangs; restart it.")]),
 
     ask("plan", "Show and control plans: deploy, recovery, update and others.").alias("plans"),
@@ -112,13 +112,13 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/pod/{pod}/restart", Operators).answers(POD_COMMAND).with(&[POD, WAIT])
         .said("{pod} is being restarted.").follows("recovery").button("restart", "Restart {pod}"),
     ask("pod replace", "Replace a pod's member with a new one.\n\n\
-            If another agent has room, the new member joins there. A healthy old member leaves after that. If \
-            no other agent has room, the old member leaves first, and the new one starts on the same volume.")
+            If another agent has capacity, the new member joins there. A healthy old member leaves after that. If \
+            no other agent has capacity, the old member leaves first, and the new one starts on the same volume.")
         .at(Post, "/v1/pod/{pod}/replace", Operators).answers(POD_COMMAND)
         .with(&[POD,
             parameter("place", OneOf(&["any", "in-place", "elsewhere"]), "Where the new member may be."),
             flag("in-place", "Keep the agent and the volume.").sent(ValueOf("place")).excludes("elsewhere"),
-            flag("elsewhere", "Use another agent. If none has room, a healthy member stays.")
+            flag("elsewhere", "Use another agent. If none has capacity, a healthy member stays.")
                 .sent(ValueOf("place")),
             flag("force", "Let the old member leave before the new one has joined. Until then the cluster \
                 has one member less."),
@@ -132,19 +132,19 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/pod/{pod}/reset", Operators).answers(POD_COMMAND).with(&[POD, WAIT])
         .said("{pod} is being reset.").follows("recovery").risk(REPLACED).button("reset", "Reset {pod}"),
 
-    ask("agent", "Show what is on each agent, and empty or give up agents.").alias("agents"),
+    ask("agent", "Show what is on each agent, drain agents, or mark them as gone.").alias("agents"),
     ask("agent list", "List the agents with pods, volumes or reservations of the service.")
         .reads("/v1/agents", &[gives::<Vec<Agent>>("200", "The agents, by host name.")]),
-    ask("agent gone", "A host is gone for good: let its pods go to other agents.\n\n\
+    ask("agent gone", "Mark a host as permanently gone, so that its pods move to other agents.\n\n\
             If the quorum is lost, too, `reseed` and `restore` then count these pods as fenced.")
         .at(Post, "/v1/agents/{host}/gone", Operators).answers(AGENT_COMMAND)
         .with(&[HOST, YES, DRY_RUN.typed(Typed::Never)]).risk("The data on this host counts as lost."),
-    ask("agent drain", "Empty an agent before its maintenance, or before its host is deleted. The cluster \
+    ask("agent drain", "Drain an agent before its maintenance, or before its host is deleted. The cluster \
             keeps its quorum.\n\n\
             Each pod there moves to another agent. If no other agent can hold it, its etcd stops until \
             `debug pod resume`. Only with --wait, exit code 0 means that the host may be deleted.")
         .at(Post, "/v1/agents/{host}/drain", Operators).answers(AGENT_COMMAND)
-        .with(&[HOST, DRY_RUN.excludes("wait"), WAIT]).said("{host} is being emptied.").follows("recovery")
+        .with(&[HOST, DRY_RUN.excludes("wait"), WAIT]).said("{host} is being drained.").follows("recovery")
         .risk(REPLACED).button("drain", "Drain agent {host}"),
     ask("agent may-delete", "Ask whether a host may be deleted.\n\n\
             Exit code 0 means yes: nothing of this service is there, and all members are healthy.")
@@ -158,23 +158,23 @@ pub static ASKS: &[Ask] = {
         .reads("/v1/endpoints/{name}", &[gives::<Endpoint>("200", "Addresses and names."),
             says("404", "No such endpoint, or the cluster has not formed.")]),
 
-    ask("tls", "Show the certificates of members, and make those of clients."),
+    ask("tls", "Show member certificates, and issue client certificates."),
     ask("tls status", "Show the members' certificates, and when they expire.")
         .reads("/v1/tls", &[gives::<TlsStatus>("200", "The certificates.")]),
-    ask("tls authority", "Print the certificates of the authorities that sign the members' certificates.\n\n\
+    ask("tls authority", "Print the certificates of the CAs that sign the members' certificates.\n\n\
             Clients need them to trust the members: `etcdctl --cacert=FILE`.")
         .reads("/v1/tls/authority", &[says("200", "The certificates, as PEM."), NO_TLS, CERTIFICATE_REFUSED]),
-    ask("tls issue", "Make a certificate for a client.\n\nIts key is made on the client's side, and stays there.")
+    ask("tls issue", "Issue a client certificate.\n\nIts key is generated on the client's side, and stays there.")
         .at(Post, "/v1/tls/certificate", Writers).takes(json::<ClientRequest>())
         .answers(&[gives::<ClientCertificate>("200", "The certificate."), NO_TLS, CERTIFICATE_REFUSED])
         .with(&[
-            option("cn", "CN", "The name in the certificate. If etcd's users are on, the client is this user.")
+            option("cn", "CN", "The name in the certificate. If authentication is enabled, the client is this user.")
                 .required(true).local(),
             option("out", "DIRECTORY", "The directory for `NAME.crt`, `NAME.key` and `ca.crt`.")
                 .of(File).required(true).local(),
-            flag("json-gateway", "For clients of etcd's JSON gateway (`/v3/...`). If etcd's users are on, the \
+            flag("json-gateway", "For clients of etcd's JSON gateway (`/v3/...`). If authentication is enabled, the \
                 gateway knows them only by password, and refuses certificates with a common name.").local()]),
-    ask("tls export-ca", "Save the certificate authorities with their private keys.")
+    ask("tls export-ca", "Save the CAs with their private keys.")
         .at(Get, "/v1/tls/authorities", Writers)
         .answers(&[says("200", "Encrypted, as the state store has them."), NO_TLS, CERTIFICATE_REFUSED])
         .with(&[
@@ -191,19 +191,19 @@ pub static ASKS: &[Ask] = {
     ask("logs", "Show the log of a pod's etcd, wherever the pod runs.\n\n\
             Tokens, and the keys of clients, are left out.").alias("log").reads("/v1/pod/{pod}/logs", LOG)
         .with(&[POD,
-            flag("follow", "Show new lines as they come, also after a restart of the pod. Ctrl-C ends it.")
+            flag("follow", "Show new lines as they come, also after a restart of the pod. Stop with Ctrl-C.")
                 .short('f').local(),
             flag("executor", "Show what the executor and Mesos write, in place of etcd. Read this if etcd \
                 does not start."),
-            option("lines", "COUNT", "Begin so many lines before the end, at most 4 MB.")
+            option("lines", "COUNT", "Start this many lines before the end, at most 4 MB.")
                 .of(Count).short('n').or("100"),
             parameter("after", Text, "Continue after an earlier answer: its `next`.")]),
 
-    ask("backup", "Take, show and download backups in the service's store, and look into them.").alias("backups"),
+    ask("backup", "Take, show and download backups in the service's store, and inspect them.").alias("backups"),
     ask("backup create", "A backup of all data is written into the store.\n\nThe command line waits until it is complete.")
         .at(Post, "/v1/backups", Operators).button("back-up", "Back up")
-        .answers(&[gives::<Backup>("202", "The backup that was begun."),
-            refuses("409", "Another backup is under way.")]),
+        .answers(&[gives::<Backup>("202", "The backup that was started."),
+            refuses("409", "Another backup is in progress.")]),
     ask("backup list", "List all backups.")
         .reads("/v1/backups", &[gives::<BackupList>("200", "The backups."), NO_STORE]),
     ask("backup show", "Show a backup, and its progress.").reads("/v1/backups/{id}", BACKUP).with(&[ID]),
@@ -231,53 +231,53 @@ pub static ASKS: &[Ask] = {
             parameter("bytes", Count, "The size of the snapshot. Archives tell it themselves."),
             flag("plain-copy", "The file is a copy of member/snap/db, made while etcd did not run.")])
         .answers(&[gives::<Backup>("200", "The backup."),
-            refuses("409", "Another backup is under way, or the snapshot is damaged."), NO_STORE]),
-    ask("backup verify", "Restore a backup into an etcd of its own, and compare the data.\n\n\
+            refuses("409", "Another backup is in progress, or the snapshot is damaged."), NO_STORE]),
+    ask("backup verify", "Restore a backup into a temporary etcd, and compare the data.\n\n\
             The cluster is not touched. It takes as many resources of an agent as a member.")
         .at(Post, "/v1/backups/{id}/verify", Operators).with(&[ID])
         .answers(&[gives::<Backup>("202", "The backup, whose verification has begun."),
             refuses("409", "Another backup is being verified."), NO_BACKUP, NO_STORE]),
     ask("backup delete", "Delete a backup.").at(Delete, "/v1/backups/{id}", Writers).answers(BACKUP).with(&[ID]),
-    ask("restore", "Bring the cluster back to the data of a backup.\n\n\
-            The backup is checked first, and the present data is saved as another backup. Then all members \
-            stop and begin anew. Clients cannot connect meanwhile.\n\n\
-            With --prefix, only some keys come back, and the cluster serves meanwhile.")
+    ask("restore", "Restore the cluster from a backup.\n\n\
+            The backup is checked first, and the current data is saved as another backup. Then all members \
+            stop and the cluster is re-bootstrapped. Clients cannot connect meanwhile.\n\n\
+            With --prefix, only some keys are restored, and the cluster serves meanwhile.")
         .at(Post, "/v1/plans/restore/start", Writers)
         .with(&[
             word("backup", "BACKUP", "For example latest, or an id from `backup list`. Also the file or URL \
                 of a snapshot.").sent(Variable),
-            flag("delete-old-data", "Delete the present data of members whose volume cannot hold both. It is \
+            flag("delete-old-data", "Delete the current data of members whose volume cannot hold both. It is \
                 saved as a backup before. `plan stop restore` then cannot bring it back.").sent(Variable),
-            flag("without-saving-present-data", "Go on if the present data of members cannot be saved as a \
+            flag("without-saving-present-data", "Continue if the current data of members cannot be saved as a \
                 backup before. That data is lost.").sent(Variable).excludes("delete-old-data"),
             FENCED, YES, WAIT])
-        .risk("All present data is replaced by that of the backup. Later writes are lost.")
+        .risk("All current data is replaced by that of the backup. Later writes are lost.")
         .follows("restore").button("restore", "Restore backup {backup}"),
     ask("restore --prefix", "Write back the keys of a prefix that were deleted or changed since a backup.\n\n\
-            The cluster serves meanwhile. The present data is saved as another backup first. A key that a \
+            The cluster serves meanwhile. The current data is saved as another backup first. A key that a \
             client changes after the preview is left alone.")
         .at(Post, "/v1/backups/{backup}/restore", Writers)
         .with(&[word("backup", "BACKUP", "An id from `backup list`, or latest."),
-            option("prefix", "PREFIX", "Write back only the keys that begin so, while the cluster serves. Other \
+            option("prefix", "PREFIX", "Write back only the keys with this prefix, while the cluster serves. Other \
                 keys are not touched.").required(true),
             flag("delete-new", "Also delete the keys of the prefix that the backup does not have."),
-            flag("drop-ended-leases", "Write keys whose lease has ended, without a lease. They never expire. \
+            flag("drop-ended-leases", "Write keys whose lease has expired, without a lease. They never expire. \
                 Otherwise they are left out."),
             option("revision", "REVISION", "The revision of a dry run. Keys that have changed after it are left \
                 alone. The API needs it for the start.").of(Count),
             parameter("cluster-id", Text, "The cluster of that dry run."),
             DRY_RUN, YES])
         .answers(&[KEY_LINES, gives::<PartialRestore>("202", "Without `dry_run`: the restore that has begun."),
-            BAD_QUERY, NO_BACKUP, refuses("409", "Another restore is under way, or this is another cluster."),
+            BAD_QUERY, NO_BACKUP, refuses("409", "Another restore is in progress, or this is another cluster."),
             NO_STORE]),
     ask("partial-restore", "Show or stop what `restore --prefix` does."),
     ask("partial-restore status", "Show how far the newest partial restore is, and the keys that it left out.")
         .at(Get, "/v1/partial-restore", Writers).answers(PARTIAL_RESTORE),
     ask("partial-restore stop", "Stop a partial restore. Keys that were written stay.\n\n\
-            After a failure, this ends the warning in `status`.")
+            After a failure, this clears the warning in `status`.")
         .at(Delete, "/v1/partial-restore", Writers).answers(PARTIAL_RESTORE),
-    ask("reseed", "After a loss of the quorum for good: begin anew with the data of one member.\n\n\
-            All other members must have ended for sure, because they could still serve clients.")
+    ask("reseed", "After permanent quorum loss: re-bootstrap the cluster from the data of one member.\n\n\
+            All other members must be known to have stopped, because they could still serve clients.")
         .at(Post, "/v1/plans/restore/start", Writers).risk("Writes that this member does not have are lost.")
         .with(&[word("pod", "POD", "The pod whose member still runs, for example etcd-0.").sent(Variable),
             FENCED, YES]),
@@ -287,7 +287,7 @@ pub static ASKS: &[Ask] = {
             cluster, so only its owner may read it.")
         .at(Get, "/v1/snapshot", Writers).answers(SNAPSHOT).with(&[FILE, OVERWRITE]),
 
-    ask("config", "Show present and earlier configurations of the service.").alias("configs"),
+    ask("config", "Show current and earlier configurations of the service.").alias("configs"),
     ask("config list", "List the ids of all configurations.").reads("/v1/configurations", NAMES),
     ask("config show", "Show a configuration.").reads("/v1/configurations/{id}", SPEC)
         .with(&[word("id", "ID", "Id of the configuration.")]),
@@ -304,7 +304,7 @@ pub static ASKS: &[Ask] = {
     ask("describe", "Show the options that were set. `update start` merges new options into these.")
         .with(&[flag("all", "Show all options, also those with default values.").local()])
         .reads("/v1/configurations/target/options",
-            &[gives::<ConfigurationOptions>("200", "All options, and those that somebody gave.")]),
+            &[gives::<ConfigurationOptions>("200", "All options, and those that were set explicitly.")]),
 
     ask("update", "Change options of the service, and control the update."),
     ask("update start", "Change options of the service.").follows("update")
@@ -316,12 +316,12 @@ pub static ASKS: &[Ask] = {
                 .of(Pair).repeated().local(),
             flag("replace", "Replace all options that were set before. Without it, new options are merged \
                 into them."),
-            parameter("previous", Switch, "The options before the last change. A body does not count."),
+            parameter("previous", Switch, "The options before the last change. A body is ignored."),
             option("if-match", "ID", "Change options only if the target still has this id.").of(Text).local(),
             option("package-version", "VERSION", "Another version of the DC/OS package. Only for services \
                 that DC/OS installed.").of(Text).local(),
             DRY_RUN.excludes("wait"), WAIT]),
-    ask("update cancel", "Go back to the options before the last change.\n\n\
+    ask("update cancel", "Roll back to the options before the last change.\n\n\
             Members that already have the new options restart once more.")
         .at(Put, "/v1/configurations/target", Writers).follows("update")
         .with(&[parameter("previous", Switch, "").or("true"), DRY_RUN.excludes("wait"), WAIT]),
@@ -344,10 +344,10 @@ pub static ASKS: &[Ask] = {
     ask("usage", "Show which prefixes fill the database, largest first.\n\n\
             The scheduler reads the snapshot of a follower. Values are never shown.")
         .at(Get, "/v1/usage", Operators).answers(&[KEY_LINES, BAD_QUERY])
-        .with(&[PREFIX, option("depth", "COUNT", "Group keys by so many parts after the prefix. A part ends with \
+        .with(&[PREFIX, option("depth", "COUNT", "Group keys by this many parts after the prefix. A part ends with \
             a slash.").of(Count).or("2")]),
-    ask("defragment", "Give unused space of the databases back to the disks. A member serves no requests \
-            meanwhile.\n\nOne member comes after the other, the leader last. `plan status maintenance` shows \
+    ask("defragment", "Release unused database space to the file system. A member serves no requests \
+            meanwhile.\n\nMembers are defragmented one at a time, the leader last. `plan status maintenance` shows \
             the progress.")
         .at(Post, "/v1/plans/maintenance/start", Operators)
         .with(&[
@@ -362,7 +362,7 @@ pub static ASKS: &[Ask] = {
     ask("diagnostic", "Save the state of the service in one archive, for example to send it to support.\n\n\
             Keys and values of clients are not in it. Options that are secret are left out.")
         .with(&[FILE, OVERWRITE]),
-    api("How all members are at this moment. Each of them is asked.")
+    api("The current status of all members. Each of them is queried.")
         .reads("/v1/diagnostic", &[gives::<Diagnostic>("200", "What they answer.")]),
     ask("uninstall", "Remove the service with all its members, data and reservations.\n\n\
             This cannot be cancelled. `plan status deploy` shows the progress.")
@@ -416,7 +416,7 @@ pub static ASKS: &[Ask] = {
         .reads("/v1/debug/taskStatuses",
             &[gives::<Vec<PlanTasks>>("200", "The plans, or (as with the SDK) an `InvalidInput`.")]),
 
-    ask("version", "Show the versions of this program, the scheduler and etcd."),
+    ask("version", "Show the versions of this CLI, the scheduler and etcd."),
     ask("completion", "Print the completion for a shell: bash, zsh or fish.")
         .with(&[word("shell", "SHELL", "The shell.").of(OneOf(&["bash", "elvish", "fish", "powershell", "zsh"]))]),
     ask("manual", "Write the manual pages.")
@@ -431,15 +431,15 @@ pub static ASKS: &[Ask] = {
         .reads("/v1/pod/{pod}/metrics", &[answer("200", "The metrics.", &[Content::Other("text/plain")]),
             POD_NOT_FOUND, says("503", "The member does not answer.")]).with(&[POD]),
     api("This document.").reads("/v1/openapi.json", &[gives::<Value>("200", "The document.")]),
-    api("Programs that agents fetch for a launch.").at(Get, "/artifacts/{path}/{file}", Anyone)
+    api("Binaries that agents fetch for a launch.").at(Get, "/artifacts/{path}/{file}", Anyone)
         .with(&[parameter("path", Text, "The secret that a launch was given."), FILE_NAME])
         .answers(&[answer("200", "The file.", BYTES), refuses("404", "No such file, or its launch is long past.")]),
 
-    api("Leads to the page for operators.").at(Get, "/", Anyone).answers(LEADS),
+    api("Redirects to the web UI.").at(Get, "/", Anyone).answers(LEADS),
     api("The service in a browser.").reads("/page/", HTML),
-    api("Tells an open page when to look again.").reads("/page/news",
+    api("Tells the web UI when to refresh.").reads("/page/news",
         &[answer("200", "Events, as they happen.", &[Content::Other("text/event-stream")]),
-            says("429", "Too many pages follow. This one has to look by itself.")]),
+            says("429", "Too many web UI streams are open. This client has to poll.")]),
     api("A pod in a browser.").reads("/page/pod", HTML).with(&[parameter("name", Text, "The name of the pod.")]),
     api("Older events in a browser.").reads("/page/events", HTML)
         .with(&[parameter("before", Count, "Events before this sequence."), parameter("pod", Text, "Only those of this pod.")]),
@@ -449,11 +449,11 @@ pub static ASKS: &[Ask] = {
     api("A form with the options.").reads("/page/options", HTML),
     api("Shows what a change of options means. The form in the answer starts it.")
         .at(Post, "/page/options", Writers).takes(FORM).answers(DONE),
-    api("Shows what would come of an action.").at(Get, "/page/ask", Operators).answers(HTML)
+    api("Previews an action.").at(Get, "/page/ask", Operators).answers(HTML)
         .with(&[parameter("do", Text, "The action."), parameter("on", Text, "A pod, an agent, a plan or a backup.")]),
-    api("Does what was shown.").at(Post, "/page/do", Operators).takes(FORM).answers(DONE),
-    api("Styles, script and icon of the page.").at(Get, "/page/files/{file}", Anyone).with(&[FILE_NAME])
+    api("Runs the previewed action.").at(Post, "/page/do", Operators).takes(FORM).answers(DONE),
+    api("Styles, script and icon of the web UI.").at(Get, "/page/files/{file}", Anyone).with(&[FILE_NAME])
         .answers(&[answer("200", "The file.", &[Content::Other("text/css")])]),
-    api("Takes the token of a form into a cookie.").at(Post, "/page/sign-in", Anyone).takes(FORM).answers(LEADS),
+    api("Stores the submitted token in a cookie.").at(Post, "/page/sign-in", Anyone).takes(FORM).answers(LEADS),
     api("Deletes the cookie.").at(Post, "/page/sign-out", Anyone).answers(LEADS),
 ]};

@@ -62,7 +62,7 @@ pub(crate) async fn gone(
         let means: AgentCommandResult = client.read(&tried).await?;
         confirm(
             &means.message,
-            &format!("Is the host {host} gone for good?"),
+            &format!("Is the host {host} permanently gone?"),
         )?;
     }
     let answer = client.ask(&request()).await?;

@@ -251,7 +251,7 @@ pub(crate) fn drawn(backup: &Backup) -> String {
 
 fn verified(backup: &Backup) -> String {
     match &backup.verified {
-        _ if backup.is_being_verified => "under way".to_owned(),
+        _ if backup.is_being_verified => "in progress".to_owned(),
         None => "never".to_owned(),
         Some(verified) => match &verified.error {
             None => utc::text(verified.at_ms),

@@ -174,7 +174,7 @@ cluster is healthy
 member a0 etcd-0 is healthy: http://10.0.0.1:2379
 member a1 etcd-1 is not healthy: connection refused: http://10.0.0.2:2379
 member a2 etcd-2 is healthy: http://10.0.0.3:2379
-2 of 3 voters healthy; none may fail
+2 of 3 voters healthy; cannot tolerate another failure
 ",
         );
     }
@@ -216,14 +216,14 @@ member a2 etcd-2 is healthy: http://10.0.0.3:2379
                 status.pods[0].healthy = false;
                 status.pods[0].role = Role::Learner;
             },
-            "2 of 2 voters healthy; none may fail",
+            "2 of 2 voters healthy; cannot tolerate another failure",
         );
         check(
             |status| {
                 status.pods[0].healthy = false;
                 status.pods[0].role = Role::Lost;
             },
-            "2 of 3 voters healthy; none may fail",
+            "2 of 3 voters healthy; cannot tolerate another failure",
         );
         check(
             |status| status.pods[0].alarms.push("NOSPACE".to_owned()),

@@ -43,7 +43,7 @@ pub(crate) async fn ask(
                 }
             }
         }
-        Err(not_understood("it ends too early".to_owned()))
+        Err(not_understood("it is truncated".to_owned()))
     };
     let ended = ended.await;
     if !has_begun {

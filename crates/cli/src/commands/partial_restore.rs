@@ -72,7 +72,7 @@ pub(crate) async fn run(
         };
     }
     if !given.is("yes") {
-        said += "The scheduler saves the present data as another backup first.";
+        said += "The scheduler saves the current data as another backup first.";
         confirm(&said, &format!("Restore {}?", order.prefix))?;
     }
     let confirmed = given
@@ -127,7 +127,7 @@ async fn until_ended(
 
 fn previewed(PrefixPreview { order, keys }: &PrefixPreview) -> String {
     format!(
-        "Keys of {} that would go back to backup {}, as of revision {}:\n{}",
+        "Keys of {} that would be restored from backup {}, as of revision {}:\n{}",
         order.prefix,
         order.backup,
         order.revision,

@@ -16,7 +16,7 @@ const UNUSED: &str = "No service uses these reservations:";
 const IN_DOUBT: &str =
     "A service may need these reservations, though no task uses them now:";
 
-const NAME_THEM: &str = "Mesos does not list their framework as removed. If their service is gone for good, \
+const NAME_THEM: &str = "Mesos does not list their framework as removed. If their service is permanently gone, \
      name each reservation or framework: debug reservations --release ID...";
 
 /// Shows or frees reservations.

@@ -48,11 +48,11 @@ pub(crate) async fn restore(
         (backup.id, utc::text(backup.begun_at_ms), notes)
     };
     let loses = format!(
-        "{notes}All members stop, and the cluster goes back to its data from {from}.\n\
+        "{notes}All members stop, and the cluster is restored to its data from {from}.\n\
          Clients lose everything that they have written since then. {}",
         match given.is("without-saving-present-data") {
             true =>
-                "IT IS LOST FOR GOOD if the scheduler\ncannot save it as another backup.",
+                "IT IS LOST PERMANENTLY if the scheduler\ncannot save it as another backup.",
             false => "The scheduler saves it as\nanother backup first.",
         }
     );
@@ -68,7 +68,7 @@ pub(crate) async fn restore(
     until_members_stop(client, &id, output).await?;
     output.data(&told, |_| {
         format!(
-            "The members go back to backup {id}. See the progress with `plan watch restore`."
+            "The members are being restored from backup {id}. See the progress with `plan watch restore`."
         )
     })?;
     match given.is("wait") {
@@ -144,8 +144,8 @@ pub(crate) async fn reseed(
     if !given.is("yes") {
         let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
         let loses = format!(
-            "{}\n{pod} stops, and a new cluster begins with its data. Writes that only the other \
-             members\nhave are lost for good. If one of them can come back, bring it back instead.",
+            "{}\n{pod} stops, and a new cluster is bootstrapped from its data. Writes that only the other \
+             members\nhave are permanently lost. If one of them can come back, bring it back instead.",
             choices(&left, pod)
         );
         confirm(&loses, &format!("Restore {pod}?"))?;

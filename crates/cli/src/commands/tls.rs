@@ -50,14 +50,7 @@ pub(crate) fn drawn(status: &TlsStatus, now_ms: u64, paint: Paint) -> String {
         ]
     };
     let rows = status.certificates.iter().map(row);
-    let heads = [
-        "POD",
-        "PORT FOR",
-        "VALID FOR",
-        "EXPIRES",
-        "AUTHORITY",
-        "SERIAL",
-    ];
+    let heads = ["POD", "PORT FOR", "VALID FOR", "EXPIRES", "CA", "SERIAL"];
     text + &table::drawn(heads, rows, paint)
 }
 
@@ -97,7 +90,7 @@ pub(crate) async fn issue(
         return Err(Failure::Usage(format!("{} exists", key.display())));
     }
     let no_key =
-        |error: rcgen::Error| Failure::Usage(format!("cannot make a key: {error}"));
+        |error: rcgen::Error| Failure::Usage(format!("cannot generate a key: {error}"));
     let pair = KeyPair::generate().map_err(no_key)?;
     let request = request_to_sign(&pair);
     let request = ClientRequest {
@@ -140,7 +133,7 @@ pub(crate) async fn export(
     let key = fs::read(file).map_err(|why| wrong(&why.to_string()))?;
     let answer = client.ask(&Request::of(given)).await?;
     let kept = sealed::open(&answer.body, &key);
-    let kept = kept.ok_or_else(|| wrong("this is not the key of the authorities"))?;
+    let kept = kept.ok_or_else(|| wrong("this is not the encryption key of the CAs"))?;
     for (number, pair) in kept {
         for (of, authority) in ["members", "clients"].into_iter().zip(pair) {
             let path = |ending| directory.join(format!("{of}-{}.{ending}", number + 1));
@@ -155,7 +148,7 @@ pub(crate) async fn export(
         }
     }
     output.print(&format!(
-        "Saved in {}. Whoever has these files can let in clients and members.\n",
+        "Saved in {}. Whoever has these files can issue client and peer certificates.\n",
         directory.display()
     ))
 }
@@ -216,8 +209,8 @@ mod tests {
         status.problem = Some("no key".into());
         status.warnings.push("The authority expires.".into());
         let expected = "No certificates are renewed: no key\nThe authority expires.\n\
-            POD     PORT FOR  VALID FOR  EXPIRES                   AUTHORITY  SERIAL\n\
-            etcd-0  peers     11 days    1970-01-13T00:00:00.000Z  1          0a\n";
+            POD     PORT FOR  VALID FOR  EXPIRES                   CA  SERIAL\n\
+            etcd-0  peers     11 days    1970-01-13T00:00:00.000Z  1   0a\n";
         assert_eq!(drawn(&status, DAY_MS, Paint::Plain), expected);
         assert!(drawn(&status, DAY_MS, Paint::Colours).contains("\x1b[31m11 days"));
     }

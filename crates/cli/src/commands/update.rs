@@ -250,10 +250,7 @@ mod tests {
         let mut back = change(true, &mem);
         (back.restarts_members, back.order) = (false, Vec::new());
         let told = told(&back, "dcos etcd", Paint::Plain);
-        assert!(
-            told.contains("No member restarts: none runs with"),
-            "{told}"
-        );
+        assert!(told.contains("No restart needed"), "{told}");
     }
 
     #[test]

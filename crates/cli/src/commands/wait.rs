@@ -82,7 +82,7 @@ pub(crate) async fn until_so(
     let started = Instant::now();
     let (mut complete, mut idle) = (0, 0);
     let late = format!(
-        "plan {plan} is not complete, and goes on. See the progress with `plan watch {plan}`"
+        "plan {plan} is not complete, and continues. See the progress with `plan watch {plan}`"
     );
     let how_it_is = until(waiting, &late, async || {
         let status = client.read::<ServiceStatus>(&status_request()).await?;

@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(
             status(&service, Paint::Plain, false),
             "\
-2 of 3 voters healthy; none may fail (etcd-2: launches failed, down for 0 s)
+2 of 3 voters healthy; cannot tolerate another failure (etcd-2: launches failed, down for 0 s)
 Next step: Read `logs etcd-2`, and correct the failure. `pod restart etcd-2` then tries at once
 
 etcd (scheduler 0.1.0)

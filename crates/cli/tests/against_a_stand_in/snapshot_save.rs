@@ -149,9 +149,9 @@ fn anything_else_leaves_nothing_behind() {
     let busy = response(
         "429 Too Many Requests",
         "application/json",
-        r#"{"code": "busy", "message": "2 snapshots are under way"}"#,
+        r#"{"code": "busy", "message": "2 snapshots are in progress"}"#,
     );
-    check(busy.as_bytes(), 1, "2 snapshots are under way");
+    check(busy.as_bytes(), 1, "2 snapshots are in progress");
     let nobody = response(
         "503 Service Unavailable",
         "application/json",

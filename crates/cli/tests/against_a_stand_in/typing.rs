@@ -130,5 +130,5 @@ fn files_that_are_no_snapshots_are_refused_by_both_commands() {
         );
     }
     let copy = format!("backup import {data}/member/snap/db --plain-copy");
-    check(&copy, "log may have newer writes");
+    check(&copy, "WAL may have newer writes");
 }

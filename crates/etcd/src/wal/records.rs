@@ -78,7 +78,7 @@ impl<R: Read> Records<R> {
             return Ok(Next::End);
         }
         if left < 8 {
-            return Ok(self.torn_or("ends amid a record"));
+            return Ok(self.torn_or("ends in the middle of a record"));
         }
         self.reader.read_exact(&mut length_field)?;
         let length_field = u64::from_le_bytes(length_field);
@@ -92,7 +92,7 @@ impl<R: Read> Records<R> {
             0
         };
         if record > (left - 8).saturating_sub(padding) {
-            return Ok(self.torn_or("ends amid a record"));
+            return Ok(self.torn_or("ends in the middle of a record"));
         }
         self.read_body(record, padding)
     }

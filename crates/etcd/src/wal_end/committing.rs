@@ -43,7 +43,7 @@ fn commit(path: &Path, index: u64) -> io::Result<()> {
     let mut records = Records::open(path, true)?;
     // Every file begins with the state from the file before.
     let state = read_records(&mut records)?.state;
-    let state = state.ok_or_else(|| io::Error::other("the log has no state"))?;
+    let state = state.ok_or_else(|| io::Error::other("the WAL has no hard state"))?;
     let HardState { term, vote, .. } = state;
     let record = frame(
         RECORD_STATE,

@@ -163,7 +163,7 @@ fn several_files() {
     let begun = Writer::with(&[state(5)]).bytes;
     assert_eq!(
         end_of(&[&first.bytes, &begun]),
-        "2/5 commit 5, ends amid a record"
+        "2/5 commit 5, ends in the middle of a record"
     );
     assert_eq!(end_of(&[]), "0/0 commit 0");
 }

@@ -51,7 +51,7 @@ impl Isolation {
                     .join(controller)
                     .join("tasks")
                     .exists(),
-                "isolation with Linux needs control groups of version 1, and {CONTROL_GROUPS} has \
+                "isolation with Linux needs cgroups v1, and {CONTROL_GROUPS} has \
                  no {controller}. Boot with systemd.unified_cgroup_hierarchy=0, or use posix."
             );
         }

@@ -20,7 +20,7 @@ enum Sign {
 static NEEDS: [Need; 7] = [
     Need {
         package: "g++",
-        purpose: "compiles the start program of Apache Mesos",
+        purpose: "compiles the launcher of Apache Mesos",
         sign: Sign::Program("g++"),
     },
     Need {

@@ -38,7 +38,7 @@ pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
             if rules.is_file() {
                 return Ok(());
             }
-            progress("downloading axe-core, which checks the page");
+            progress("downloading axe-core, which checks the web UI");
             fresh_directory(&directory)?;
             let mut command = Command::new("npm");
             command.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);

@@ -110,12 +110,7 @@ fn install_that_of_dcos(
         let mut command = Command::new(java);
         command.arg("-cp").arg(jars.join("bsh.jar"));
         command.arg("bsh.Interpreter").arg(&script);
-        run(
-            command,
-            "read the certificate authorities",
-            INSTALL_LIMIT,
-            log,
-        )?;
+        run(command, "read the CAs", INSTALL_LIMIT, log)?;
         ivy.arg(format!("-Djavax.net.ssl.trustStore={}", store.display()));
         ivy.arg(format!("-Djavax.net.ssl.trustStorePassword={PASSWORD}"));
     }

@@ -256,7 +256,7 @@ fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
         fail(
             &mut draft.record,
             index,
-            "the lead cannot be moved away",
+            "leadership cannot be transferred",
             now,
         );
         draft.wake_in(DEFRAGMENT_AGAIN_AFTER);

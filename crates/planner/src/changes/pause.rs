@@ -18,7 +18,7 @@ use crate::words::{WaitingReason, WouldLoseQuorum};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PauseRefusal {
     /// The cluster needs all founders to form.
-    #[error("the cluster has not formed yet, and needs every founding member")]
+    #[error("the cluster has not formed yet, and needs every initial member")]
     NotFormed,
     /// The remaining members would have no quorum.
     #[error(transparent)]

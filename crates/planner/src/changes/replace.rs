@@ -378,7 +378,7 @@ fn look_again_for_successor(draft: &mut Draft<'_>, successor: PodIndex) {
 /// replaced without a request.
 fn why_replaced(seat: &Seat) -> &'static str {
     let replace = seat.duty.request();
-    replace.map_or("its data is built anew", |replace| replace.cause.as_str())
+    replace.map_or("its data is rebuilt", |replace| replace.cause.as_str())
 }
 
 /// Whether the member's task was told to stop for the replacement.

@@ -78,7 +78,7 @@ impl Procedure for Plan {
         let backup = restore.what.clone();
         Some(waits!(
             preparing_restore,
-            "checking backup {backup} and saving the present data. Nothing has \
+            "checking backup {backup} and saving the current data. Nothing has \
              stopped yet"
         ))
     }
@@ -355,7 +355,7 @@ fn explain_total_loss(draft: &mut Draft<'_>) {
         && !record.seats.values().any(Seat::votes);
     let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
     if has_lost_all && !is_restored && record.cluster.is_formed() {
-        let what = "the data of all members is lost. Go back to the newest backup with \
+        let what = "the data of all members is lost. Restore the newest backup with \
                     `restore latest`"
             .to_owned();
         draft.service_waiting = Some(WaitingReason::NoQuorum { what });
@@ -441,7 +441,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     } else if let Some(pod) = may_bring_quorum_back(draft, &restore) {
         draft.service_waiting = Some(waits!(
             quorum_may_return,
-            "{pod} has just been started, and may bring the quorum back. The present \
+            "{pod} has just been started, and may bring the quorum back. The current \
              data is not saved, so the restore waits some seconds"
         ));
         draft.wake_in(Duration::from_secs(1));
@@ -484,8 +484,8 @@ fn why_no_room(model: &Model, restore: &Restore) -> Option<String> {
             let (pod, room) = rooms.find(|(_, room)| room.snapshot_bytes < *bytes)?;
             let (most, needed) = (room.snapshot_bytes >> 20, megabytes(*bytes));
             Some(format!(
-                "the disk of {pod} has room for a backup of {most} MB, and this one has {needed} MB. \
-                 Start the restore again with --delete-old-data to delete the present data of the \
+                "the disk of {pod} has space for a backup of {most} MB, and this one has {needed} MB. \
+                 Start the restore again with --delete-old-data to delete the current data of the \
                  members"
             ))
         }

@@ -101,7 +101,7 @@ pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
                 draft.seat_mut(index).duty.choose(Exchange::LeaveFirst);
             }
             Membership::Absent if !seat.runs() && !draft.accept_in_flight(index) => {
-                let why = "the options want another place";
+                let why = "the options need another reservation";
                 giving_up::abandon_placement(draft, index, why);
             }
             _ => {}

@@ -66,8 +66,8 @@ impl Procedure for Plan {
             .then(|| {
                 waits!(
                     clients_switch,
-                    "clients can use http and https now. When all clients use {to}, run \
-                 `plan resume switch-tls`"
+                    "members now accept both http and https. Move all clients to {to}, then \
+                 run `plan resume switch-tls`"
                 )
             })
     }

@@ -142,7 +142,7 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
         return Some(waits!(update_stopped, "the update stopped at {pod}: {why}"));
     }
     authentication::delays_update(draft).then(|| WaitingReason::WaitingForOthers {
-        why: cause!("waiting until etcd's own users are off"),
+        why: cause!("waiting until authentication is disabled"),
     })
 }
 

@@ -328,7 +328,7 @@ fn way(place: NewPlace) -> &'static str {
 fn meaning_of_gone(pods: &[PodIndex]) -> String {
     let pods: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
     format!(
-        "On this agent: {}. The data there counts as lost for good, and the pods get new members on \
+        "On this agent: {}. The data there counts as permanently lost, and the pods get new members on \
          other agents. If the host comes back, what runs there is stopped. If the cluster has no \
          quorum without it, use `reseed` or `restore` next.",
         pods.join(", ")
@@ -338,7 +338,7 @@ fn meaning_of_gone(pods: &[PodIndex]) -> String {
 /// What becomes of the pods of an agent that is drained.
 fn meaning_of_drain(pods: &[(PodIndex, Drained)]) -> String {
     let pods = pods.iter().map(|(pod, drained)| match drained {
-        Drained::Moves => format!("{pod} moves to another agent, if one has room."),
+        Drained::Moves => format!("{pod} moves to another agent, if one has capacity."),
         Drained::Stops => format!(
             "{pod} stops, since no other agent can hold it. After the maintenance, run \
              `debug pod resume {pod}`."
@@ -373,7 +373,7 @@ impl fmt::Display for Command {
             }
             Command::AgentGone { host, dry_run } => {
                 f.write_str(if *dry_run { "dry run: " } else { "" })?;
-                write!(f, "give up agent {host}")
+                write!(f, "mark agent {host} as gone")
             }
             Command::DrainAgent { host, dry_run } => {
                 f.write_str(if *dry_run { "dry run: " } else { "" })?;
@@ -393,11 +393,17 @@ impl fmt::Display for Command {
                 ..
             } => f.write_str("defragment all members"),
             Command::Maintain {
+                keep_revisions: Some(0),
+                ..
+            } => f.write_str("compact all history and defragment"),
+            Command::Maintain {
                 keep_revisions: Some(keep),
                 ..
-            } => write!(f, "free space and keep {keep} revisions"),
+            } => write!(f, "compact all but {keep} revisions and defragment"),
             Command::Restore { backup, .. } => write!(f, "restore backup {backup}"),
-            Command::Reseed { pod, .. } => write!(f, "begin anew with the data of {pod}"),
+            Command::Reseed { pod, .. } => {
+                write!(f, "re-bootstrap from the data of {pod}")
+            }
             Command::FreeReservation { id, host } => {
                 write!(f, "free reservation {id} on agent {host}")
             }

@@ -36,9 +36,9 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
             Standing::RefusesUs => {
                 return Some(waits!(
                     users_are_on,
-                    "clients are served, but etcd's users are on and refuse the \
+                    "clients are served, but etcd authentication is enabled and rejects the \
                  scheduler. It repairs, changes and saves nothing. Run `etcdctl --user \
-                 root auth disable`. If clients need users, set etcd.auth_enabled \
+                 root auth disable`. If clients need authentication, set etcd.auth_enabled \
                  after that"
                 ));
             }
@@ -86,7 +86,10 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
     let remedy = match with_data.len() < needed && !is_restored {
         true => {
             let remedy = begin_anew(model, &with_data);
-            format!("Too many are gone for good: {}. {remedy}", down.join(", "))
+            format!(
+                "Too many are permanently gone: {}. {remedy}",
+                down.join(", ")
+            )
         }
         false => bring_back(needed - left.len(), &down, &left),
     };
@@ -125,7 +128,7 @@ fn bring_back(missing: usize, down: &[String], left: &[PodIndex]) -> String {
     let save = match left.as_slice() {
         [] => String::new(),
         left => format!(
-            ". If the others are lost for good, save the data of {} first",
+            ". If the others are permanently lost, save the data of {} first",
             left.join(" or ")
         ),
     };
@@ -148,7 +151,7 @@ fn begin_anew(model: &Model, with_data: &[PodIndex]) -> String {
     let newest = there.iter().max_by_key(|pod| (end(pod), Reverse(**pod)));
     let knows_all = there.len() < 2 || there.iter().all(|pod| end(pod).is_some());
     match (newest, away.as_slice()) {
-        (None, []) => "Go back to the newest backup: `restore latest`".to_owned(),
+        (None, []) => "Restore the newest backup: `restore latest`".to_owned(),
         (_, [first, ..]) => {
             format!(
                 "Bring back the host of {first} first, which may have the newest data"
@@ -158,7 +161,7 @@ fn begin_anew(model: &Model, with_data: &[PodIndex]) -> String {
             "Waiting up to 1 min to see which member has the newest data".to_owned()
         }
         (Some(newest), _) => {
-            format!("Begin anew with the data that is left: `reseed {newest}`")
+            format!("Re-bootstrap from the remaining data: `reseed {newest}`")
         }
     }
 }

@@ -64,7 +64,7 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
         Err(why) => {
             for index in pods {
                 let why =
-                    cause!("the ids of the founding members cannot be computed: {why}");
+                    cause!("the ids of the initial members cannot be computed: {why}");
                 draft.wait(index, WaitingReason::MembershipUnsettled { why });
             }
             return;

@@ -52,7 +52,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         let again = at.plus(TRY_AGAIN_AFTER);
         if again > draft.now() {
             let why = cause!(
-                "etcd refused the last change of members, which is tried again: \
+                "etcd refused the last membership change, which is tried again: \
                  {why}"
             );
             draft.wait(index, WaitingReason::MembershipUnsettled { why });
@@ -274,7 +274,7 @@ fn after_adding(
         // there.
         Some(seen) => Some(Membership::lost(
             seen.member_id,
-            cause!("the place was lost while the member was being added"),
+            cause!("the reservation was lost while the member was being added"),
         )),
         None => {
             let has_answer = !member_list::is_changing(draft.model);

@@ -70,7 +70,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                         None if agents.is_some() => waits!(
                             own_resources_not_offered,
                             "Mesos does not list agent {hostname}, which has the pod's \
-                             place. Bring back the agent, or see `agent list`"
+                             reservation. Bring back the agent, or see `agent list`"
                         ),
                         _ => WaitingReason::OwnResourcesNotOffered { hostname },
                     };
@@ -176,7 +176,7 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
             index,
             waits!(
                 program_missing,
-                "the member's programs cannot be fetched: {why}"
+                "the member's binaries cannot be fetched: {why}"
             ),
         );
         return;

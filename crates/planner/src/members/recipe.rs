@@ -30,7 +30,7 @@ pub(crate) fn failing(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
     let has_failed = seat.last_end().is_some_and(|end| end.kind != EndKind::Gone);
     match report.map(|report| &report.phase) {
         Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= FAILED_STARTS => {
-            Some(cause!("etcd ended {crashes} times in a row: {exit}"))
+            Some(cause!("etcd exited {crashes} times in a row: {exit}"))
         }
         _ if seat.failures.in_a_row >= FAILED_STARTS && has_failed => Some(cause!(
             "{} launches failed in a row: {}",

@@ -124,7 +124,7 @@ pub enum NotAdopted {
     #[error("its members belong to several clusters. Stop the wrong ones")]
     SeveralClusters,
     #[error(
-        "its members use TLS, and the lost state store had the certificate authorities. Start \
+        "its members use TLS, and the lost state store had the CAs. Start \
          with a copy of that store. Or stop the members with {end}. They start again with their \
          data and new certificates",
         end = ending(.0)

@@ -473,7 +473,11 @@ impl fmt::Display for Effect {
                 Ok(())
             }
             Effect::Release { pod, placement, .. } => {
-                write!(f, "give back {pod}'s empty place on {}", placement.hostname)
+                write!(
+                    f,
+                    "release {pod}'s empty reservation on {}",
+                    placement.hostname
+                )
             }
             Effect::Decline { offers, refuse } => {
                 write!(f, "decline {} for {} s", offers.len(), refuse.as_secs_f64())
@@ -533,7 +537,11 @@ impl fmt::Display for Effect {
             }
             Effect::CancelDowngrade => f.write_str("cancel the downgrade"),
             Effect::SwitchAuthentication { on, .. } => {
-                write!(f, "switch etcd's users {}", if *on { "on" } else { "off" })
+                write!(
+                    f,
+                    "switch authentication {}",
+                    if *on { "on" } else { "off" }
+                )
             }
             Effect::MoveLeader { from, to } => {
                 write!(f, "move leader from {from} to {to}")
@@ -549,7 +557,7 @@ impl fmt::Display for Operation {
             Operation::CreateVolume(_) => f.write_str("create volume"),
             Operation::ReserveMore { amount, .. } => write!(f, "reserve {amount} more"),
             Operation::UnreserveSurplus { amount, .. } => {
-                write!(f, "give back {amount}")
+                write!(f, "release {amount}")
             }
             Operation::ResizeVolume { placement, to, .. } => {
                 write!(

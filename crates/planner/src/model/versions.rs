@@ -170,21 +170,21 @@ impl fmt::Display for VersionRefusal {
             ),
             VersionRefusal::SkipsMinor { from, to } => write!(
                 f,
-                "etcd goes up one minor version at a time, and a member runs {from}. \
+                "etcd upgrades one minor version at a time, and a member runs {from}. \
                  Upgrade to the newest {}.{} first, then to {to}",
                 from.major,
                 from.minor + 1
             ),
             VersionRefusal::OlderMinor { from, to } => write!(
                 f,
-                "all members run {from} or later, and etcd cannot go back to {}.{}. Only \
-                 etcd 3.6 and later can go back",
+                "all members run {from} or later, and etcd cannot downgrade to {}.{}. Only \
+                 etcd 3.6 and later can downgrade",
                 to.major, to.minor
             ),
             VersionRefusal::TooFarBack { from, to } => write!(
                 f,
-                "etcd goes back one minor version at a time, and a member runs {from}. \
-                 Go back to {}.{} first, then to {to}",
+                "etcd downgrades one minor version at a time, and a member runs {from}. \
+                 Downgrade to {}.{} first, then to {to}",
                 from.major,
                 from.minor - 1
             ),
@@ -233,7 +233,7 @@ mod tests {
             "3.6.14",
             "a member runs 3.4.23. Upgrade to the newest 3.5 first, then to 3.6.14",
         );
-        check("3.5.30 3.5.30", "3.4.23", "cannot go back to 3.4");
+        check("3.5.30 3.5.30", "3.4.23", "cannot downgrade to 3.4");
         check("3.6.14 3.6.11", "3.5.30", "by a downgrade");
         check("3.7.2", "3.6.14", "by a downgrade");
         // In the middle of a downgrade, and up again.
@@ -242,12 +242,12 @@ mod tests {
         check(
             "3.7.1",
             "3.5.30",
-            "one minor version at a time, and a member runs 3.7.1. Go back to 3.6 first",
+            "one minor version at a time, and a member runs 3.7.1. Downgrade to 3.6 first",
         );
         check(
             "3.6.14 3.7.1",
             "3.5.30",
-            "a member runs 3.7.1. Go back to 3.6 first",
+            "a member runs 3.7.1. Downgrade to 3.6 first",
         );
         check(
             "3.5.16 3.5.30",

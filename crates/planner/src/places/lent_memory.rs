@@ -67,7 +67,7 @@ pub(crate) fn reason(seat: &Seat) -> Option<WaitingReason> {
     let limit = Megabytes(placement.needs.total_mem().0 + lent);
     let why = match needed {
         Some(needed) => {
-            format!("etcd needs {needed} of memory to read its log, and has {limit}")
+            format!("etcd needs {needed} of memory to replay its WAL, and has {limit}")
         }
         None => format!("killed by its memory limit ({limit})"),
     };

@@ -271,7 +271,7 @@ pub fn impossible(model: &Model) -> Option<String> {
             "{wanted} members are wanted, and {} allows {room} {members} on the {} \
              agents of this cluster",
             if target.placement.constraints().is_empty() {
-                "one member an agent".to_owned()
+                "one member per agent".to_owned()
             } else {
                 target.placement.to_string()
             },

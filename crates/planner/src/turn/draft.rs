@@ -89,7 +89,7 @@ impl<'m> Draft<'m> {
             self.record.seats.insert(index, Seat::default());
         }
         let seat = self.record.seats.get_mut(index);
-        seat.unwrap_or_else(|| panic!("no seat is called {index}"))
+        seat.unwrap_or_else(|| panic!("no member slot is called {index}"))
     }
 
     /// What offers show of a seat's volume.

@@ -168,8 +168,8 @@ fn not_healthy(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
     let cause = match probe.map(|probe| &probe.answer) {
         None => Cause::NotAsked(index),
         Some(Err(silent)) if silent.wants_user => cause!(
-            "etcd serves clients, and refuses the scheduler, because etcd's users are \
-             on"
+            "etcd serves clients, and refuses the scheduler, because authentication is \
+             enabled"
         ),
         Some(Err(silent)) => Cause::Silent(silent.why.clone()),
         Some(Ok(answer)) if answer.leader.is_none() => cause!("the member has no leader"),

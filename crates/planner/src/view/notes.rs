@@ -16,8 +16,8 @@ pub fn notes(model: &Model) -> Vec<String> {
         if let Some(launch) = seat.running().filter(|it| it.lent_mem.0 > 0) {
             let (lent, host) = (launch.lent_mem, &placement.hostname);
             notes.push(format!(
-                "{name} got {lent} more memory from agent {host} for this start. To give it \
-                 back, run `pod restart {name}`"
+                "{name} got {lent} more memory from agent {host} for this start. To release \
+                 it, run `pod restart {name}`"
             ));
         }
         if let Some(member) = seat.membership.enrolled().filter(|_| seat.has_moved()) {

@@ -53,7 +53,7 @@ pub enum Cause {
     Compacting,
 
     // A place that is lost.
-    #[error("the pod's place is gone")]
+    #[error("the pod's reservation is gone")]
     PlaceGone,
     #[error("the pod keeps its old member")]
     OldMemberStays,

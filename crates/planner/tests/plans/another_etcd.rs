@@ -181,7 +181,7 @@ fn what_members_run_decides_and_not_what_they_were_given() {
     check_turn(
         &model,
         &format!(
-            "{refused}etcd goes up one minor version at a time, and a member runs 3.4.23. \
+            "{refused}etcd upgrades one minor version at a time, and a member runs 3.4.23. \
              Upgrade to the newest 3.5 first, then to 3.6.14"
         ),
     );
@@ -199,7 +199,7 @@ fn what_members_run_decides_and_not_what_they_were_given() {
     check_turn(
         &model,
         &format!(
-            "{refused}all members run 3.5.30 or later, and etcd cannot go back to 3.4. Only etcd 3.6 and later can go back"
+            "{refused}all members run 3.5.30 or later, and etcd cannot downgrade to 3.4. Only etcd 3.6 and later can downgrade"
         ),
     );
 }

@@ -80,7 +80,7 @@ fn others_go_on_and_it_waits_with_the_numbers() {
     told(&mut cared, 1, 120);
     assert_eq!(
         words(&cared, 1),
-        "the agent's disk has 120 MB free, and a defragmentation needs 162 MB. Make room there"
+        "the agent's disk has 120 MB free, and a defragmentation needs 162 MB. Free up disk space there"
     );
     cared.check("etcd-1: maintenance");
     cared.check_plan("IN_PROGRESS; agents IN_PROGRESS: COMPLETE PENDING COMPLETE; ");

@@ -33,7 +33,7 @@ fn with_a_long_log() -> Run {
     end(&mut run, 1, TaskEnd::Failed, Some(refusal));
     run.turn(
         1,
-        "etcd-1: etcd needs 1536 MB of memory to read its log, and has 1056 MB. Run `update start \
+        "etcd-1: etcd needs 1536 MB of memory to replay its WAL, and has 1056 MB. Run `update start \
          --set node.mem=1536`",
     );
     run.wait(2);
@@ -71,7 +71,7 @@ fn the_agent_lends_it_for_one_start() {
     );
     run.runs(1);
     run.offers(1, bundle(0), bundle(512), false);
-    run.turn(1, "accept agent-1 for etcd-1: give back 512 MB of memory");
+    run.turn(1, "accept agent-1 for etcd-1: release 512 MB of memory");
     assert!(notes(&run.model).is_empty());
 }
 

@@ -157,7 +157,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     assert_eq!(
         said,
         "no quorum: the hosts have other addresses than before, so the members do not find each \
-         other. Begin anew with the data that is left: `reseed etcd-1`"
+         other. Re-bootstrap from the remaining data: `reseed etcd-1`"
     );
     let judge = |model: &Model| restore::judge_member(model, PodIndex(1), &[]);
     assert_eq!(judge(&model), Ok(()));

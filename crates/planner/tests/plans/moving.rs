@@ -56,7 +56,7 @@ fn flow(run: &Run) -> bool {
     matches!(session.offers, OfferStream::Flowing { .. })
 }
 
-const NOWHERE: &str = "etcd-1: agent 10.0.0.1 has no room: 512 MB of memory more needed, 412 MB of memory missing. No other agent is suitable";
+const NOWHERE: &str = "etcd-1: agent 10.0.0.1 lacks capacity: 512 MB of memory more needed, 412 MB of memory missing. No other agent is suitable";
 
 const JOINS_FIRST: &str = "etcd-1: waiting for the new member to join on another agent";
 
@@ -177,7 +177,7 @@ fn a_request_outlasts_a_port_that_is_taken() {
                 ..free.clone()
             },
         );
-        run.turn(1, "etcd-1: waiting up to 600 s for an agent with room for the new member: port 2379 is in \
+        run.turn(1, "etcd-1: waiting up to 600 s for an agent with capacity for the new member: port 2379 is in \
              use in role etcd-role on 10.0.0.3");
     }
     offers_elsewhere(&mut run, 3, "a", free);

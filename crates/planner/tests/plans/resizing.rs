@@ -221,7 +221,7 @@ fn growth_with_room() {
         };
         run.turn(
             1,
-            "etcd-1: waiting for an offer from agent 10.0.0.1, to see whether it has room",
+            "etcd-1: waiting for an offer from agent 10.0.0.1, to see whether it has capacity",
         );
         run.wait(1);
         run.offers(1, bundle(600), Bundle::default(), false);
@@ -281,19 +281,19 @@ fn growth_without_room() {
     run.turn(
         1,
         "accept agent-2 for etcd-2: reserve 512 MB of memory more\n\
-         etcd-1: agent 10.0.0.1 has no room: 512 MB of memory more needed, 412 MB of memory missing. Make room there, set service.move_on_resize, or run `pod replace etcd-1`",
+         etcd-1: agent 10.0.0.1 lacks capacity: 512 MB of memory more needed, 412 MB of memory missing. Free up resources there, set service.move_on_resize, or run `pod replace etcd-1`",
     );
     // An agent that offers nothing at all has nothing, after a while.
     let mut run = Run::new(more_memory);
     run.wait(39);
     run.turn(
         1,
-        "etcd-1: waiting for an offer from agent 10.0.0.1, to see whether it has room",
+        "etcd-1: waiting for an offer from agent 10.0.0.1, to see whether it has capacity",
     );
     run.wait(1);
     run.turn(
         1,
-        "etcd-1: agent 10.0.0.1 has no room: 512 MB of memory more needed, 512 MB of memory missing. Make room there, set service.move_on_resize, or run `pod replace etcd-1`",
+        "etcd-1: agent 10.0.0.1 lacks capacity: 512 MB of memory more needed, 512 MB of memory missing. Free up resources there, set service.move_on_resize, or run `pod replace etcd-1`",
     );
 }
 
@@ -352,7 +352,7 @@ fn shrinking() {
     run.offers(1, Bundle::default(), over, false);
     run.turn(
         1,
-        "accept agent-1 for etcd-1: give back 0.5 cpus, 512 MB of memory\nkill etcd-2",
+        "accept agent-1 for etcd-1: release 0.5 cpus, 512 MB of memory\nkill etcd-2",
     );
     assert!(run.placement(1).over_since.is_some());
     run.wait(1);
@@ -374,7 +374,7 @@ fn another_client_port() {
     run.offers(1, port(4000), Bundle::default(), false);
     run.turn(
         1,
-        "etcd-1: agent 10.0.0.1 has no room: port 4001 more needed, port 4001 missing. Make room there, set service.move_on_resize, or run `pod replace etcd-1`",
+        "etcd-1: agent 10.0.0.1 lacks capacity: port 4001 more needed, port 4001 missing. Free up resources there, set service.move_on_resize, or run `pod replace etcd-1`",
     );
     run.wait(1);
     run.offers(1, port(4001), Bundle::default(), false);
@@ -399,7 +399,7 @@ fn another_client_port() {
     run.runs(1);
     run.turn(1, "");
     run.offers(1, Bundle::default(), port(2379), false);
-    run.turn(1, "accept agent-1 for etcd-1: give back port 2379");
+    run.turn(1, "accept agent-1 for etcd-1: release port 2379");
 }
 
 /// Nothing was stopped for it: the member runs on as it was, and it is tried again.
@@ -557,7 +557,7 @@ fn growth_that_is_not_wanted_any_more() {
     assert_eq!(run.placement(1).resize, None);
     run.wait(1);
     run.offers(1, bundle(88), bundle(512), false);
-    run.turn(1, "accept agent-1 for etcd-1: give back 512 MB of memory");
+    run.turn(1, "accept agent-1 for etcd-1: release 512 MB of memory");
 }
 
 /// With less it does not become well: it goes back to what it had, which was kept.

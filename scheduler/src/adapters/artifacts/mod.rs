@@ -141,7 +141,7 @@ pub enum ArtifactError {
         source: io::Error,
     },
     /// There is no key for snapshots.
-    #[error("cannot make a key")]
+    #[error("cannot generate a key")]
     NoKey(#[from] SealError),
     /// An archive's URI does not name one.
     #[error(
@@ -199,7 +199,7 @@ impl Artifacts {
     ) -> Result<Self, ArtifactError> {
         let kept =
             KeptPrograms::in_state(state).map_err(|source| ArtifactError::NotKept {
-                what: "programs".to_owned(),
+                what: "binaries".to_owned(),
                 path: state.to_owned(),
                 source,
             })?;
@@ -364,9 +364,11 @@ impl Artifacts {
             .retain(|sha256, _| needed.contains(sha256));
         match self.kept.remove_all_but(&needed) {
             Ok(removed) if removed.is_empty() => {}
-            Ok(removed) => tracing::info!(?removed, "removed unused program copies"),
+            Ok(removed) => tracing::info!(?removed, "removed unused copies of binaries"),
             // The next one to be removed takes them along.
-            Err(error) => tracing::warn!(%error, "cannot remove unused program copies"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot remove unused copies of binaries")
+            }
         }
     }
 

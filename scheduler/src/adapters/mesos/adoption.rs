@@ -127,7 +127,7 @@ impl Looker {
             let event = match self.look(&now).await {
                 Ok(Look::NoService) => return Ok(now.record.clone()),
                 Ok(Look::Service(record)) => {
-                    info!("found a running service without its record");
+                    info!("found a running service without its persisted state");
                     Event::Adopted(record)
                 }
                 // An operator has decided.

@@ -96,7 +96,7 @@ impl Witness {
                 | None => {
                     // Its connection had ended for a moment.
                     self.session = None;
-                    let why = "Mesos has removed the framework that looks around";
+                    let why = "Mesos has removed the temporary discovery framework";
                     self.id = Err(why.to_owned());
                     return Err(NoWitness::NotYet(why.to_owned()));
                 }

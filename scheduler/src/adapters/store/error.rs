@@ -40,7 +40,7 @@ pub enum StoreError {
     #[error(
         "the state store {} is damaged: {why}. The members keep running, and their data is safe. \
          Check the disk, then restore a copy of the file. Do not start without the file while \
-         members are left: the scheduler would found a new cluster",
+         members are left: the scheduler would bootstrap a new cluster",
         .path.display()
     )]
     Damaged {
@@ -67,7 +67,7 @@ pub enum StoreError {
     },
     /// Another scheduler saved the record.
     #[error(
-        "another scheduler wrote to this state store: the record has version {stored}, \
+        "another scheduler wrote to this state store: the persisted state has version {stored}, \
          expected {expected}"
     )]
     Conflict {

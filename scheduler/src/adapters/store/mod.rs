@@ -244,7 +244,7 @@ impl Store {
         let Some(json) = self.get(Table::Records, RECORD_KEY)? else {
             return Ok(None);
         };
-        let what = "the record";
+        let what = "the persisted state";
         let FormatOfRecordEntry { record } = self.parse(what, &json)?;
         self.check_format(what, record.format.into(), RECORD_FORMAT.into())?;
         let mut stored: StoredRecord = self.parse(what, &json)?;
@@ -273,13 +273,13 @@ impl Store {
                 ..record.clone()
             },
         };
-        let json = self.encode("the record", &entry, RECORD_LIMIT_BYTES)?;
+        let json = self.encode("the persisted state", &entry, RECORD_LIMIT_BYTES)?;
         self.write(Table::Records, RECORD_KEY, &json, |sealed| {
             let stored = match sealed {
                 None => 0,
                 Some(sealed) => {
-                    let json = self.unseal("the record", sealed)?;
-                    let entry: StoredRecord = self.parse("the record", &json)?;
+                    let json = self.unseal("the persisted state", sealed)?;
+                    let entry: StoredRecord = self.parse("the persisted state", &json)?;
                     entry.version
                 }
             };
@@ -361,7 +361,7 @@ impl Store {
     ///
     /// When they are damaged.
     pub fn authorities(&self) -> Result<Option<String>, StoreError> {
-        self.value(AUTHORITIES_KEY, "the certificate authorities")
+        self.value(AUTHORITIES_KEY, "the CAs")
     }
 
     /// Stores the certificate authorities, encrypted.
@@ -370,7 +370,7 @@ impl Store {
     ///
     /// When they cannot be written.
     pub fn put_authorities(&self, encrypted: &str) -> Result<(), StoreError> {
-        let what = "the certificate authorities";
+        let what = "the CAs";
         self.put_value(AUTHORITIES_KEY, what, &encrypted, TARGET_LIMIT_BYTES)
     }
 

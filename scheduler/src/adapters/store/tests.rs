@@ -395,7 +395,7 @@ fn format_2_stays_readable() {
         store.save(record, version).unwrap();
         let json = store.get(Table::Records, RECORD_KEY).unwrap().unwrap();
         store
-            .parse::<FormatOfRecordEntry>("the record", &json)
+            .parse::<FormatOfRecordEntry>("the persisted state", &json)
             .unwrap()
             .record
             .format

@@ -203,7 +203,7 @@ pub(crate) async fn options_before(
 }
 
 const NOTHING_BEFORE: &str = "There are no previous options: nothing was changed yet, or the last \
-                              change was taken back already.";
+                              change was already rolled back.";
 
 fn nothing_before() -> Refused {
     refused(
@@ -343,7 +343,7 @@ fn without_place(published: &Published, wanted: &Target) -> Option<String> {
     let count = usize::from(wanted.members);
     (wanted.members > present.members && count > room).then(|| {
         format!(
-            "node.count: {} of {count} pods have no place. The agents have room for {room} \
+            "node.count: {} of {count} pods cannot be placed. The agents have capacity for {room} \
              members. Add agents, or change node.placement_constraint",
             count - room
         )
@@ -436,7 +436,7 @@ mod tests {
         assert_eq!(without_place(&published, &wanted), None, "nothing is known");
         published.room = Some(3);
         let said = without_place(&published, &wanted).unwrap();
-        assert!(said.contains("2 of 5 pods have no place"), "{said}");
+        assert!(said.contains("2 of 5 pods cannot be placed"), "{said}");
         published.room = Some(5);
         assert_eq!(without_place(&published, &wanted), None);
     }

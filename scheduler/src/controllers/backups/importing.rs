@@ -71,7 +71,7 @@ impl Source {
         let told = unpacker.as_ref().and_then(Unpacker::length);
         let with_sum = database.map(|length| length + SUM_LENGTH as u64);
         let length = match (is_plain_copy, database) {
-            (true, None) => return Err(broken("it is no database of etcd")),
+            (true, None) => return Err(broken("it is not an etcd database")),
             (true, Some(_)) => with_sum,
             (false, _) => told.or(with_sum).or(upload.length),
         };
@@ -79,7 +79,7 @@ impl Source {
             plain: database
                 .filter(|_| is_plain_copy)
                 .map(|database| (database, Sha256::new())),
-            length: length.ok_or_else(|| broken("it is no snapshot of etcd"))?,
+            length: length.ok_or_else(|| broken("it is not an etcd snapshot"))?,
             upload,
             unpacker,
             first: Some(first),

@@ -9,7 +9,7 @@ use etcd_backup::BackupError;
 #[derive(Debug, thiserror::Error)]
 pub enum NoBackup {
     /// Two at once would only disturb each other.
-    #[error("backup {0} is under way")]
+    #[error("backup {0} is in progress")]
     Busy(String),
     /// No member can give a snapshot.
     #[error("{0}")]
@@ -69,13 +69,13 @@ pub enum NoBackup {
     },
     /// Only some of the data that clients have written could be saved, or nothing.
     #[error(
-        "the present data cannot be saved: {}. Nothing has changed. To restore without \
+        "the current data cannot be saved: {}. Nothing has changed. To restore without \
          a copy of it, add --without-saving-present-data",
         .0.join("; ")
     )]
     NotSaved(Vec<String>),
     /// Two at once would take twice the resources.
-    #[error("backup {0} is being verified. Wait until it has ended")]
+    #[error("backup {0} is being verified. Wait until it has finished")]
     BeingVerified(String),
     /// Members need it.
     #[error("backup {0} is being restored or verified")]
@@ -84,7 +84,7 @@ pub enum NoBackup {
     #[error("cannot import the snapshot: {0}")]
     NotImported(String),
     /// The data did not come to its end.
-    #[error("the copy broke off: {0}")]
+    #[error("the copy was interrupted: {0}")]
     BrokenOff(String),
     /// An operator has deleted it.
     #[error("it was canceled")]

@@ -25,7 +25,7 @@ pub enum NoKeys {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// The values that would be overwritten are in no backup.
-    #[error("the present data cannot be saved: {0}")]
+    #[error("the current data cannot be saved: {0}")]
     NotSaved(NoBackup),
     /// The state store does not work.
     #[error("the state store does not take the partial restore: {0}")]
@@ -34,7 +34,7 @@ pub enum NoKeys {
     #[error("there was no partial restore. `restore ID --prefix PREFIX` begins one")]
     NoRestore,
     /// One at a time.
-    #[error("another partial restore is under way. See `partial-restore status`")]
+    #[error("another partial restore is in progress. See `partial-restore status`")]
     Busy,
     /// Revisions of another cluster say nothing of this one.
     #[error("the preview is of another cluster, or all data is being replaced")]

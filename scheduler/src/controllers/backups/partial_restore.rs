@@ -260,7 +260,7 @@ impl Backups {
         }
         self.partial
             .doing
-            .set("saving the present data as a backup");
+            .set("saving the current data as a backup");
         let by = format!("{BEFORE_RESTORE} a prefix of {}", restore.order.backup);
         let this = Arc::clone(self);
         // A backup comes to its end also if the restore is stopped.
@@ -333,7 +333,7 @@ mod tests {
         next.resume_partial_restore(&store).await;
         assert!(next.is_being_restored("1") && !next.is_being_restored("2"));
         let warning = next.partial_restore_warning().unwrap();
-        assert!(warning.contains("1 is under way") && !warning.contains("secret"));
+        assert!(warning.contains("1 is in progress") && !warning.contains("secret"));
 
         let stopped = next.stop_partial_restore(&store, by.clone()).await.unwrap();
         assert_eq!(stopped.state, PartialState::Stopped);

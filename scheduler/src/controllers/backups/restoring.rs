@@ -59,7 +59,7 @@ impl Backups {
         let saved = save_present_data(self, &store, &manifest.id, must_save).await;
         let is_saved = match saved {
             Err(why) if without_saving && !must_save => {
-                warn!(%why, "the present data is not saved, as an operator has allowed");
+                warn!(%why, "the current data is not saved, as an operator has allowed");
                 false
             }
             saved => saved?,
@@ -94,7 +94,7 @@ impl Backups {
 
     async fn mark_damaged(&self, manifest: &Manifest, why: String) {
         if let Err(error) = self.note_verified(manifest.clone(), Some(why)).await {
-            warn!(%error, "cannot write down that the backup is damaged");
+            warn!(%error, "cannot record that the backup is damaged");
         }
     }
 }
@@ -169,7 +169,7 @@ fn judge(contents: &Contents, target: &Target) -> Result<(), String> {
     // With a certificate the scheduler can be `root`, whatever its password is.
     let can_log_in = target.tuning.client_cert_auth && target.tls.has_certificates();
     if contents.has_users && !can_log_in {
-        let why = "its data has etcd's users switched on, and the scheduler could not log in. Set \
+        let why = "its data has authentication enabled, and the scheduler could not log in. Set \
                    etcd.tls_enabled, etcd.client_cert_auth and etcd.auth_enabled first";
         return Err(why.to_owned());
     }
@@ -327,8 +327,9 @@ async fn hold_writes(backups: &Backups) -> Result<Option<i64>, NoBackup> {
         }
     }
     last.map_or(Ok(None), |why| {
-        let why =
-            format!("clients cannot be shut out before the last writes are saved: {why}");
+        let why = format!(
+            "client writes cannot be blocked before the last writes are saved: {why}"
+        );
         Err(NoBackup::NoSource(why))
     })
 }

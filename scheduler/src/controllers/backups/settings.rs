@@ -59,7 +59,7 @@ fn lines(text: &str) -> Result<Vec<Line<'_>>, String> {
 
 fn understood(text: &str) -> Result<Vec<(String, String)>, String> {
     if text.trim_start().starts_with('{') {
-        let why = "it is JSON, and not lines like NAME=VALUE. If it is a key of Google, write a \
+        let why = "it is JSON, and not lines like NAME=VALUE. If it is a Google service account key, write a \
             file with the line GOOGLE_SERVICE_ACCOUNT=PATH";
         return Err(why.to_owned());
     }
@@ -74,7 +74,7 @@ fn understood(text: &str) -> Result<Vec<(String, String)>, String> {
         sections().filter(|it| !remotes.contains(it)).collect();
     let profile = match (profiles.get(DEFAULT), profiles.len()) {
         (None, 2..) => {
-            let why = "it has several profiles of Amazon's tools. Leave only one, or name it \
+            let why = "it has several AWS profiles. Leave only one, or name it \
                 [default]";
             return Err(why.to_owned());
         }
@@ -163,7 +163,7 @@ mod tests {
             etcd_backup::Store::open(url, settings, "etcd").map(|_| ())
         };
         opened("s3://bucket/etcd", amazon).unwrap();
-        refused("[a]\nregion=x\n[b]\nregion=y", "several profiles");
+        refused("[a]\nregion=x\n[b]\nregion=y", "several AWS profiles");
         // The key of the encryption can stand before the remotes.
         let rclone = "AGE_SECRET_KEY=x\n[nas-backup]\ntype = webdav\nuser = \"me\"\n";
         let expected = [

@@ -37,7 +37,7 @@ async fn never_two_at_once() {
     let backups = backups(state.path(), published);
     let first = backups.enter("one").unwrap();
     let why = backups.enter("two").unwrap_err().to_string();
-    assert_eq!(why, format!("backup {} is under way", first.id));
+    assert_eq!(why, format!("backup {} is in progress", first.id));
     assert_eq!(backups.show(&first.id).await.unwrap().by, "one");
     let why = backups.show("latest").await.unwrap_err().to_string();
     assert!(why.contains("there is no complete backup latest"), "{why}");

@@ -163,7 +163,7 @@ impl Backups {
             }
         };
         if let Err(why) = self.note_verified(manifest, error).await {
-            warn!(%why, "cannot write down that the backup was verified");
+            warn!(%why, "cannot record that the backup was verified");
         }
     }
 

@@ -83,18 +83,18 @@ pub enum CertificateError {
     Store(#[from] StoreError),
     /// The key does not fit.
     #[error(
-        "this key does not decrypt the certificate authorities in the state store. Use the key \
+        "this key does not decrypt the CAs in the state store. Use the key \
          that they were created with"
     )]
     OtherKey,
     /// The authorities cannot be encrypted.
-    #[error("cannot encrypt the certificate authorities")]
+    #[error("cannot encrypt the CAs")]
     Cipher(#[from] Unspecified),
     /// The key is easy to guess.
     #[error("{0} needs at least 32 random characters")]
     ShortKey(String),
     /// A certificate cannot be made.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot issue a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     /// The authority of an operator cannot be used.
     #[error(transparent)]
@@ -112,21 +112,21 @@ pub enum CertificateError {
     #[error("cannot fetch the key at etcd.tls_ca_key_uri: {0}")]
     NoKey(String),
     /// DC/OS did not sign.
-    #[error("the certificate authority of DC/OS did not sign: {0}")]
+    #[error("the DC/OS CA did not sign: {0}")]
     Dcos(String),
     /// The authorities could not be opened.
     #[error("{0}")]
     Closed(String),
     /// What was signed is of no use.
-    #[error("members and clients would refuse what the authority signs: {0}")]
+    #[error("members and clients would refuse what the CA signs: {0}")]
     Refused(String),
     /// Members sign their own certificates.
     #[error(
-        "there is no authority, since members sign their own certificates. See etcd.tls_ca"
+        "there is no CA, since members use self-signed certificates. See etcd.tls_ca"
     )]
     MembersSign,
     /// There is no authority yet.
-    #[error("the service has no certificate authorities")]
+    #[error("the service has no CAs")]
     NoAuthority,
 }
 
@@ -392,10 +392,8 @@ impl Certificates {
         let all = self.for_clients(numbers).ok()? + &of_members.peers.certificate;
         let what = expiry::expires_soon(&reading::certificates_in(&all))?;
         let advice = match (self.signer, &self.given) {
-            (Signer::Dcos, _) => "The authority of DC/OS needs a new one",
-            (_, Some(_)) => {
-                "Put a new authority in its place, and run `plan start rotate-ca`"
-            }
+            (Signer::Dcos, _) => "The DC/OS CA needs a new certificate",
+            (_, Some(_)) => "Replace it with a new CA, and run `plan start rotate-ca`",
             (_, None) => "Run `plan start rotate-ca`",
         };
         Some(format!("The {what}. {advice}."))

@@ -166,7 +166,7 @@ pub(crate) fn pair(certificate: &str, key: &str) -> Result<Pair, Wrong> {
     if certificates.is_empty() {
         let is_swapped = has_certificate && !keys_in(certificate).is_empty();
         let why = match is_swapped {
-            true => "the certificate and the key are in each other's place".to_owned(),
+            true => "the certificate and the key are swapped".to_owned(),
             false => lacks(certificate, "certificate"),
         };
         return Err(Wrong { is_key: false, why });
@@ -262,7 +262,7 @@ pub(crate) fn is_valid(certificate: &X509Certificate<'_>) -> Result<(), String> 
 fn may_sign(certificate: &X509Certificate<'_>) -> Result<(), String> {
     let usage = certificate.key_usage().ok().flatten();
     if !certificate.is_ca() {
-        return Err("the certificate is not that of an authority".to_owned());
+        return Err("the certificate is not a CA certificate".to_owned());
     }
     if usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
         return Err("the certificate may not sign others (keyCertSign)".to_owned());
@@ -270,7 +270,7 @@ fn may_sign(certificate: &X509Certificate<'_>) -> Result<(), String> {
     let purposes = certificate.extended_key_usage().ok().flatten();
     if purposes.is_some_and(|it| !it.value.any && !it.value.client_auth) {
         // Members show their certificates to each other.
-        return Err("the authority may sign for servers only (clientAuth)".to_owned());
+        return Err("the CA may sign for servers only (clientAuth)".to_owned());
     }
     Ok(())
 }

@@ -104,7 +104,7 @@ fn make_key(path: &Path) -> Result<(), CertificateError> {
     write(path, &KeyPair::generate()?.serialize_pem())?;
     tracing::warn!(
         file = %path.display(),
-        "made a key for the certificate authorities. Keep a copy of this file"
+        "generated an encryption key for the CAs. Keep a copy of this file"
     );
     Ok(())
 }

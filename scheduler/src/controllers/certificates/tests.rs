@@ -322,7 +322,11 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
     };
     let wanted = ask("agent-1", "etcd__etcd__1", unreadable).unwrap();
     let refused = certificates.sign(&wanted).await.unwrap().unwrap_err();
-    assert!(refused.to_string().starts_with("cannot make a certificate"));
+    assert!(
+        refused
+            .to_string()
+            .starts_with("cannot issue a certificate")
+    );
 }
 
 /// A replacement can wait for an agent for longer than certificates are valid.
@@ -476,7 +480,7 @@ async fn dcos_signs_for_a_service_account() {
         .unwrap_err()
         .to_string();
     assert!(
-        why.contains("DC/OS did not sign: sign answers 502"),
+        why.contains("DC/OS CA did not sign: sign answers 502"),
         "{why}"
     );
     is_away.store(false, Ordering::SeqCst);

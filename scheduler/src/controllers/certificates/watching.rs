@@ -79,7 +79,7 @@ pub async fn watch(
             if are_needed(&now.target, &now.record)
                 && let Err(error) = certificates.open(&now.record.authority)
             {
-                warn!(%error, "cannot use the certificate authorities");
+                warn!(%error, "cannot use the CAs");
             }
         }
         let is_current = own.as_ref().is_some_and(|(from, until, of)| {

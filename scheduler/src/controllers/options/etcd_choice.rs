@@ -72,7 +72,7 @@ impl Served {
             }
             // The agents may run a program that this machine cannot run.
             Some(Err(why)) => {
-                warn!(why, "cannot find out the version of the etcd program");
+                warn!(why, "cannot find out the version of the etcd binary");
                 named
             }
             None => named,
@@ -149,7 +149,7 @@ pub fn judge_options(programs: &Programs, options: &Options) -> Option<Refusal> 
 }
 
 /// Said where members could not restore a backup.
-pub(crate) const NO_RESTORE_TOOL: &str = "from etcd 3.6 on, only the program etcdutl restores backups. \
+pub(crate) const NO_RESTORE_TOOL: &str = "from etcd 3.6 on, only the etcdutl binary restores backups. \
                                           Add it to scheduler.etcd_dir, and restart the scheduler";
 
 /// Whether agents get an etcd without the program that restores backups. What is in an archive of etcd is
@@ -302,13 +302,13 @@ mod tests {
             &old,
             "3.4.23",
             Some("3.6.14"),
-            "Field: 'etcd.version'; Transition: '\"3.4.23\"' => '\"3.6.14\"'; Message: 'etcd goes \
-             up one minor version at a time",
+            "Field: 'etcd.version'; Transition: '\"3.4.23\"' => '\"3.6.14\"'; Message: 'etcd upgrades \
+             one minor version at a time",
         );
         check(&old, "3.4.23", None, "Set etcd.version");
         let new = ["3.5.30"; 3];
         check(&new, "3.5.30", Some("3.5.16"), "taken");
-        check(&new, "3.5.30", Some("3.4.23"), "cannot go back to 3.4");
+        check(&new, "3.5.30", Some("3.4.23"), "cannot downgrade to 3.4");
         let half = ["3.5.30", "3.4.23", "3.4.23"];
         check(&half, "3.5.30", Some("3.4.23"), "taken");
         check(

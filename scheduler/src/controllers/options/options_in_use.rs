@@ -153,7 +153,9 @@ fn set_since(started: &Started, held: &Options) -> Vec<String> {
     let changes = changes.filter(|change| change.option != PERMISSION);
     let told = changes.map(|change| {
         let (option, from, to) = (change.option, change.from, change.to);
-        format!("{option} is {to}, and {from} in the options of the last start")
+        format!(
+            "{option}: {to} (set by `update start`) overrides {from} in the options file"
+        )
     });
     told.collect()
 }

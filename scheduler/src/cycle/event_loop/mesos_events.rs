@@ -214,7 +214,7 @@ impl EventLoop {
             agent,
             executor,
             status = failure.status.unwrap_or_default(),
-            "Mesos reports that an agent or executor has ended"
+            "Mesos reports that an agent or executor has terminated"
         );
         self.apply(Event::Failure {
             agent_id: AgentId(agent),

@@ -109,7 +109,7 @@ impl EventLoop {
             && !self.wiring.certificates.are_own()
             && !is_uninstalled
         {
-            let why = "only the scheduler's own authorities can be exchanged. See \
+            let why = "only the scheduler's own CAs can be rotated. See \
                        etcd.tls_ca";
             return Err(CommandRefusal::NoAuthorities(why.to_owned()));
         }

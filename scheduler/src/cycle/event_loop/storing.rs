@@ -133,7 +133,7 @@ impl EventLoop {
     /// Brings the authorities, and the scheduler's own certificate, to a new stage.
     fn open_authorities(&self, numbers: &Authority) {
         if let Err(error) = self.wiring.certificates.open(numbers) {
-            warn!(%error, "cannot open the certificate authorities");
+            warn!(%error, "cannot open the CAs");
         }
     }
 

@@ -208,7 +208,7 @@ async fn changes_that_are_not_taken() {
     let service = Changing::new();
     let before = service.model.lock().unwrap().target_id.clone();
     for (body, status, code, words) in [
-        ("{", 400, "not_understood", "request:1:1: not JSON"),
+        ("{", 400, "not_understood", "request:1:1: invalid JSON"),
         ("", 400, "not_understood", "it is empty"),
         ("\u{1}\u{2}", 400, "not_understood", "a binary file"),
         ("7", 400, "not_understood", "the whole file is 7"),
@@ -322,6 +322,21 @@ async fn under_marathon_dcos_keeps_the_options() {
 }
 
 #[tokio::test]
+async fn cancel_does_not_reach_past_a_change_that_the_start_refused() {
+    let mut service = Changing::new();
+    let changed = json!({"etcd": {"heartbeat_interval": 200}});
+    assert_eq!(service.put("", None, &changed).await.status, 200);
+    let mut model = service.model.lock().unwrap().clone();
+    model.observed.target_errors = vec!["refused".to_owned()];
+    let (_sender, published) =
+        tokio::sync::watch::channel(Arc::new(samples::published(&model)));
+    service.state.published = published;
+    let path = format!("{TARGET}?previous=true");
+    let refused = service.send("PUT", &path, None, Vec::new()).await;
+    assert_eq!(refused.json()["code"], "no_previous");
+}
+
+#[tokio::test]
 async fn one_step_back() {
     let service = Changing::new();
     // etcd-1 already has what comes next, and the others have what is there.
@@ -350,7 +365,7 @@ async fn one_step_back() {
     assert_eq!(back("").await.status, 200);
     let options = service.get("/v1/configurations/target/options").await;
     assert_eq!(options.json()["given"], json!({}));
-    assert_eq!(back("").await.status, 409, "it was taken back already");
+    assert_eq!(back("").await.status, 409, "it was already rolled back");
 
     assert_eq!(service.put("", None, &count(5)).await.status, 200);
     let refused = back("").await;

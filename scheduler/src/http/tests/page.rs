@@ -91,8 +91,8 @@ async fn the_first_sentence_and_what_is_waited_for() {
     let answer = reader(&service).get("/page/").await;
     assert_eq!(answer.status, 200);
     for part in [
-        "3 of 3 voters healthy; 1 may fail; no backup yet",
-        "Nothing is under way, and nothing waits.",
+        "3 of 3 voters healthy; tolerates 1 failure; no backup yet",
+        "Nothing is in progress, and nothing waits.",
         "agent-1.example",
         "href=\"pod?name=etcd-1\"",
     ] {
@@ -302,7 +302,7 @@ async fn buttons_and_routes_come_from_the_table() {
             "free-space",
             "",
             r#"{"FREE_SPACE": "true"}"#,
-            "free space and keep 0 revisions",
+            "compact all history and defragment",
         ),
         ("restore", "7", r#"{"BACKUP": "7"}"#, "restore backup 7"),
     ];
@@ -337,7 +337,7 @@ async fn buttons_and_routes_come_from_the_table() {
             "{path}"
         );
     }
-    let expected = ["uninstall etcd", "dry run: give up agent h"];
+    let expected = ["uninstall etcd", "dry run: mark agent h as gone"];
     assert_eq!(
         *notes.lock().unwrap(),
         expected.map(|it| (it.to_owned(), false))

@@ -300,7 +300,7 @@ async fn a_slow_disk_is_named_while_it_is_slow() {
             .note_writes(&service.state.published(), written.into());
         let status = service.get("/v1/status").await.body;
         assert_eq!(status.contains("is slow"), is_slow, "{status}");
-        let said = "The disk of etcd-1 is slow: a write to the log takes 250 ms";
+        let said = "The disk of etcd-1 is slow: a WAL fsync takes 250 ms";
         assert_eq!(status.contains(said), is_slow, "{status}");
     }
 }

@@ -503,12 +503,17 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
             format!("request {verdict}: {request}")
         }
         What::UsersSwitched { on } => {
-            format!("etcd's own users are {}", if *on { "on" } else { "off" })
+            format!(
+                "authentication is {}",
+                if *on { "enabled" } else { "disabled" }
+            )
         }
         What::BackupComplete { id } => format!("backup {id} is complete"),
         What::BackupFailed { id } => format!("backup {id} failed"),
         What::BackupVerified { id } => format!("backup {id} can be restored"),
-        What::RestoreBegins { id } => format!("the members go back to backup {id}"),
+        What::RestoreBegins { id } => {
+            format!("the members are being restored from backup {id}")
+        }
         What::PartialRestoreEnded { id } => format!("the partial restore of {id} ended"),
         What::BackupNotVerified { id } => format!("backup {id} cannot be restored"),
         What::BackupTrouble { code } => {
@@ -541,7 +546,7 @@ fn sentence_about(subject: &str, what: &What) -> String {
             format!("{subject} could not reserve resources on agent {host}")
         }
         What::PlacementLost { host, .. } => {
-            format!("{subject} lost its place on agent {host}")
+            format!("{subject} lost its reservation on agent {host}")
         }
         What::Launched { host, .. } => format!("{subject} is launched on agent {host}"),
         What::StopAsked { .. } => format!("{subject} is being stopped"),

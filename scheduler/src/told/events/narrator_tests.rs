@@ -134,7 +134,7 @@ fn places() {
             });
         },
         &[
-            "etcd-1 lost its place on agent agent-1.example because its agent is gone",
+            "etcd-1 lost its reservation on agent agent-1.example because its agent is gone",
             "etcd-1 is placed on agent agent-9.example",
         ],
     );

@@ -182,7 +182,7 @@ async fn not_two_back(service: &mut Service, own: &EtcdBinaries) {
     assert_eq!(refused.len(), 1);
     for words in [
         "Field: 'etcd.version'",
-        "Go back to 3.6 first, then to 3.5.36",
+        "Downgrade to 3.6 first, then to 3.5.36",
     ] {
         assert!(refused[0].contains(words), "{refused:?}");
     }
@@ -276,7 +276,7 @@ async fn another_executor_rolls_and_an_etcd_that_ends_goes_no_further() {
     assert_eq!(same.count(), 2, "the others were left alone");
     assert!(failed.update_snapshot.is_some());
     let (_, plan) = service.get("/v1/plans/update").await.unwrap();
-    assert!(plan.contains("etcd ended 3 times in a row"), "{plan}");
+    assert!(plan.contains("etcd exited 3 times in a row"), "{plan}");
 
     restart_with_etcd(&mut service, &directory).await;
     service

@@ -111,7 +111,10 @@ async fn the_database_is_full(browser: &Browser, service: &mut Service) {
     browser.click("Free space").await.unwrap();
     browser.tick().await.unwrap();
     browser.click("Free space").await.unwrap();
-    browser.wait_for("healthy; 1 may fail").await.unwrap();
+    browser
+        .wait_for("healthy; tolerates 1 failure")
+        .await
+        .unwrap();
 }
 
 /// Three agents cannot have five members. The form first tells two other mistakes at once.
@@ -132,7 +135,7 @@ async fn there_are_too_few_agents(browser: &Browser, service: &Service) {
             nothing_sticks_out(browser).await;
         }
     }
-    browser.wait_for("have no place").await.unwrap();
+    browser.wait_for("pods cannot be placed").await.unwrap();
     nothing_sticks_out(browser).await;
     browser.click("Change these options").await.unwrap();
     shows(browser, service, "debug offers", false, &[]).await;

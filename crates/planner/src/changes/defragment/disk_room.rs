@@ -34,8 +34,8 @@ pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
     let needed = in_use.saturating_add(LOG_SEGMENT_BYTES);
     (is_known && free < needed).then(|| {
         cause!(
-            "the agent's disk has {} MB free, and a defragmentation needs {} MB. Make \
-         room there",
+            "the agent's disk has {} MB free, and a defragmentation needs {} MB. Free \
+         up disk space there",
             free >> 20,
             alarms::megabytes(needed)
         )

@@ -53,7 +53,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
         || draft.model.is_in_flight(Effect::changes_members);
     if changes {
         return Some(cause!(
-            "waiting until the current change of members is finished"
+            "waiting until the current membership change is finished"
         ));
     }
     let surplus = decommission::surplus(&draft.record, &draft.model.target);

@@ -40,7 +40,7 @@ pub enum RestoreRefusal {
     /// What clients write would be lost.
     #[error(
         "{0} may serve clients, and what they have written would be lost. Make the scheduler reach \
-         these members, so that it can save their data first. If their hosts are off for good, name \
+         these members, so that it can save their data first. If their hosts are permanently off, name \
          them with --fenced"
     )]
     MayServe(String),
@@ -272,7 +272,7 @@ pub(super) fn why_unreachable(model: &Model, fenced: &[PodIndex]) -> Option<Stri
     (!names.is_empty()).then(|| {
         format!(
             "{} may still run on an agent that Mesos does not reach. Bring the agent back. If its host \
-             is off for good, name the pod with --fenced",
+             is permanently off, name the pod with --fenced",
             names.join(", ")
         )
     })

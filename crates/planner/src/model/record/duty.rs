@@ -126,7 +126,7 @@ impl ReplaceCause {
         match self {
             ReplaceCause::Operator => "an operator asked for another member",
             ReplaceCause::Policy => "it was down for longer than service.replace_after",
-            ReplaceCause::Update => "the new options need another place",
+            ReplaceCause::Update => "the new options need another reservation",
             ReplaceCause::Drain => "an operator drains its agent",
             ReplaceCause::Maintenance => "Mesos wants its agent to be empty",
         }

@@ -72,7 +72,7 @@ impl Index<PodIndex> for Seats {
 
     fn index(&self, name: PodIndex) -> &Seat {
         self.get(name)
-            .unwrap_or_else(|| panic!("no seat is called {name}"))
+            .unwrap_or_else(|| panic!("no member slot is called {name}"))
     }
 }
 

@@ -47,7 +47,7 @@ fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<String> {
     };
     is_undone.then(|| {
         format!(
-            "{index} {what}, because its {} step was forced to complete. Take it up again with \
+            "{index} {what}, because its {} step was forced to complete. Retry it with \
              `plan force-restart {}`",
             plan.as_str(),
             plan.as_str()

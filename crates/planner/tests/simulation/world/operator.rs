@@ -176,7 +176,7 @@ impl World {
         // The command shows how new the data of each member is.
         let newest = pods.max_by_key(|pod| self.log_of(*pod));
         if let Some(pod) = newest {
-            self.note(|| format!("begin anew with the data of {pod}"));
+            self.note(|| format!("re-bootstrap from the data of {pod}"));
             let (fenced, by) = (Vec::new(), by());
             self.inbox.push(Event::ReseedAsked { pod, fenced, by });
         }

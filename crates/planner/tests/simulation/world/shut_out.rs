@@ -27,7 +27,7 @@ impl World {
     pub(super) fn shut_the_scheduler_out(&mut self) {
         self.faults.shut_outs -= 1;
         if self.chance.once_in(3) {
-            self.note(|| "etcd's users are on".into());
+            self.note(|| "authentication is enabled".into());
             self.shut_out.users_are_on = true;
             return;
         }
@@ -89,7 +89,7 @@ impl World {
         match self.reaches_the_cluster() {
             true => Ok(true),
             false if without_saving || !has_data => Ok(false),
-            false => Err("the present data cannot be saved".into()),
+            false => Err("the current data cannot be saved".into()),
         }
     }
 

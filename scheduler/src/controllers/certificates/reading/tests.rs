@@ -69,7 +69,7 @@ fn what_cannot_sign_is_refused() {
     none.is_ca = IsCa::ExplicitNoCa;
     check(
         &none,
-        "certificate: the certificate is not that of an authority",
+        "certificate: the certificate is not a CA certificate",
     );
     let mut other = good.clone();
     other.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -79,10 +79,7 @@ fn what_cannot_sign_is_refused() {
     );
     let mut servers = good;
     servers.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    check(
-        &servers,
-        "certificate: the authority may sign for servers only",
-    );
+    check(&servers, "certificate: the CA may sign for servers only");
 }
 
 #[test]
@@ -111,7 +108,7 @@ fn files_as_people_save_them() {
     check(
         key,
         certificate,
-        "certificate: the certificate and the key are in each other's",
+        "certificate: the certificate and the key are swapped",
     );
     check(
         certificate,

@@ -160,9 +160,9 @@ impl Found {
         let errors: Vec<String> =
             judged.refusals.iter().map(Refusal::to_string).collect();
         for error in &errors {
-            warn!(error, "refused an option or a program of this start");
+            warn!(error, "refused an option or a binary of this start");
         }
-        warn!("the service keeps its stored options and its programs");
+        warn!("the service keeps its stored options and its binaries");
         Held {
             options: signer::kept(&old, &without_new_programs(&old, &started.options)),
             given: old_given,

@@ -18,7 +18,7 @@ pub(super) async fn no_such_user(desk: &mut Desk) -> Result<()> {
     desk.types("update cancel").await?;
     desk.types_until("update status", "(COMPLETE)\n└─").await?;
     let again = desk.tries("update cancel").await?;
-    ensure!(again.error.contains("taken back already"), "{again:?}");
+    ensure!(again.error.contains("already rolled back"), "{again:?}");
     Ok(())
 }
 
