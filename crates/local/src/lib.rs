@@ -7,7 +7,7 @@
 //!   one such process, [`guard`] what each of them is before it becomes itself. [`fetcher`]
 //!   stands in for `mesos-fetcher`, [`mounts`] makes disks, [`addresses`] leases loopback
 //!   ranges, and [`reaper`] ends what agents leave behind. [`network`] gives hosts networks of their
-//!   own, and [`names`] stands in for the DNS of DC/OS there.
+//!   own, and [`names`] stands in for the DNS of DC/OS there. [`vip`] stands in for its load balancer.
 //! * [`gateway`] plays the parts of DC/OS that install and run the service.
 //! * [`up`] is `make up`: Mesos, the gateway and the service in one directory.
 //!
@@ -22,6 +22,7 @@ mod cache;
 pub mod cluster;
 mod commands;
 pub mod daemon;
+mod discovery;
 mod error;
 pub mod fetcher;
 pub mod gateway;
@@ -36,6 +37,7 @@ pub mod programs;
 pub mod reaper;
 pub mod setup;
 pub mod up;
+pub mod vip;
 pub mod waiting;
 
 pub use cache::cache_directory;

@@ -1,5 +1,8 @@
 //! Stands in for the DNS of DC/OS: knows the containers of tasks by `TASK.SERVICE.DOMAIN`. It answers
 //! for addresses of IPv4 and for nothing else.
+//!
+//! Like dcos-net and Mesos-DNS, it publishes a task only in `TASK_RUNNING`, healthy or not, and
+//! only after a delay. It also caches NXDOMAIN, as a resolver in front of them may.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,10 +14,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use serde_json::Value;
 use tokio::net::UdpSocket;
 
+use crate::discovery::{self, Task, VipKey, dns_label, dns_name};
 use crate::error::OrCannot;
+use crate::vip::Vip;
 
 /// The usual value of `service.virtual_network_domain`.
 const DOMAIN: &str = "autoip.dcos.thisdcos.directory";
@@ -22,64 +26,95 @@ const PORT: u16 = 53;
 /// Longer ones use TCP, and no name here is so long.
 const LONGEST_MESSAGE: usize = 512;
 const HEADER: usize = 12;
-/// In seconds: a member that starts anew has another address.
-const VALID_FOR: u32 = 1;
-const LIMIT: Duration = Duration::from_secs(1);
-const KNOWN_FOR: Duration = Duration::from_millis(200);
+/// The TTL of dcos-net, in seconds.
+const VALID_FOR: u32 = 5;
+/// Also the polling period, so a change takes 1 to 2 s. dcos-net pushes its zone once a second and
+/// then gossips it. For Mesos-DNS this is scaled down from 60 s.
+const PUBLICATION_DELAY: Duration = Duration::from_secs(1);
+/// Scaled down from the 60 s of Mesos-DNS. dcos-net has 1 s.
+const SCALED_NEGATIVE_TTL: Duration = Duration::from_secs(2);
 /// Of a question: the address of a host, in the internet.
 const ADDRESS: [u8; 4] = [0, 1, 0, 1];
 
 /// Answers until the socket fails.
 pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<Infallible> {
     let socket = UdpSocket::bind((listen, PORT)).await?;
-    let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
-    let client = client.build().map_err(io::Error::other)?;
+    let mut tasks = discovery::poll(master, PUBLICATION_DELAY, PUBLICATION_DELAY)?;
     let mut question = [0; LONGEST_MESSAGE];
-    let (mut known, mut asked) = (BTreeMap::new(), None::<Instant>);
+    let mut zone = Zone::default();
+    let mut vips: Vec<(VipKey, Vip)> = Vec::new();
     loop {
-        let (length, asker) = socket.recv_from(&mut question).await?;
-        if asked.is_none_or(|asked| asked.elapsed() > KNOWN_FOR) {
-            // If the master does not answer, the last known names are used.
-            known = of_tasks(&client, master).await.unwrap_or(known);
-            asked = Some(Instant::now());
+        tokio::select! {
+            received = socket.recv_from(&mut question) => {
+                let (length, asker) = received?;
+                if let Some(answer) = answer(&question[..length], &mut zone) {
+                    // Who hears nothing asks again, too.
+                    let _ = socket.send_to(&answer, asker).await;
+                }
+                continue;
+            }
+            changed = tasks.changed() => changed.map_err(io::Error::other)?,
         }
-        if let Some(answer) = answer(&question[..length], &known) {
-            // Who hears nothing asks again, too.
-            let _ = socket.send_to(&answer, asker).await;
+        zone.records = names(&tasks.borrow());
+        let wanted = vip_keys(&tasks.borrow());
+        vips.retain(|(key, _)| wanted.contains(key));
+        for key in wanted {
+            // All VIPs share one address, so a second VIP on the same port gets no name.
+            let address = SocketAddrV4::new(listen, key.1);
+            let is_started = vips.iter().any(|it| it.0 == key);
+            if !is_started
+                && let Ok(vip) = Vip::start(master, &key.0, key.1, address).await
+            {
+                vips.push((key, vip));
+            }
+        }
+        for ((name, _), _) in &vips {
+            zone.records.insert(name.clone(), listen);
         }
     }
 }
 
-async fn of_tasks(
-    client: &reqwest::Client,
-    master: SocketAddrV4,
-) -> Result<BTreeMap<String, Ipv4Addr>> {
-    let state = client.get(format!("http://{master}/state")).send().await?;
-    Ok(names(&serde_json::from_slice(&state.bytes().await?)?))
+#[derive(Default)]
+struct Zone {
+    records: BTreeMap<String, Ipv4Addr>,
+    /// When each cached NXDOMAIN expires.
+    negative_cache: BTreeMap<String, Instant>,
 }
 
-fn names(state: &Value) -> BTreeMap<String, Ipv4Addr> {
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let mut found = BTreeMap::new();
-    for framework in list(&state["frameworks"]) {
-        let service = framework["name"].as_str().unwrap_or_default();
-        let service = service.replace('/', "");
-        for task in list(&framework["tasks"]) {
-            let status = list(&task["statuses"]).pop().unwrap_or_default();
-            let networks = &status["container_status"]["network_infos"];
-            let address = &networks[0]["ip_addresses"][0]["ip_address"];
-            if let (Some(name), Some(Ok(address))) =
-                (task["name"].as_str(), address.as_str().map(str::parse))
-            {
-                found.insert(format!("{name}.{service}.{DOMAIN}"), address);
-            }
+impl Zone {
+    fn resolve(&mut self, name: &str, now: Instant) -> Option<Ipv4Addr> {
+        self.negative_cache.retain(|_, expiry| now < *expiry);
+        if self.negative_cache.contains_key(name) {
+            return None;
         }
+        let found = self.records.get(name).copied();
+        if found.is_none() {
+            self.negative_cache
+                .insert(name.to_owned(), now + SCALED_NEGATIVE_TTL);
+        }
+        found
+    }
+}
+
+fn names(tasks: &[Task]) -> BTreeMap<String, Ipv4Addr> {
+    let mut found = BTreeMap::new();
+    for task in tasks.iter().filter(|task| task.is_running) {
+        let name = dns_label(&task.name);
+        let (dashed, dotted) = (dns_label(&task.framework), dns_name(&task.framework));
+        found.insert(format!("{name}.{dashed}.{DOMAIN}"), task.auto_ip);
+        // Mesos-DNS with its default `IPSources`.
+        found.insert(format!("{name}.{dotted}.mesos"), task.container_ip);
     }
     found
 }
 
+fn vip_keys(tasks: &[Task]) -> Vec<VipKey> {
+    let vips = tasks.iter().flat_map(|task| &task.vips);
+    vips.map(|(key, _)| key.clone()).collect()
+}
+
 /// RFC 1035: a header, then the question, which the answer repeats.
-fn answer(message: &[u8], known: &BTreeMap<String, Ipv4Addr>) -> Option<Vec<u8>> {
+fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     let mut labels = Vec::new();
     let mut at = HEADER;
     loop {
@@ -93,7 +128,7 @@ fn answer(message: &[u8], known: &BTreeMap<String, Ipv4Addr>) -> Option<Vec<u8>>
         at += length;
     }
     let kind = message.get(at..at + ADDRESS.len())?;
-    let found = known.get(&labels.join("."));
+    let found = zone.resolve(&labels.join("."), Instant::now());
     let address = found.filter(|_| kind == ADDRESS);
 
     const ANSWER_WITH_AUTHORITY: u8 = 0x85;
@@ -127,6 +162,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::discovery::{sample_state, tasks};
 
     fn question(name: &str, kind: u8) -> Vec<u8> {
         let mut message = vec![7, 8, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
@@ -140,27 +176,42 @@ mod tests {
 
     #[test]
     fn the_newest_address_of_a_task_is_told() {
-        let status = |address: &str| {
-            let networks = json!([{"ip_addresses": [{"ip_address": address}]}]);
-            json!({"container_status": {"network_infos": networks}})
+        let mut known = Zone {
+            records: names(&tasks(&sample_state(|_| {}))),
+            ..Zone::default()
         };
-        let task = json!({
-            "name": "etcd-0-server",
-            "statuses": [status("198.19.7.2"), status("198.19.7.3")],
-        });
-        let state = json!({"frameworks": [{"name": "/dev/etcd", "tasks": [task]}]});
-        let known = names(&state);
+        assert!(known.records.contains_key("etcd-0-server.team.aetcd.mesos"));
 
-        let name = format!("Etcd-0-server.devetcd.{DOMAIN}");
-        let found = answer(&question(&name, 1), &known).unwrap();
+        let name = format!("Etcd-0-server.team-aetcd.{DOMAIN}");
+        let found = answer(&question(&name, 1), &mut known).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 1]);
-        assert_eq!(found[found.len() - 4..], [198, 19, 7, 3]);
+        assert_eq!(found[found.len() - 4..], [127, 0, 0, 1]);
 
         // It has no address of IPv6, but it is known.
-        let found = answer(&question(&name, 28), &known).unwrap();
+        let found = answer(&question(&name, 28), &mut known).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 0]);
-        let found = answer(&question("example.org", 1), &known).unwrap();
+        let found = answer(&question("example.org", 1), &mut known).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 3, 0, 1, 0, 0]);
-        assert_eq!(answer(&[1, 2, 3], &known), None);
+        assert_eq!(answer(&[1, 2, 3], &mut known), None);
+    }
+
+    #[test]
+    fn only_running_tasks_are_published_even_if_unhealthy() {
+        for state in ["STAGING", "STARTING", "RUNNING", "KILLING", "UNREACHABLE"] {
+            let found = names(&tasks(&sample_state(|task| {
+                task["state"] = json!(format!("TASK_{state}"));
+                task["statuses"][0]["healthy"] = json!(false);
+            })));
+            assert_eq!(found.is_empty(), state != "RUNNING", "{state}");
+        }
+    }
+
+    #[test]
+    fn nxdomain_is_cached_and_queries_do_not_extend_it() {
+        let (mut zone, start) = (Zone::default(), Instant::now());
+        assert_eq!(zone.resolve("a", start), None);
+        zone.records.insert("a".to_owned(), Ipv4Addr::LOCALHOST);
+        assert_eq!(zone.resolve("a", start + SCALED_NEGATIVE_TTL / 2), None);
+        assert!(zone.resolve("a", start + SCALED_NEGATIVE_TTL).is_some());
     }
 }
