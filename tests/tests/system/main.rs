@@ -58,6 +58,7 @@ mod uninstall;
 mod update;
 mod update_rolls;
 mod v2_api;
+mod vip;
 mod virtual_network;
 mod zookeeper;
 

@@ -10,7 +10,8 @@ use std::process::{Output, Stdio};
 use anyhow::{Result, ensure};
 use etcd_api::ServiceStatus;
 use etcd_local::cluster::{ClusterOptions, Isolation};
-use etcd_tests::service::is_healthy;
+use etcd_local::waiting::{Look, wait_until};
+use etcd_tests::service::{PATIENCE, has_its_task_of, is_healthy, member_ids};
 use etcd_tests::{Service, programs};
 use serde_json::json;
 use tokio::process::{Child, Command};
@@ -59,8 +60,27 @@ impl Clients {
         Ok(writer.stdout(acknowledged).spawn()?)
     }
 
+    /// Waits until a linearizable read succeeds. DNS and the VIP lag behind the members.
+    async fn wait_until_served(&self) -> Result<()> {
+        let program = etcdctl();
+        wait_until("a read succeeds", PATIENCE, async || {
+            let output = self
+                .command(&[program.as_str(), "get", "key"])
+                .output()
+                .await?;
+            Ok(match output.status.success() {
+                true => Look::Reached(()),
+                false => {
+                    Look::NotYet(String::from_utf8_lossy(&output.stderr).into_owned())
+                }
+            })
+        })
+        .await
+    }
+
     /// Keys that were acknowledged, and those that are there.
     async fn keys(&self) -> Result<[BTreeSet<String>; 2]> {
+        self.wait_until_served().await?;
         let program = etcdctl();
         let words = [&program, "get", "--prefix", "written/", "--keys-only"];
         let Output { stdout, stderr, .. } = self.command(&words).output().await?;
@@ -79,6 +99,32 @@ fn etcdctl() -> String {
     directory.join("etcdctl").display().to_string()
 }
 
+/// Reboots the hosts of all members at once. No member has a name until its new task runs.
+async fn restart_all_members(service: &mut Service) {
+    let before = service.wait_until_healthy().await.unwrap();
+    let hosts: Vec<&String> = before
+        .pods
+        .iter()
+        .filter_map(|pod| pod.host.as_ref())
+        .collect();
+    let mut agents: Vec<_> = service.cluster.agents().iter_mut().collect();
+    agents.retain(|agent| hosts.contains(&&agent.config().hostname));
+    for agent in &mut agents {
+        agent.host_reboot().unwrap();
+    }
+    for agent in agents {
+        agent.start_again().unwrap();
+    }
+    let restarted = |status: &ServiceStatus| {
+        is_healthy(status) && !status.pods.iter().any(|pod| has_its_task_of(&before, pod))
+    };
+    let after = service
+        .wait_for("all members have restarted", restarted)
+        .await
+        .unwrap();
+    assert_eq!(member_ids(&after), member_ids(&before));
+}
+
 #[tokio::test]
 #[ignore = "needs root and control groups of version 1; make test runs it where they are"]
 async fn a_service_lives_on_a_virtual_network() {
@@ -93,6 +139,11 @@ async fn a_service_lives_on_a_virtual_network() {
 
     let command_line = service.command_line().unwrap();
     let clients = Clients::of(&service, &before);
+    let vip_clients = Clients {
+        endpoints: "http://api.etcd.l4lb.thisdcos.directory:2379".to_owned(),
+        ..Clients::of(&service, &before)
+    };
+    vip_clients.wait_until_served().await.unwrap();
     let mut writer = clients.start_writer().unwrap();
     for words in ["pod replace etcd-1 --wait", "backup create"] {
         command_line.succeed(words).await.unwrap();
@@ -130,6 +181,8 @@ async fn a_service_lives_on_a_virtual_network() {
     for words in ["plan resume switch-tls", "plan watch switch-tls"] {
         command_line.succeed(words).await.unwrap();
     }
+    // With peer TLS, a member is refused until its name resolves to its new address.
+    restart_all_members(&mut service).await;
     let after = service.wait_until_healthy().await.unwrap();
     let clients = Clients::of(&service, &after);
     let [acknowledged, present] = clients.keys().await.unwrap();
