@@ -116,6 +116,8 @@ async fn download(url: &str, target: &Path, stall: Duration) -> Result<()> {
         client = client.tls_certs_only([]);
     }
     let response = client.build()?.get(url).send().await?.error_for_status()?;
+    let status = response.status();
+    ensure!(status == 200, "the server answered {status} instead of 200");
     let mut file = tokio::fs::File::create(target).await?;
     let mut chunks = response.bytes_stream();
     while let Some(chunk) = chunks.next().await {

@@ -68,6 +68,8 @@ struct Gateway {
     layout: Arc<Layout>,
     services: Arc<Services>,
     client: reqwest::Client,
+    /// For `/service/NAME`. Like Admin Router, it leaves redirects to the client.
+    service_client: reqwest::Client,
     token: Arc<str>,
     /// Held by each request to Cosmos: an update builds on the options before it.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -89,6 +91,11 @@ pub fn run(arguments: &GatewayArguments) -> Result<()> {
             layout,
             services: Arc::clone(&services),
             client,
+            service_client: reqwest::Client::builder()
+                .no_proxy()
+                .tls_certs_only([])
+                .redirect(reqwest::redirect::Policy::none())
+                .build()?,
             turn: Arc::default(),
         };
         tokio::select! {

@@ -112,6 +112,10 @@ impl FetcherInfo {
 
 impl Uri {
     pub(super) fn source(&self) -> Result<Source<'_>> {
+        ensure!(
+            !self.value.contains(['\\', '\'', '\0']),
+            "Mesos refuses a URI with a backslash, a single quote or NUL"
+        );
         let path = match self.value.split_once("://") {
             None => &self.value,
             Some(("file", path)) => path,
@@ -133,8 +137,8 @@ impl Uri {
             None => {
                 let rest = self.value.split_once("://").map_or("", |(_, rest)| rest);
                 let path = if rest.is_empty() { &self.value } else { rest };
-                let end = path.find(['?', '#']).unwrap_or(path.len());
-                path[..end].rsplit_once('/').context("it has no path")?.1
+                // Mesos does not strip a query string.
+                path.rsplit_once('/').context("it has no path")?.1
             }
         };
         let stays = |part| matches!(part, Component::Normal(_) | Component::CurDir);
@@ -177,7 +181,7 @@ mod tests {
             let found = found.as_ref().map(|name| name.to_str().unwrap());
             assert_eq!(found.map_err(String::as_str), expected, "{value}");
         };
-        check("http://h:1/a/etcd.tar.gz?x=/y", Ok("etcd.tar.gz"));
+        check("http://h:1/a/etcd.tar.gz?x=y", Ok("etcd.tar.gz?x=y"));
         check("file:///opt/etcd", Ok("etcd"));
         check("/opt/etcd", Ok("etcd"));
         check("http://h", Err("it has no path"));
@@ -189,6 +193,13 @@ mod tests {
             "http://h/..",
             Err("\"..\" is no name for a file in the sandbox"),
         );
+    }
+
+    #[test]
+    fn quotes_and_backslashes_are_refused() {
+        assert!(uri("http://h/a%27b").source().is_ok());
+        assert!(uri("http://h/a'b").source().is_err());
+        assert!(uri("/a\\b").source().is_err());
     }
 
     #[test]

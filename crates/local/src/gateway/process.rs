@@ -26,8 +26,8 @@ const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_AT_MOST: Duration = Duration::from_secs(30);
 /// A scheduler that has run for this long did not fail at its start.
 const STEADY_AFTER: Duration = Duration::from_secs(60);
-/// The scheduler needs a moment to answer requests under way.
-const STOP_WITHIN: Duration = Duration::from_secs(15);
+/// Marathon's default time between SIGTERM and SIGKILL.
+const STOP_WITHIN: Duration = Duration::from_secs(3);
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// For downloads, which are from this machine.
 const SILENT_AT_MOST: Duration = Duration::from_secs(60);
@@ -95,8 +95,8 @@ pub(super) async fn supervise(
     }
 }
 
-/// Waits until the scheduler has removed its service: its plan is complete, and it knows no
-/// framework any more.
+/// Waits until the deploy plan is complete. Cosmos then deletes the app, even if the framework is
+/// still registered.
 async fn is_gone(services: &Services, service: &Service) {
     let ask = async |path: &str| {
         let url = proxy::service_url(services, service, path);
@@ -104,11 +104,7 @@ async fn is_gone(services: &Services, service: &Service) {
         let answer = services.client.get(url).bearer_auth(token).send().await;
         answer.map(|answer| answer.status().as_u16()).ok()
     };
-    loop {
-        let is_complete = ask("v1/plans/deploy").await == Some(200);
-        if is_complete && ask("v1/state/frameworkId").await == Some(404) {
-            return;
-        }
+    while ask("v1/plans/deploy").await != Some(200) {
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }

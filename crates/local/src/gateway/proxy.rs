@@ -1,9 +1,13 @@
 //! Passes requests on to the schedulers, and to the real Mesos master and agents.
 
+use std::io;
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use futures_util::{TryStreamExt, stream};
 use serde_json::Value;
 
 use super::services::{Service, Services};
@@ -21,6 +25,9 @@ const NOT_PASSED_ON: [HeaderName; 5] = [
 
 /// Larger requests are passed on in pieces, as they come.
 const WHOLE_UP_TO: usize = 1 << 20;
+
+/// Admin Router keeps the default `proxy_read_timeout` of nginx for services.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request to another address, and passes the answer on as it comes.
 pub(super) async fn forward(
@@ -94,7 +101,7 @@ pub(super) async fn to_service(
         .trim_start_matches("/service/")
         .to_owned();
     let services = gateway.services.all().into_iter();
-    let found = services.filter_map(|service| {
+    let found = services.filter(is_routable).filter_map(|service| {
         let rest = path
             .strip_prefix(service.name().trim_matches('/'))?
             .to_owned();
@@ -110,7 +117,37 @@ pub(super) async fn to_service(
     let query = request.uri().query().map(|query| format!("?{query}"));
     let rest = format!("{rest}{}", query.unwrap_or_default());
     let url = service_url(&gateway.services, &service, &rest);
-    forward(&gateway.client, request, &url, Some(&gateway.token)).await
+    let client = &gateway.service_client;
+    let mut response = forward(client, request, &url, Some(&gateway.token)).await;
+    let location = text_of(response.headers(), header::LOCATION);
+    if let Some(location) = rewritten_location(service.name(), location) {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
+    response.map(|body| with_read_timeout(body, READ_TIMEOUT))
+}
+
+/// Admin Router skips an app that lacks one of these labels.
+fn is_routable(service: &Service) -> bool {
+    let labels = &service.app["labels"];
+    labels["DCOS_SERVICE_SCHEME"].is_string()
+        && labels["DCOS_SERVICE_PORT_INDEX"].is_string()
+}
+
+/// Admin Router prefixes every redirect to an absolute path.
+fn rewritten_location(service: &str, location: &str) -> Option<header::HeaderValue> {
+    let path = location.strip_prefix('/')?;
+    format!("/service/{service}/{path}").parse().ok()
+}
+
+/// Aborts a response that is idle for `timeout`.
+fn with_read_timeout(body: Body, timeout: Duration) -> Body {
+    let chunks =
+        stream::try_unfold(body.into_data_stream(), move |mut chunks| async move {
+            let chunk = tokio::time::timeout(timeout, chunks.try_next()).await?;
+            let chunk = chunk.map_err(io::Error::other)?;
+            Ok::<_, io::Error>(chunk.map(|chunk| (chunk, chunks)))
+        });
+    Body::from_stream(chunks)
 }
 
 /// `/mesos/...`
@@ -186,6 +223,21 @@ mod tests {
             assert_eq!(answer.status(), StatusCode::OK);
             let body = axum::body::to_bytes(answer.into_body(), 100).await.unwrap();
             assert_eq!(body, length.to_string());
+        }
+    }
+
+    #[test]
+    fn only_redirects_to_absolute_paths_are_rewritten() {
+        assert_eq!(rewritten_location("a/b", "/ui").unwrap(), "/service/a/b/ui");
+        assert_eq!(rewritten_location("a/b", "../ui"), None);
+    }
+
+    #[tokio::test]
+    async fn an_idle_response_is_aborted() {
+        let idle = Body::from_stream(stream::pending::<io::Result<Vec<u8>>>());
+        for (body, completes) in [(Body::from("data"), true), (idle, false)] {
+            let body = with_read_timeout(body, Duration::from_millis(10));
+            assert_eq!(axum::body::to_bytes(body, 100).await.is_ok(), completes);
         }
     }
 }
