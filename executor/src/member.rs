@@ -69,6 +69,7 @@ pub async fn run(
     stop: watch::Receiver<Option<StopAsked>>,
 ) {
     reporter.report(Phase::Preparing);
+    program_check::link_tools(spec, sandbox);
     let named;
     let (spec, unknown) = match spec.identity.is_unknown() {
         false => (spec, None),

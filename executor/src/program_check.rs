@@ -35,6 +35,23 @@ pub async fn check_programs(
     })
 }
 
+/// Links `etcdctl` and `etcdutl` from an unpacked release archive into the sandbox, which is on the
+/// `PATH` of `dcos task exec`.
+pub(crate) fn link_tools(spec: &LaunchSpec, sandbox: &Path) {
+    for tool in ["etcdctl", "etcdutl"] {
+        let (target, link) = (
+            Path::new(&spec.etcd.directory).join(tool),
+            sandbox.join(tool),
+        );
+        if sandbox.join(&target).is_file()
+            && !link.exists()
+            && let Err(error) = std::os::unix::fs::symlink(target, link)
+        {
+            tracing::warn!(%error, tool, "cannot link the tool into the sandbox");
+        }
+    }
+}
+
 /// Checks that this etcd supports the options. With an unknown flag it would end at once,
 /// with a less helpful message.
 pub fn check_options(

@@ -19,7 +19,7 @@ struct Arguments {
 enum Do {
     /// Install and download what is missing on this machine.
     Setup {
-        /// Also download what the tests need, and print the directory of their etcd.
+        /// Also download what the system tests need, and print the directory of their etcd.
         #[arg(long)]
         for_tests: bool,
     },

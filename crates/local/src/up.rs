@@ -5,6 +5,7 @@
 //! their pid files. The service is installed through the gateway, as on DC/OS.
 
 mod client;
+mod dcos_client;
 mod env;
 mod install;
 mod members;
@@ -56,6 +57,9 @@ pub struct UpArguments {
     /// Directory for state, logs and sandboxes.
     #[arg(long, default_value = ".local", value_name = "DIRECTORY")]
     root: PathBuf,
+    /// Start Mesos and the gateway only, and leave `dcos package install etcd` to you.
+    #[arg(long)]
+    no_install: bool,
     /// Network to use. Tests use others.
     #[arg(long, hide = true)]
     network: Option<Network>,
@@ -116,9 +120,25 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
         parts.check_ports(&layout, wanted.ports)?;
         parts.start_mesos().await?;
         parts.start_gateway(&layout).await?;
-        let service = wanted.install(&layout).await?;
+        let service = match arguments.no_install {
+            true => "etcd".to_owned(),
+            false => wanted.install(&layout).await?,
+        };
         env::write(&layout, &service, None, &programs, &etcd.etcdctl())?;
+        if let Err(error) = dcos_client::install(&layout, &cache, &say) {
+            say(&format!(
+                "warning: the dcos client is not available, so type `dcos-etcd` in place of \
+                 `dcos etcd`: {error:#}"
+            ));
+        }
         drop(lock);
+        if arguments.no_install {
+            say(&format!(
+                "next: {}; dcos package install etcd",
+                env::source_command(&layout)
+            ));
+            return Ok(());
+        }
         let status = progress::wait_until_healthy(&layout, &service).await?;
         if progress::endpoints(&status).starts_with("https:") {
             client::issue(&layout, &programs, &service)?;
@@ -306,7 +326,7 @@ pub fn down(arguments: &DownArguments) -> Result<()> {
     if arguments.clean {
         remove(layout.root())?;
         eprintln!(
-            "downloaded Mesos and etcd programs are kept in {}",
+            "downloaded Mesos and etcd binaries are kept in {}",
             cache.display()
         );
     } else {

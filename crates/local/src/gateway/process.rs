@@ -71,15 +71,13 @@ pub(super) async fn supervise(
                 let code = status.code().unwrap_or_default();
                 let log = services.layout.scheduler_log(service.name());
                 // The last one says why it ended.
-                let why = format!("{status}\n{}", last_lines(&log, 3));
+                let why = format!("{status}\n{}", last_lines(&log, 6));
                 (!NOT_HEALED_BY_A_RESTART.contains(&code), why)
             }
             Err(error) => (true, format!("{error:#}")),
         };
         eprintln!("the scheduler of {} ended: {why}", service.name());
-        if !helps {
-            services.note_failure(&service, Some(why));
-        }
+        services.note_failure(&service, Some(why));
         if started.elapsed() > STEADY_AFTER {
             pause = PAUSE_FIRST;
         }

@@ -116,7 +116,7 @@ pub(super) struct Services {
     pub(super) client: reqwest::Client,
     kept: Mutex<Kept>,
     running: Mutex<BTreeMap<String, Supervised>>,
-    /// Why a scheduler ended that is not started again.
+    /// Why a scheduler exited, until it is started again.
     failures: Mutex<BTreeMap<String, String>>,
 }
 
@@ -242,6 +242,9 @@ impl Services {
         if let Some((wanted, _)) = running.get(service.id()) {
             wanted.send_if_modified(|present| {
                 let changes = present.app != service.app;
+                if changes {
+                    self.note_failure(&service, None);
+                }
                 *present = service;
                 changes
             });

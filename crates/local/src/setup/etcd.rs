@@ -70,6 +70,11 @@ pub fn ensure(
     let choice = std::env::var_os(CHOICE_VARIABLE).filter(|choice| !choice.is_empty());
     if let Some(choice) = choice {
         let text = choice.to_string_lossy();
+        // A minor version stands for its tested release.
+        let tested = RELEASES
+            .into_iter()
+            .find(|it| it.rsplit_once('.').is_some_and(|(minor, _)| minor == text));
+        let text = tested.map_or(text, Into::into);
         return match text.contains('/') {
             true => on_path(&choice, &std::env::temp_dir())?,
             false if is_release(&text) => Some(ensure_release(cache, &text, progress)?),

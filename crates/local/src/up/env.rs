@@ -7,7 +7,7 @@ use anyhow::Result;
 use etcd_api::status::ServiceStatus;
 
 use super::client::AUTHORITY;
-use super::progress;
+use super::{dcos_client, progress};
 use crate::layout::Layout;
 
 /// What leads `dcos-etcd` or `etcdctl` to another cluster, or fits only that one. `ETCDFW_URL` counts
@@ -38,7 +38,10 @@ pub(super) fn write(
     programs: &Path,
     etcdctl: &Path,
 ) -> Result<()> {
-    let endpoints = status.map(progress::endpoints).unwrap_or_default();
+    let endpoints = match status {
+        Some(status) => progress::endpoints(status),
+        None => default_endpoints(layout)?,
+    };
     let is_secure = endpoints.starts_with("https:");
     let files = [
         ("CACERT", AUTHORITY),
@@ -50,7 +53,7 @@ pub(super) fn write(
     let tls: String = files
         .map(|(name, file)| {
             let file = layout.client_directory().join(file);
-            format!("export ETCDCTL_{name}={}\n", file.display())
+            format!("export ETCDCTL_{name}={}\n", quoted(file.as_os_str()))
         })
         .collect();
     // For the usual name, `dcos config set etcd.service_name` decides.
@@ -61,20 +64,40 @@ pub(super) fn write(
     let text = format!(
         "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
          export MESOS_MASTER={}\nexport ETCDCTL_ENDPOINTS={endpoints}\n{tls}\
-         export PATH={}:\"$PATH\"\n{}",
+         export PATH={}:{}:\"$PATH\"\n{}",
         OF_OTHER_CLUSTERS.join(" "),
         layout.gateway_address(),
         layout.token()?,
         layout.master_address(),
         quoted(programs.as_os_str()),
+        quoted(dcos_client::directory(layout).as_os_str()),
         shell_function(&layout.with_names()?, etcdctl),
     );
     layout.write_private(&layout.root().join("env"), &text)
 }
 
+/// Where members will listen if the package is installed with its default options.
+fn default_endpoints(layout: &Layout) -> Result<String> {
+    let port = etcd_config::Options::default().etcd.client_port;
+    let url =
+        |agent| format!("http://{}:{port}", layout.agent_config(agent).address.ip());
+    let urls: Vec<String> = layout.agent_numbers()?.into_iter().map(url).collect();
+    Ok(urls.join(","))
+}
+
+/// The command with which a shell reads the file.
+pub(super) fn source_command(layout: &Layout) -> String {
+    format!(". {}", quoted(layout.root().join("env").as_os_str()))
+}
+
 /// One word for a shell.
-fn quoted(word: &OsStr) -> String {
-    format!("'{}'", word.display().to_string().replace('\'', r"'\''"))
+pub(super) fn quoted(word: &OsStr) -> String {
+    let word = word.display().to_string();
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word,
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
 }
 
 /// etcdctl refuses an option whose variable is set, too. So the variable gives way, as for other programs.

@@ -177,7 +177,7 @@ pub(super) async fn wait_for_gateway(
     Ok(())
 }
 
-/// Why the scheduler of a service ended for good, if it did.
+/// Why the scheduler of a service exited, unless it has been started again.
 pub(super) async fn failure(layout: &Layout, service: &str) -> Option<String> {
     let request = get(layout, &format!("/marathon/v2/apps/{service}")).ok()?;
     let answer = request.send().await.ok()?.text().await.ok()?;

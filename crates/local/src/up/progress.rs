@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use etcd_api::status::{ClusterState, PodStatus, ServiceStatus};
 use reqwest::StatusCode;
 
-use super::install;
+use super::{env, install};
 use crate::commands::last_lines;
 use crate::gateway::services::Kept;
 use crate::layout::Layout;
@@ -80,7 +80,10 @@ pub(crate) async fn wait_until_healthy(
             }
             Err(error) => {
                 if let Some(why) = install::failure(layout, service).await {
-                    bail!("the scheduler ended, and a restart would not help: {why}");
+                    bail!(
+                        "the scheduler exited: {why}\nIts log is {}",
+                        layout.scheduler_log(service).display()
+                    );
                 }
                 told.tell(vec![scheduler_step(&error)], started);
             }
@@ -265,8 +268,8 @@ pub(crate) fn write_summary(
     let endpoints = endpoints(status);
     writeln!(out, "\npage:      {}", page(layout, &status.service))?;
     writeln!(out, "endpoints: {endpoints}")?;
-    let root = layout.root().display();
-    writeln!(out, "try it:    . {root}/env; etcdctl put hello world")?;
+    let source = env::source_command(layout);
+    writeln!(out, "try it:    {source}; etcdctl put hello world")?;
     let (tool, clean) = match Path::new("Makefile").is_file() {
         true => ("make", "CLEAN=1"),
         // It was installed without a checkout.
@@ -276,7 +279,7 @@ pub(crate) fn write_summary(
         out,
         "next:      {tool} status; {tool} down (keeps the data); {tool} down {clean} (deletes it)"
     )?;
-    writeln!(out, "scripts:   . {root}/env")
+    writeln!(out, "scripts:   {source}")
 }
 
 #[cfg(test)]
@@ -316,7 +319,7 @@ mod tests {
         let mut text = Vec::new();
         write_sample(&mut text).unwrap();
         let text = String::from_utf8(text).unwrap();
-        let first = "1 of 1 voters healthy; none may fail\n";
+        let first = "1 of 1 voters healthy; cannot tolerate another failure\n";
         assert!(text.starts_with(first), "{text}");
         let line = "/env; etcdctl put ";
         assert!(text.contains(line), "{text}");
