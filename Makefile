@@ -1,7 +1,7 @@
 # Two commands do everything: `make up` and `make test`. Needs Rust (cargo) and
 # Debian's build-essential; both commands install the rest, and say what.
 
-CARGO   ?= cargo
+export CARGO ?= cargo
 BIN     := target/x86_64-unknown-linux-gnu/debug
 LOCAL   := $(BIN)/etcd-local
 AGENTS  ?= 3
@@ -11,16 +11,18 @@ SECONDS ?= 600
 SEEDS   ?= 10000
 RUNS    ?= 20
 
-.PHONY: help protoc build setup up down status build-tests test steady \
+.PHONY: help protoc build setup up down status build-tests setup-tests test test-system test-long steady \
 	simulation chaos lint deny release packages bench pictures
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
 	@echo '                                             ETCD=3.6.17 make up runs another release of etcd'
 	@echo '                                             ISOLATION=linux make up enforces limits, as DC/OS does'
+	@echo '                                             INSTALL=0 make up leaves dcos package install etcd to you'
 	@echo 'make status [VERBOSE=1]                     how the cluster is; with VERBOSE=1 all plans and warnings'
 	@echo 'make down [CLEAN=1]                         stops everything; with CLEAN=1 deletes everything that make up created'
-	@echo 'make test [T=NAME]                          all tests, or those with this in their names'
+	@echo 'make test [T=NAME]                          the quick tests, or those with this in their names'
+	@echo 'make test-system | test-long [T=NAME]       the other tiers: see docs/development/testing.md'
 	@echo 'make setup | build | steady | simulation | chaos | lint | deny | release | packages | bench | pictures'
 
 protoc:
@@ -31,7 +33,7 @@ protoc:
 # them says why.
 define build_and_setup
 	@$(CARGO) build --workspace --bin etcd-local $(2)
-	@$(LOCAL) setup $(3) >/dev/null & \
+	@$(LOCAL) setup >/dev/null & \
 	$(CARGO) build --workspace $(1); built=$$?; wait; exit $$built
 endef
 
@@ -42,8 +44,8 @@ setup: build
 	@$(LOCAL) setup
 
 up: build
-	@$(LOCAL) up --agents $(AGENTS) $(if $(OPTIONS),--options $(OPTIONS)) \
-		$(if $(ISOLATION),--isolation $(ISOLATION))
+	@$(LOCAL) up --agents $(AGENTS) $(if $(OPTIONS),--options "$(OPTIONS)") \
+		$(if $(ISOLATION),--isolation $(ISOLATION)) $(if $(filter 0,$(INSTALL)),--no-install)
 
 $(LOCAL):
 	@echo 'Nothing has been built yet. Run make up first.' >&2; exit 1
@@ -57,36 +59,39 @@ status: | $(LOCAL)
 # Everything is built before, since tests start the programs of other parts; with the
 # tests, since Cargo would build some libraries again for another set of targets.
 build-tests: protoc
-	$(call build_and_setup,--profile test --bins --tests,--profile test --test options_page,--for-tests)
+	$(call build_and_setup,--profile test --bins --tests,--profile test --test options_page)
+
+# What the system tests need beyond `make up`: older etcd releases, ZooKeeper, a browser.
+setup-tests: build-tests
 	@$(LOCAL) setup --for-tests >/dev/null
 
-# Most tests wait for Mesos and etcd: at most four for each core, and fewer while the cores are busy.
-TEST = RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$((4 * $$(nproc)))}" \
-	ETCD_TEST_BIN_DIR="$$($(LOCAL) setup)" $(CARGO) test --workspace --no-fail-fast
-
-# Members with real limits are too slow beside the other clusters, so they run after them.
 test: build-tests
-	$(TEST) $(T)
-	! $(LOCAL) can-isolate || $(TEST) --test system $(T) -- --ignored --skip previous_release
+	@tests/run quick $(T)
+
+test-system: setup-tests
+	@tests/run system $(T)
+
+test-long: setup-tests
+	@tests/run long $(T)
 
 # Only an unstable flag of Rust's tests changes their order.
-steady: build-tests
+steady: setup-tests
 	for seed in $$(seq $(RUNS)); do \
 		CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER='env RUSTC_BOOTSTRAP=1' \
-		$(TEST) --test system $(T) -- -Zunstable-options --shuffle-seed $$seed || exit; \
+		TEST_FLAGS="-Zunstable-options --shuffle-seed $$seed" tests/run system $(T) || exit; \
 	done
 
 simulation:
 	ETCD_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test -p etcd-planner --profile simulation --test simulation $(T)
 
-# Faults at random, under clients, for so long. CONTRIBUTING.md says more.
-chaos: build-tests
-	ETCD_CHAOS_SECONDS=$(SECONDS) ETCD_CHAOS_REPORT=$(CURDIR)/target/chaos.txt \
-	$(TEST) --test system chaos:: -- --ignored --nocapture
+# Faults at random, under clients, for so long. docs/development/testing.md says more.
+chaos: setup-tests
+	ETCD_CHAOS_SECONDS=$(SECONDS) ETCD_CHAOS_REPORT="$(CURDIR)/target/chaos.txt" \
+	TEST_FLAGS=--nocapture tests/run long chaos::
 
 # The pictures in the documents, from a real cluster in a real browser.
-pictures: build-tests
-	ETCD_PICTURES=$(CURDIR)/docs/pictures $(TEST) --test system page::
+pictures: setup-tests
+	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run system page::
 
 lint:
 	$(CARGO) fmt --all -- --check

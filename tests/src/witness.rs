@@ -75,7 +75,7 @@ pub struct Witness {
 struct Counts {
     answered: AtomicUsize,
     /// A client has tried once more, at the next member that let it in, and failed again.
-    failed_twice: AtomicUsize,
+    failed_twice: Mutex<Vec<String>>,
 }
 
 impl Witness {
@@ -180,7 +180,7 @@ impl Witness {
             operations,
             changes,
             until: revision,
-            failed_twice: self.counts.failed_twice.load(Ordering::Relaxed),
+            failed_twice: clients::lock(&self.counts.failed_twice).clone(),
         })
     }
 }
@@ -197,7 +197,7 @@ pub struct Testimony {
     changes: Vec<Change>,
     /// The revision up to which the watch has told.
     until: i64,
-    failed_twice: usize,
+    failed_twice: Vec<String>,
 }
 
 impl Testimony {
@@ -227,7 +227,7 @@ impl Testimony {
 
     /// Operations that failed, and failed again at another member.
     pub fn failed_twice(&self) -> usize {
-        self.failed_twice
+        self.failed_twice.len()
     }
 
     /// The longest time between two acknowledged writes.
@@ -244,7 +244,7 @@ impl Testimony {
             .unwrap_or_default()
     }
 
-    /// One line for a test's output.
+    /// One line for a test's output, and the errors of the first operations that failed twice.
     pub fn summary(&self) -> String {
         let unknown = self
             .operations
@@ -253,12 +253,13 @@ impl Testimony {
             .count();
         format!(
             "{} operations, {} writes acknowledged, {unknown} unknown, {} failed twice, \
-             {} changes told, longest gap {} ms",
+             {} changes told, longest gap {} ms{}",
             self.operations.len(),
             self.acknowledged().count(),
-            self.failed_twice,
+            self.failed_twice(),
             self.changes.len(),
-            self.longest_gap().as_millis()
+            self.longest_gap().as_millis(),
+            self.failed_twice[..self.failed_twice().min(3)].concat()
         )
     }
 

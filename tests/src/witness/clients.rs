@@ -113,7 +113,7 @@ pub(super) async fn work(
     let mut member = Pinned::new(endpoints, turn);
     let mut choices = Choices::new(number);
     let mut operations = Vec::new();
-    let mut has_failed = false;
+    let mut last_failure = None;
     while !*over.borrow() {
         let Some(client) = member.get().await else {
             member.after_failure().await;
@@ -122,12 +122,14 @@ pub(super) async fn work(
         let key = choices.key();
         match operate(client, key, &mut choices, begun, &mut operations).await {
             Ok(()) => {
-                has_failed = false;
+                last_failure = None;
                 counts.answered.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) => {
-                if std::mem::replace(&mut has_failed, true) {
-                    counts.failed_twice.fetch_add(1, Ordering::Relaxed);
+                let failure = format!("at {:.2?}: {error}", begun.elapsed());
+                if let Some(first) = last_failure.replace(failure.clone()) {
+                    lock(&counts.failed_twice)
+                        .push(format!("\n  {first}; then {failure}"));
                 }
                 member.after_failure().await;
                 if refuses_writes(&error) {

@@ -62,7 +62,6 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 #[tokio::test]
-#[ignore = "needs root and cgroups v1; make test runs it where they are"]
 async fn nothing_is_lost_and_nothing_stays_open() {
     Isolation::Linux.check().unwrap();
     let seconds = number("ETCD_CHAOS_SECONDS").unwrap_or(SECONDS);

@@ -30,5 +30,6 @@ async fn a_member_that_etcd_calls_corrupt() {
     etcd::put(&after, "after", "the alarm").await.unwrap();
     service.wait_until_well().await.unwrap();
     let events = service.dcos_etcd("events").await.unwrap();
-    assert!(events.contains("etcd-1"), "{events}");
+    let removal = format!("member {member_id} of etcd-1 left the cluster");
+    assert!(events.contains(&removal), "{events}");
 }

@@ -26,6 +26,7 @@ mod maintenance;
 mod many_pages;
 mod memory;
 mod mesos_maintenance;
+mod mission;
 mod monitoring;
 mod moved_hosts;
 mod neighbours;

@@ -109,7 +109,6 @@ async fn fill(
 
 /// A part of the quota for each size. `ETCD_VALUE=1000` fills all of it with values of so many bytes.
 #[tokio::test]
-#[ignore = "needs root and cgroups v1; make test runs it where they are"]
 async fn a_full_database_kills_no_member() {
     let mut service = service_with(1_024).await;
     service.start_scheduler(None).unwrap();
@@ -151,7 +150,6 @@ async fn a_full_database_kills_no_member() {
 
 /// The log was written with more memory, which allows more entries between two snapshots.
 #[tokio::test]
-#[ignore = "needs root and cgroups v1; make test runs it where they are"]
 async fn a_start_gets_the_memory_that_its_log_needs() {
     let mut service = service_with(2_048).await;
     service.set_option("node", "count", json!(1));
@@ -184,7 +182,6 @@ async fn a_start_gets_the_memory_that_its_log_needs() {
 
 /// They can be killed while clients write as fast as they can. Then they come back by themselves.
 #[tokio::test]
-#[ignore = "needs root and cgroups v1; make test runs it where they are"]
 async fn small_members_outlive_large_values() {
     let mut service = service_with(256).await;
     service.start_scheduler(None).unwrap();
@@ -201,7 +198,6 @@ async fn small_members_outlive_large_values() {
 
 /// The kernel stops such a member many times a second. By hand it can be another share: `ETCD_CPUS=1`.
 #[tokio::test]
-#[ignore = "needs root and cgroups v1; make test runs it where they are"]
 async fn half_a_processor_keeps_its_leader() {
     let cpus = std::env::var("ETCD_CPUS").unwrap_or("0.5".to_owned());
     let mut service = service_with(512).await;
@@ -217,7 +213,6 @@ async fn half_a_processor_keeps_its_leader() {
 
 /// The disk quota counts all that is in a volume and in a sandbox. A container above it is killed.
 #[tokio::test]
-#[ignore = "needs root and cgroups v1; make test runs it where they are"]
 async fn copies_beside_the_database_stay_within_the_disk() {
     let mut service = service_with(1_024).await;
     service.set_option("node", "disk", json!(1_200));

@@ -1,7 +1,4 @@
-//! The release before goes on from the state of this one, and the other way round. To run these tests,
-//! build that release with its number in `Cargo.toml`, and name the directory of its programs:
-//! `ETCD_PREVIOUS_PROGRAMS=DIR cargo test --workspace --test system previous_release -- --ignored`.
-//! That also runs the upgrades by apt and by the `dcos` client, for which `etcd-universe` must be there too.
+//! The release before goes on from the state of this one, and the other way round.
 
 use std::path::PathBuf;
 
@@ -11,12 +8,11 @@ use etcd_tests::{Service, UnderClients, etcd};
 use serde_json::json;
 
 /// The number of the release before, and ours.
-pub(crate) const VERSIONS: [&str; 2] = ["0.3.0", env!("CARGO_PKG_VERSION")];
+pub(crate) const VERSIONS: [&str; 2] = ["1.0.0", env!("CARGO_PKG_VERSION")];
 
 /// The directories of their programs.
 pub(crate) fn programs() -> [PathBuf; 2] {
-    let previous = std::env::var_os("ETCD_PREVIOUS_PROGRAMS").map(PathBuf::from);
-    let previous = previous.expect("ETCD_PREVIOUS_PROGRAMS is not set");
+    let previous = etcd_tests::previous_release::binaries().unwrap();
     [previous, etcd_tests::programs::own_directory().unwrap()]
 }
 
@@ -25,8 +21,8 @@ pub(crate) fn is_well(status: &ServiceStatus) -> bool {
 }
 
 #[tokio::test]
-#[ignore = "needs the programs of the release before"]
 async fn it_continues_from_our_state_and_back() {
+    let releases = programs();
     let service = Service::deployed().await.unwrap();
     let mut service = UnderClients::of(service).await.unwrap();
     let before = service.before.clone();
@@ -44,7 +40,7 @@ async fn it_continues_from_our_state_and_back() {
         .await
         .unwrap();
 
-    for programs in programs() {
+    for programs in releases {
         service.kill_scheduler().unwrap();
         service.use_programs_in(&programs);
         service.start_scheduler(None).unwrap();
@@ -57,7 +53,6 @@ async fn it_continues_from_our_state_and_back() {
 
 /// Each change is under way when the scheduler is exchanged.
 #[tokio::test]
-#[ignore = "needs the programs of the release before"]
 async fn we_end_what_it_has_begun() {
     let [previous, own] = programs();
     let mut service = Service::on_agents(4).await.unwrap();

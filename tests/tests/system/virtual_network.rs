@@ -126,7 +126,6 @@ async fn restart_all_members(service: &mut Service) {
 }
 
 #[tokio::test]
-#[ignore = "needs root and control groups of version 1; make test runs it where they are"]
 async fn a_service_lives_on_a_virtual_network() {
     Isolation::Linux.check().unwrap();
     let options = ClusterOptions::with_agents(4).isolation(Isolation::Linux);

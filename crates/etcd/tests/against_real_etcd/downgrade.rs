@@ -3,8 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_admin::EtcdError;
-
 use crate::servers::{START_LIMIT, TestCluster, etcd_version};
 
 /// The minor version so many before this etcd's.
@@ -17,14 +15,6 @@ fn minor_before(minors: u16) -> String {
 async fn etcd_says_what_it_cannot_do() {
     let cluster = TestCluster::start("downgrade", 1).await;
     let client = cluster.members[0].client().await;
-    if etcd_version().minor < 5 {
-        let unknown = client.enable_downgrade(&minor_before(1)).await.unwrap_err();
-        assert!(
-            matches!(unknown, EtcdError::NotSupported { .. }),
-            "{unknown:?}"
-        );
-        return;
-    }
     // No version of the cluster is known in the first moments after its start.
     let deadline = Instant::now() + START_LIMIT;
     let too_far = loop {

@@ -26,9 +26,10 @@ fn put(url: &str, key: &str) {
 
 #[tokio::test]
 async fn it_is_found_in_the_log_and_in_the_state() {
-    if !etcd_version().accepts_enable_v2() {
-        return;
-    }
+    assert!(
+        etcd_version().accepts_enable_v2(),
+        "this test needs etcd 3.5"
+    );
     let mut cluster = TestCluster::prepare("v2", 1);
     let flags = ["--enable-v2=true", "--snapshot-count=20"];
     cluster.members[0].extra_flags = flags.map(str::to_owned).to_vec();

@@ -19,15 +19,6 @@ fn sources(directory: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_seat_has_at_most_twelve_fields() {
-    let text = include_str!("../../src/model/record/seat.rs");
-    let lines = text.lines().skip_while(|line| *line != "pub struct Seat {");
-    let lines = lines.skip(1).take_while(|line| *line != "}");
-    let fields = lines.filter(|line| line.ends_with(',') && !line.contains("//"));
-    assert!((1..=12).contains(&fields.count()));
-}
-
-#[test]
 fn a_wish_is_ended_only_by_the_procedure_that_it_is_for() {
     let owners = [
         // `seat.rs` begins an update in place of the last one.

@@ -227,7 +227,6 @@ async fn installed_started_upgraded_and_removed() {
 
 /// Each release has another executor, so the members restart one after the other.
 #[tokio::test]
-#[ignore = "needs the programs of the release before"]
 async fn from_the_previous_release_and_back() {
     let [previous, _] = previous_release::programs();
     let mut installed = Installed::with(&previous).await;

@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 const SLOW_FOR: Duration = Duration::from_secs(315);
 
 #[tokio::test]
-#[ignore = "needs root and cgroups v1; make test runs it where they are"]
 async fn it_is_not_begun_anew() {
     Isolation::Linux.check().unwrap();
     let options = ClusterOptions::with_agents(2).isolation(Isolation::Linux);

@@ -88,7 +88,6 @@ pub(super) async fn back_and_forth(operator: &Operator) {
 
 /// Each release has another executor, so the members restart one after the other.
 #[tokio::test]
-#[ignore = "needs the programs of the release before"]
 async fn from_the_previous_release_and_back() {
     let [earlier, ours] = VERSIONS;
     let operator = Operator::new("etcd-dcos-versions", &json!({"node": {"count": 1}}));

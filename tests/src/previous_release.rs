@@ -1,0 +1,46 @@
+//! Builds the previous release from the git history, for the upgrade tests.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+/// Release 1.0.0.
+const COMMIT: &str = "3c3ba17";
+
+/// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
+/// dependencies of this checkout: naming a test gives them the same features.
+const BUILD: &str = r#"
+    unset $(env | sed -n 's/^\(CARGO_\(PKG\|MANIFEST\)_[A-Z_]*\)=.*/\1/p') LD_LIBRARY_PATH
+    export CARGO_BUILD_BUILD_DIR="$PWD/target" CARGO_INCREMENTAL=0
+    rm -rf "$2.source"; mkdir "$2.source"
+    git archive --output "$2.source/source.tar" "$1"
+    cd "$2.source"; tar -xf source.tar; mkdir built
+    binaries='etcd-scheduler etcd-executor dcos-etcd etcd-universe'
+    timeout 1800 cargo build --locked --quiet --target-dir target \
+        --workspace --test options_page $(printf -- '--bin %s ' $binaries)
+    for name in $binaries; do cp target/*/debug/"$name" built; done
+    mv built "$2"; rm -rf "$2.source"
+"#;
+
+/// The directory with the binaries of the previous release. The first call on a machine builds
+/// them, which takes minutes.
+pub fn binaries() -> Result<PathBuf> {
+    let directory = etcd_local::cache_directory()?.join(format!("release-{COMMIT}"));
+    let lock = File::create(directory.with_extension("lock"))?;
+    lock.lock()?;
+    if !directory.is_dir() {
+        let built = Command::new("sh")
+            .args(["-euc", BUILD, "sh", COMMIT])
+            .arg(&directory)
+            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+            .output()?;
+        ensure!(
+            built.status.success(),
+            "cannot build {COMMIT} (a shallow clone needs `git fetch --unshallow`): {}",
+            String::from_utf8_lossy(&built.stderr)
+        );
+    }
+    Ok(directory)
+}

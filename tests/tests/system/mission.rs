@@ -1,0 +1,205 @@
+//! The whole mission once, on what `make up` gives: the README's commands as printed, through the
+//! real `dcos` client, in a directory with a space in its name, while a client writes.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use etcd_api::ServiceStatus;
+use etcd_tests::Machine;
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
+use etcd_tests::service::{is_healthy, member_ids, task_ids};
+
+const README: &str = include_str!("../../../README.md");
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A shell in a stand-in for the checkout. The file `client.env` overrides `.local/env`.
+struct Shell(PathBuf);
+
+impl Shell {
+    fn new(machine: &Machine) -> Self {
+        let home = machine.root().join("checkout");
+        fs::create_dir(&home).unwrap();
+        symlink(machine.root(), home.join(".local")).unwrap();
+        symlink(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../config"),
+            home.join("config"),
+        )
+        .unwrap();
+        fs::write(home.join("client.env"), "").unwrap();
+        Shell(home)
+    }
+
+    fn output(&self, line: &str) -> Output {
+        Command::new("timeout")
+            .arg((2 * PATIENCE).as_secs().to_string())
+            .args([
+                "bash",
+                "-ec",
+                &format!(". .local/env; . ./client.env; {line}"),
+            ])
+            .current_dir(&self.0)
+            .env_clear()
+            .env("PATH", "/usr/bin:/bin")
+            .env("HOME", &self.0)
+            .stdin(Stdio::null())
+            .output()
+            .unwrap()
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        let started = Instant::now();
+        let output = self.output(line);
+        println!("{:.1?} $ {line}", started.elapsed());
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[track_caller]
+    fn run_from_readme(&self, line: &str) {
+        assert!(README.contains(line), "the README does not have {line}");
+        self.run(line);
+    }
+
+    #[track_caller]
+    fn wait_for(&self, line: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+        let started = Instant::now();
+        loop {
+            let output = self.output(line);
+            let text = String::from_utf8_lossy(&output.stdout);
+            if is_wanted(&text) {
+                return text.into_owned();
+            }
+            assert!(started.elapsed() < PATIENCE, "{line}: {output:?}");
+            std::thread::sleep(LOOK_AGAIN);
+        }
+    }
+
+    #[track_caller]
+    fn healthy(&self, members: usize) -> ServiceStatus {
+        let text = self.wait_for("dcos-etcd status --json", |text| {
+            serde_json::from_str(text)
+                .is_ok_and(|it| is_healthy(&it) && it.pods.len() == members)
+        });
+        serde_json::from_str(&text).unwrap()
+    }
+
+    /// Runs `operation` while a client writes new keys, and returns the acknowledged ones.
+    fn under_writer(&self, name: &str, operation: impl FnOnce()) -> Vec<String> {
+        let acknowledged = std::thread::scope(|scope| {
+            let (running, stop) = mpsc::channel::<()>();
+            let writer = scope.spawn(move || {
+                let is_running = |_: &u32| {
+                    stop.recv_timeout(WRITE_INTERVAL)
+                        == Err(mpsc::RecvTimeoutError::Timeout)
+                };
+                let keys = (0..)
+                    .take_while(is_running)
+                    .map(|n| format!("/data/{name}/{n}"));
+                keys.filter(|key| {
+                    self.output(&format!("etcdctl put {key} x"))
+                        .status
+                        .success()
+                })
+                .collect::<Vec<_>>()
+            });
+            operation();
+            drop(running);
+            writer.join().unwrap()
+        });
+        assert!(
+            !acknowledged.is_empty(),
+            "no write was acknowledged during {name}"
+        );
+        acknowledged
+    }
+}
+
+fn replace_and_update(shell: &Shell) {
+    let installed = shell.healthy(3);
+    shell.run_from_readme("dcos etcd pod replace etcd-2");
+    shell.run_from_readme("dcos etcd plan watch recovery");
+    let replaced = shell.healthy(3);
+    assert_eq!(member_ids(&replaced)[..2], member_ids(&installed)[..2]);
+    assert_ne!(member_ids(&replaced)[2], member_ids(&installed)[2]);
+
+    shell.run_from_readme(
+        "dcos etcd update start --options=config/examples/tuning.json --wait",
+    );
+    let updated = shell.healthy(3);
+    assert_eq!(member_ids(&updated), member_ids(&replaced));
+    assert!(
+        task_ids(&updated)
+            .iter()
+            .all(|it| !task_ids(&replaced).contains(it))
+    );
+}
+
+fn enable_tls(shell: &Shell) {
+    shell.run("dcos etcd update start --set etcd.tls_enabled=true");
+    shell.wait_for("dcos-etcd plan status switch-tls", |it| {
+        it.contains("plan resume switch-tls")
+    });
+    shell.run(
+        "dcos etcd tls authority >ca.crt
+         echo export ETCDCTL_CACERT=ca.crt ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS//http:/https:} >client.env",
+    );
+    shell.run("dcos etcd plan resume switch-tls && dcos etcd plan watch switch-tls");
+    let urls = etcd_tests::witness::client_urls(&shell.healthy(3));
+    assert!(urls.iter().all(|url| url.starts_with("https:")), "{urls:?}");
+}
+
+#[test]
+fn install_replace_update_tls_scale_backup_restore() {
+    let machine = Machine::new("etcd mission").unwrap();
+    machine.up(&["--no-install", "--agents", "5"]).unwrap();
+    let shell = Shell::new(&machine);
+    shell.run_from_readme("dcos package install etcd --yes");
+    shell.run_from_readme("dcos etcd plan watch deploy");
+    let members = shell.run("dcos task exec etcd-0-node etcdctl member list");
+    assert!(members.contains("etcd-2"), "{members}");
+
+    let acknowledged = [
+        shell.under_writer("update", || replace_and_update(&shell)),
+        shell.under_writer("tls", || enable_tls(&shell)),
+        shell.under_writer("scale", || {
+            shell.run("dcos etcd update start --set node.count=5 --wait");
+            shell.healthy(5);
+        }),
+    ];
+
+    shell.run("dcos etcd backup create");
+    shell.wait_for("etcdctl del --prefix /data/", |count| !count.is_empty());
+    shell.run("dcos etcd restore latest --yes --wait");
+    shell.healthy(5);
+    let keys = shell.wait_for("etcdctl get --prefix --keys-only /data/", |keys| {
+        !keys.is_empty()
+    });
+    let keys: BTreeSet<&str> = keys.lines().collect();
+    for key in acknowledged.concat() {
+        assert!(
+            keys.contains(key.as_str()),
+            "{key} was acknowledged and is lost"
+        );
+    }
+    machine.down(&["--clean"]).unwrap();
+}
+
+#[test]
+fn up_shows_the_error_of_a_scheduler_that_exits() {
+    let machine = Machine::new("etcd-failing-scheduler").unwrap();
+    machine.up(&["--no-install", "--agents", "1"]).unwrap();
+    let sandbox = machine.root().join("services/etcd");
+    fs::create_dir_all(&sandbox).unwrap();
+    fs::write(sandbox.join("state"), "a file in place of the directory").unwrap();
+    let error = machine.up(&["--agents", "1"]).unwrap_err().to_string();
+    assert!(
+        error.contains("the scheduler exited") && error.contains("etcd/state"),
+        "{error}"
+    );
+}
