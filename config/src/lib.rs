@@ -4,7 +4,7 @@
 //! * [`Options`] is the whole configuration as plain typed data. It is what the
 //!   planner reads and what the scheduler stores as the wanted state.
 //! * [`option_table`] lists every option once. The structs, the checks, the
-//!   loader and `docs/options.md` all come from that list.
+//!   loader and `docs/reference/options.md` all come from that list.
 //! * [`Options::check`] judges a configuration. It is pure: no files, no network.
 //! * [`judge_change`] says whether a running service may change from one
 //!   configuration to another, and what that costs its members.

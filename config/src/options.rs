@@ -1,6 +1,6 @@
 //! The options themselves, section by section.
 //!
-//! The documentation of a field is also its text in `docs/options.md`, so operators read
+//! The documentation of a field is also its text in `docs/reference/options.md`, so operators read
 //! it: the meaning, the unit, and the reason for the default.
 
 use std::net::{Ipv4Addr, SocketAddr};

@@ -266,7 +266,7 @@ fn files_saved_on_windows() {
     );
 }
 
-/// `docs/cli.md` has operators set them in their shells.
+/// `docs/operations/cli.md` has operators set them in their shells.
 #[test]
 fn variables_of_the_command_line_are_no_options() {
     let scene = Scene::new("{}").environment(&[

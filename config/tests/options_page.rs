@@ -1,4 +1,4 @@
-//! Holds `docs/options.md` equal to the option table.
+//! Holds `docs/reference/options.md` equal to the option table.
 //!
 //! The text above the mark is written by hand; everything below is made here.
 //! `UPDATE_EXPECT=1 make test` writes it anew.
@@ -68,8 +68,8 @@ fn generated() -> String {
 
 #[test]
 fn the_options_page_says_what_the_table_says() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/options.md");
-    let page = std::fs::read_to_string(&path).expect("docs/options.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/options.md");
+    let page = std::fs::read_to_string(&path).expect("docs/reference/options.md");
     let (by_hand, _) = page.split_once(END_OF_MARK).expect("the mark in the page");
     let page = format!("{by_hand}{END_OF_MARK}{}", generated());
     expect_test::expect_file![path].assert_eq(&page);

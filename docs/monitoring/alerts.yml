@@ -1,4 +1,4 @@
-# Rules for Prometheus. docs/monitoring.md has the jobs that they need.
+# Rules for Prometheus. docs/operations/monitoring.md has the jobs that they need.
 groups:
   - name: etcd
     rules:

@@ -39,7 +39,7 @@ const FETCHED_WITHIN: Duration = Duration::from_secs(120);
 /// Said of members whose data only etcd 3.5 and earlier can read.
 const HAS_V2_DATA: &str = "the member has data of the v2 API, with which etcd 3.6 and later do not \
                            start. Copy what you need to keys of the v3 API, then restore a new \
-                           backup: it has only those. See upgrade-etcd.md";
+                           backup: it has only those. See docs/operations/upgrade.md";
 
 /// The highest value of `oom_score_adj`: the kernel kills this process first when memory
 /// runs out.

@@ -39,7 +39,7 @@ pub fn parse(text: &str) -> Result<Json, BrokenJson> {
             column: 1,
             reason:
                 "this is YAML, and an options file is JSON: {\"node\": {\"count\": 3}}. \
-                     `options.md` has the options for the settings of etcd"
+                     `docs/reference/options.md` has the options for the settings of etcd"
                     .to_owned(),
         },
         false => explained(text, &error),

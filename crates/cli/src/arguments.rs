@@ -232,4 +232,6 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 #[cfg(test)]
+mod manual_tests;
+#[cfg(test)]
 pub(crate) mod tests;

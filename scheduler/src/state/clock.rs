@@ -1,4 +1,4 @@
-//! The one place that reads the wall clock.
+//! The wall clock, as the planner's timestamp.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! What `docs/monitoring.md` promises, asked for as Prometheus does it: with TLS, etcd's users, and a
+//! What `docs/operations/monitoring.md` promises, asked for as Prometheus does it: with TLS, etcd's users, and a
 //! member that is replaced.
 
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::etcd_versions::{all_run, restart_with_etcd};
 
 /// etcd 3.6 does not start with this data. It is found before a member changes, and the way out of
-/// `docs/upgrade-etcd.md` works.
+/// `docs/operations/upgrade.md` works.
 #[tokio::test]
 async fn the_quick_start_works_with_v2_enabled() {
     let mut service = Service::on_agents(3).await.unwrap();

@@ -1,4 +1,4 @@
-//! What `docs/design/seats.md` promises of the code. These tests read its text.
+//! What `docs/development/design/member-slots.md` promises of the code. These tests read its text.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `make bench`: the figures of `docs/figures.md`, measured on this machine and printed as a Markdown
+//! `make bench`: the figures of `docs/reference/benchmarks.md`, measured on this machine and printed as a Markdown
 //! table. `make bench B=growth` measures one of the [`GROUPS`]; `B='rolling-update 2'` in so many rounds.
 //!
 //! | figure | file |

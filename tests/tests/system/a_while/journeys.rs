@@ -1,4 +1,4 @@
-//! What operators do, typed as `docs/cli.md` has it: one journey after the other on one
+//! What operators do, typed as `docs/operations/cli.md` has it: one journey after the other on one
 //! cluster of three members on three agents. After each of them nothing waits.
 
 mod at_once;

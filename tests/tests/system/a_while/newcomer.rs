@@ -79,7 +79,7 @@ fn the_first_hour() {
         &format!("dcos-etcd {version}\nscheduler {version}\n"),
     );
 
-    let connect = "docs/connect.md";
+    let connect = "docs/operations/connect.md";
     shell.types(connect, "dcos-etcd endpoints api", ":2379");
     shell.sets(
         connect,
@@ -88,7 +88,21 @@ fn the_first_hour() {
     shell.types(connect, "etcdctl endpoint health", "is healthy");
     shell.types(connect, "etcdctl put hello world", "OK");
 
-    let api = "docs/api.md";
+    for (call, expected) in [
+        (
+            r#"put -d '{"key": "aGVsbG8=", "value": "d29ybGQ="}'"#,
+            "revision",
+        ),
+        (r#"range -d '{"key": "aGVsbG8="}'"#, "d29ybGQ="),
+    ] {
+        shell.types(
+            connect,
+            &format!("curl -s ${{ETCDCTL_ENDPOINTS%%,*}}/v3/kv/{call}"),
+            expected,
+        );
+    }
+
+    let api = "docs/reference/api.md";
     shell.sets(api, "api=$DCOS_URL/service/etcd TOKEN=$DCOS_ACS_TOKEN");
     shell.sets(
         api,
@@ -102,7 +116,7 @@ fn the_first_hour() {
         "has_leader 1",
     );
 
-    let backups = "docs/backups.md";
+    let backups = "docs/operations/backup.md";
     shell.types(backups, "dcos-etcd backup create", "");
     shell.types(backups, "dcos-etcd backup list", "complete");
     shell.types(
@@ -123,7 +137,7 @@ fn the_first_hour() {
         (many, "too many operations"),
     ] {
         shell.tries(&format!("! {line}"), refusal);
-        assert!(page("docs/log-lines.md").contains(refusal));
+        assert!(page("docs/recovery/etcd-logs.md").contains(refusal));
     }
     let larger = "dcos-etcd update start --set etcd.max_request_bytes=10485760 \
                   --set etcd.max_txn_ops=10240 --wait";
@@ -131,6 +145,10 @@ fn the_first_hour() {
     shell.tries(large, "OK");
     shell.tries(&format!("{many} | uniq | sed -n 1p"), "SUCCESS");
 
-    shell.types("docs/log-lines.md", "dcos-etcd logs etcd-1", "\"msg\":");
+    shell.types(
+        "docs/recovery/etcd-logs.md",
+        "dcos-etcd logs etcd-1",
+        "\"msg\":",
+    );
     shell.tries("etcdctl get hello", "world");
 }

@@ -417,7 +417,7 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
 
     let skipping = served("c", "3.6.14", "f");
     let beginning = service.start_with(&options, &skipping);
-    let transition = "Field: 'etcd.version'; Transition: '\"3.4.23\"' => '\"3.6.14\"'; Message: 'etcd goes";
+    let transition = "Field: 'etcd.version'; Transition: '\"3.4.23\"' => '\"3.6.14\"'; Message: 'etcd upgrades";
     check_programs(&beginning, &old, &[transition]);
     // As a whole: good options do not come with bad programs.
     let beginning = service.start_with(&file(5, 100), &skipping);

@@ -1,0 +1,87 @@
+//! Imports run one way: a module uses only those below it in its table of ARCHITECTURE.md.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
+
+/// The module paths in the first column of a section's table, from the top.
+fn layers(heading: &str) -> Vec<String> {
+    let section = ARCHITECTURE.split(heading).nth(1).unwrap();
+    let section = section.split("\n## ").next().unwrap();
+    let rows = section.lines().filter(|line| line.starts_with("| `"));
+    let names =
+        rows.flat_map(|row| row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2));
+    names
+        .map(|name| name.trim_end_matches('/').replace('/', "::"))
+        .collect()
+}
+
+fn sources(path: PathBuf) -> Vec<PathBuf> {
+    match fs::read_dir(&path) {
+        Ok(entries) => entries
+            .flat_map(|entry| sources(entry.unwrap().path()))
+            .collect(),
+        Err(_) => vec![path],
+    }
+}
+
+/// Modules outside the table stand above it, so nothing in the table may use them. Test code may
+/// use any module.
+fn check(heading: &str, directory: &str) {
+    let layers = layers(heading);
+    let depth = |path: &str| {
+        layers.iter().position(|layer| {
+            let rest = path.strip_prefix(layer);
+            rest.is_some_and(|rest| {
+                !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_')
+            })
+        })
+    };
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("..")
+        .join(directory);
+    let (mut imports, mut upward) = (0, Vec::new());
+    for file in sources(root.clone()) {
+        let module = file
+            .strip_prefix(&root)
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .replace('/', "::");
+        let is_test = module.contains("tests") || module.contains("goldens");
+        let Some(own) = depth(&module).filter(|_| !is_test) else {
+            continue;
+        };
+        let text = fs::read_to_string(&file).unwrap();
+        let code = text
+            .lines()
+            .take_while(|line| !line.ends_with("mod tests {"));
+        let code = code.filter(|line| !line.trim_start().starts_with("//"));
+        for used in code.flat_map(|line| line.split("crate::").skip(1)) {
+            imports += 1;
+            if depth(used).is_none_or(|used| used < own) {
+                upward.push(format!("{module} uses crate::{used}"));
+            }
+        }
+    }
+    assert!(imports > 40, "{layers:?}");
+    assert!(upward.is_empty(), "{upward:#?}");
+}
+
+#[test]
+fn planner() {
+    check("## Planner layers", "crates/planner/src");
+}
+
+#[test]
+fn scheduler() {
+    check("## Scheduler layers", "scheduler/src");
+}
+
+#[test]
+fn cli() {
+    check("## CLI layers", "crates/cli/src");
+}
