@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, Args, Command, FromArgMatches, value_parser};
+use clap::{Arg, ArgAction, ArgGroup, Args, Command, FromArgMatches, value_parser};
 use clap_complete::Shell;
 use etcd_api::asks::{self, ASKS, Argument, Ask, Given, Kind, Typed};
 
@@ -97,7 +97,8 @@ pub(crate) fn understand(call: &Call) -> Result<(Common, Given), clap::Error> {
     }
     let plain = asks::named(&in_table(&words.join(" ")));
     let is_typed = |name| typed.value_source(name) == Some(ValueSource::CommandLine);
-    let variant = variants(plain).find(|(_, selector)| is_typed(selector));
+    let variant =
+        variants(plain).find(|(ask, selector)| selectors(ask, selector).any(is_typed));
     let mut given = Given::to(variant.map_or(plain, |(ask, _)| ask));
     for argument in typed_for(given.ask) {
         let values = typed.get_raw(argument.name).into_iter().flatten();
@@ -115,6 +116,16 @@ fn in_table(words: &str) -> String {
 fn variants(plain: &Ask) -> impl Iterator<Item = (&'static Ask, &'static str)> {
     let same = ASKS.iter().filter(|it| it.command().0 == plain.words);
     same.filter_map(|it| Some((it, it.command().1?)))
+}
+
+/// The argument that selects a row, and its alternatives: those that exclude it.
+fn selectors(
+    ask: &Ask,
+    selector: &'static str,
+) -> impl Iterator<Item = &'static str> + use<> {
+    let selects =
+        move |it: &&Argument| it.name == selector || it.excludes == Some(selector);
+    typed_for(ask).filter(selects).map(|it| it.name)
 }
 
 fn typed_for(ask: &Ask) -> impl Iterator<Item = &'static Argument> + use<> {
@@ -142,11 +153,13 @@ fn command(word: &'static str, ask: &Ask) -> Command {
         command = command.long_about(ask.description());
     }
     for (variant, selector) in variants(ask) {
+        command = command
+            .group(ArgGroup::new(variant.words).args(selectors(variant, selector)));
         // Arguments of two rows never mix: one of them would be dropped in silence.
         for own in typed_for(variant).filter(|it| ask.argument(it.name).is_none()) {
             let others = typed_for(ask).filter(|it| variant.argument(it.name).is_none());
             let arg = argument(own).required(false);
-            let arg = arg.requires_all((own.name != selector).then_some(selector));
+            let arg = arg.requires_all((own.name != selector).then_some(variant.words));
             command = command.arg(arg.conflicts_with_all(others.map(|it| it.name)));
         }
     }

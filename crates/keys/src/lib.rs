@@ -15,6 +15,7 @@
 //! This crate knows no network. It is small, so that it can be optimised in every profile.
 
 mod database;
+mod growth;
 pub mod looks;
 pub mod pages;
 mod reading;

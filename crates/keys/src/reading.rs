@@ -29,6 +29,8 @@ static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 pub struct Wanted {
     /// Only keys that begin so.
     pub prefix: Vec<u8>,
+    /// Also keys that begin with one of these.
+    pub more_prefixes: Vec<Vec<u8>>,
     /// Only the key that is the prefix.
     pub is_exact: bool,
     /// Also values. They take room in a temporary file.
@@ -38,13 +40,19 @@ pub struct Wanted {
 }
 
 impl Wanted {
+    fn includes(&self, key: &[u8]) -> bool {
+        let rest = key.strip_prefix(&self.prefix[..]);
+        rest.is_some_and(|rest| rest.is_empty() || !self.is_exact)
+            || self.more_prefixes.iter().any(|it| key.starts_with(it))
+    }
+
     /// The keys with a prefix, or one key with its value. Both are written as [`crate::text`] says.
     pub fn of(prefix: &str, key: Option<&str>, values: bool) -> Self {
         Wanted {
             prefix: crate::text::bytes(key.unwrap_or(prefix)),
             is_exact: key.is_some(),
             values: values || key.is_some(),
-            is_checked: false,
+            ..Wanted::default()
         }
     }
 }
@@ -106,6 +114,10 @@ struct Notes<'a> {
 impl Notes<'_> {
     fn note(&mut self, pair: &Pair<'_>) -> io::Result<()> {
         let (page, inside) = (pair.page as i64, pair.inside as i64);
+        // `etcdutl snapshot restore --bump-revision` stores the new revision with an empty record.
+        if let (Some((main @ 1.., 0, false)), []) = (revision(pair.key), pair.value) {
+            return self.others.record(&[page, inside, main, 0], &[]);
+        }
         let read = revision(pair.key).and_then(|(main, sub, deletes)| {
             let stored = StoredKey::decode(pair.value).ok()?;
             let fits = match deletes {
@@ -123,8 +135,7 @@ impl Notes<'_> {
         if pair.is_last {
             self.others.record(&[page, inside, main, 0], &[])?;
         }
-        let rest = stored.key.strip_prefix(&self.wanted.prefix[..]);
-        if !rest.is_some_and(|rest| rest.is_empty() || !self.wanted.is_exact) {
+        if !self.wanted.includes(&stored.key) {
             return Ok(());
         }
         let version = Version {

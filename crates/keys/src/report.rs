@@ -135,6 +135,18 @@ pub struct PrefixOrder {
     pub delete_new: bool,
     /// Whether keys whose lease has expired are written without a lease. Else they are left out.
     pub drop_ended_leases: bool,
+    /// Further prefixes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more_prefixes: Vec<String>,
+    /// Whether existing keys are left alone.
+    #[serde(default)]
+    pub only_missing: bool,
+    /// Whether keys that had a lease in the backup are left out.
+    #[serde(default)]
+    pub skip_leased: bool,
+    /// Whether keys that another lease holds now are overwritten or deleted.
+    #[serde(default)]
+    pub overwrite_leased: bool,
     /// The cluster that the preview has seen.
     pub cluster_id: String,
     /// The revision that the preview has seen. Keys that change after it are left alone.
@@ -165,6 +177,9 @@ pub struct Tally {
     pub same: u64,
     /// Keys that need attention, by reason.
     pub named: Vec<NamedKeys>,
+    /// The same for the reasons that clients of release 1.0.0 cannot read in `named`.
+    #[serde(default)]
+    pub listed: Vec<NamedKeys>,
 }
 
 /// Keys that need attention for one reason.
@@ -211,4 +226,32 @@ pub enum KeyRemark {
     /// etcd refuses its size.
     #[error("missing, because they need a higher etcd.max_request_bytes")]
     TooLarge,
+    /// Another lease holds it now, as with a lock that has a new owner.
+    #[error(
+        "left alone, because another lease holds them now (--overwrite-leased takes them from their owners)"
+    )]
+    HeldByOtherLease,
+    /// It is taken from the lease that holds it now.
+    #[error("taken from the lease that holds them now")]
+    TakenFromLease,
+    /// It is written with its lease from the backup, which still exists.
+    #[error(
+        "attached to their lease again; they may be released locks (--skip-leased leaves them out)"
+    )]
+    Leased,
+    /// It had a lease in the backup, and is not written.
+    #[error("left out, because they had a lease")]
+    LeaseSkipped,
+    /// It differs from the backup, and only missing keys are restored.
+    #[error("left alone, because they exist")]
+    Exists,
+    /// It is missing, and is written.
+    #[error("added")]
+    Added,
+    /// It gets the value of the backup.
+    #[error("overwritten")]
+    Overwritten,
+    /// The backup does not have it.
+    #[error("deleted")]
+    Deleted,
 }

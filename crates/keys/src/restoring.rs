@@ -6,14 +6,36 @@
 
 use std::io;
 
+use crate::growth::Growth;
 use crate::report::{KeyRemark, NamedKeys, PrefixOrder, Tally};
-use crate::{Database, Key, Version, text};
+use crate::{Database, Key, Version, Wanted, text};
 
 /// etcd takes at least 128 operations in a transaction. Small ones do not hold up other clients.
 const WRITES_AT_ONCE: usize = 100;
-const BYTES_AT_ONCE: u64 = 256 << 10;
+/// The size of a transaction, unless a single key is larger.
+pub const BYTES_AT_ONCE: u64 = 256 << 10;
 /// The names for all reasons must fit into one entry of the state store.
 const NAMED_BYTES: usize = 24_000;
+const LISTED_BYTES: usize = 8_000;
+
+impl PrefixOrder {
+    /// All prefixes. The empty one stands for the whole keyspace.
+    pub fn prefixes(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.prefix).chain(&self.more_prefixes)
+    }
+
+    /// The keys that have to be read for it.
+    pub fn wanted(&self, values: bool) -> Wanted {
+        Wanted {
+            more_prefixes: self
+                .more_prefixes
+                .iter()
+                .map(|it| text::bytes(it))
+                .collect(),
+            ..Wanted::of(&self.prefix, None, values)
+        }
+    }
+}
 
 /// A put or a deletion, on condition that the key has not changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +62,11 @@ struct Change {
 }
 
 impl Change {
+    fn takes_from_lease(&self) -> bool {
+        let lease = |it: Option<Version>| it.map_or(0, |it| it.lease);
+        ![0, lease(self.to)].contains(&lease(self.from))
+    }
+
     fn bytes(&self) -> u64 {
         self.to.or(self.from).map_or(0, |it| match self.to {
             Some(_) => it.stored_bytes,
@@ -67,23 +94,29 @@ impl Tally {
     }
 
     fn name(&mut self, key: &[u8], why: KeyRemark) {
-        let at = self
-            .named
+        use KeyRemark::{Changed, Compacted, LeaseDropped, LeaseEnded, TooLarge};
+        let (lists, limit) = match why {
+            Changed | LeaseEnded | LeaseDropped | Compacted | TooLarge => {
+                (&mut self.named, NAMED_BYTES)
+            }
+            _ => (&mut self.listed, LISTED_BYTES),
+        };
+        let at = lists
             .iter()
             .position(|it| it.why == why)
             .unwrap_or_else(|| {
-                self.named.push(NamedKeys {
+                lists.push(NamedKeys {
                     why,
                     count: 0,
                     keys: Vec::new(),
                 });
-                self.named.len() - 1
+                lists.len() - 1
             });
-        let named = &mut self.named[at];
+        let named = &mut lists[at];
         if named.count == named.keys.len() as u64 {
             named.keys.push(text::written(key));
             // With quotes and a comma.
-            if named.keys.iter().map(|it| it.len() + 3).sum::<usize>() > NAMED_BYTES {
+            if named.keys.iter().map(|it| it.len() + 3).sum::<usize>() > limit {
                 named.keys.pop();
             }
         }
@@ -91,13 +124,20 @@ impl Tally {
     }
 
     fn count(&mut self, key: &[u8], change: &Change) {
-        match (change.from, change.to) {
-            (_, None) => self.deleted += 1,
-            (None, _) => self.added += 1,
-            _ => self.overwritten += 1,
+        let (count, remark) = match (change.from, change.to) {
+            (_, None) => (&mut self.deleted, KeyRemark::Deleted),
+            (None, _) => (&mut self.added, KeyRemark::Added),
+            _ => (&mut self.overwritten, KeyRemark::Overwritten),
+        };
+        *count += 1;
+        self.name(key, remark);
+        if change.takes_from_lease() {
+            self.name(key, KeyRemark::TakenFromLease);
         }
         if change.drops_lease {
             self.name(key, KeyRemark::LeaseDropped);
+        } else if change.to.is_some_and(|it| it.lease != 0) {
+            self.name(key, KeyRemark::Leased);
         }
     }
 }
@@ -148,6 +188,12 @@ impl Restore<'_> {
             tally.count(name, &change);
         } else if key.changed > order.revision {
             tally.name(name, KeyRemark::Changed);
+        } else if change.takes_from_lease() && !order.overwrite_leased {
+            tally.name(name, KeyRemark::HeldByOtherLease);
+        } else if order.only_missing && key.now.is_some() {
+            tally.name(name, KeyRemark::Exists);
+        } else if order.skip_leased && saved.is_some_and(|it| it.lease != 0) {
+            tally.name(name, KeyRemark::LeaseSkipped);
         } else if has_ended && !order.drop_ended_leases {
             tally.name(name, KeyRemark::LeaseEnded);
         } else if key.now.is_none() && self.cluster.compacted > order.revision {
@@ -158,25 +204,46 @@ impl Restore<'_> {
         None
     }
 
-    /// What the end would be, and how many bytes are still to be written for it.
+    /// The first prefix that matches no key, in the backup or in the cluster.
+    ///
+    /// # Errors
+    ///
+    /// If a temporary file cannot be read.
+    pub fn unmatched_prefix(&self) -> io::Result<Option<&String>> {
+        let mut unmatched: Vec<_> = self
+            .order
+            .prefixes()
+            .map(|it| (it, text::bytes(it)))
+            .collect();
+        self.backup
+            .beside(self.cluster, 0, &mut |name, (saved, key)| {
+                if saved.or(key.now).is_some() {
+                    unmatched.retain(|(_, prefix)| !name.starts_with(prefix));
+                }
+                Ok(())
+            })?;
+        Ok(unmatched.first().map(|(prefix, _)| *prefix))
+    }
+
+    /// What the end would be, and by how many bytes the pages in use would still grow.
     ///
     /// # Errors
     ///
     /// If a temporary file cannot be read.
     pub fn preview(&self) -> io::Result<(Tally, u64)> {
-        let (mut tally, mut bytes) = (Tally::default(), 0);
+        let (mut tally, mut growth) = (Tally::default(), Growth::default());
         self.backup.beside(
             self.cluster,
             self.order.revision,
             &mut |name, (saved, key)| {
                 if let Some(change) = self.judge(name, saved, key, &mut tally) {
                     tally.count(name, &change);
-                    bytes += change.bytes();
+                    growth.append(change.bytes());
                 }
                 Ok(())
             },
         )?;
-        Ok((tally, bytes))
+        Ok((tally, growth.bytes()))
     }
 
     /// Writes the keys, and tells how far it is after each batch. The backup must have its values.

@@ -5,7 +5,8 @@ use sha2::{Digest, Sha256};
 
 use crate::pages::sample::{PAGE, with_leaves};
 use crate::reading::StoredKey;
-use crate::report::KeyLine;
+use crate::report::{KeyLine, PrefixOrder};
+use crate::restoring::Restore;
 use crate::{Database, KeysError, Scratch, Wanted, looks, text, usage};
 
 /// One leaf for each put, with the length of its value. 0 deletes the key.
@@ -169,4 +170,61 @@ fn text_loses_nothing() {
         assert_eq!(text::written(bytes), written);
         assert_eq!(text::bytes(written), bytes);
     }
+}
+
+#[test]
+fn usage_groups_keys_with_other_separators() {
+    let file = file(&[
+        ("session:1-1", 900),
+        ("session:2-1", 900),
+        ("job17", 500),
+        ("job18", 500),
+        ("a.json", 9),
+    ]);
+    let usage = usage::of(&read_with(&file, "", 0).unwrap(), b"", 2).unwrap();
+    let rows: Vec<_> = usage
+        .prefixes
+        .iter()
+        .map(|it| (&*it.prefix, it.keys))
+        .collect();
+    assert_eq!(rows, [("session:", 2), ("job", 2), ("a.json", 1)]);
+}
+
+#[test]
+fn the_empty_record_of_a_bumped_revision_is_no_key_and_no_damage() {
+    let name = [&1_000_000_007_i64.to_be_bytes()[..], b"_", &[0; 8]].concat();
+    let file = with_leaves(&[(name, Vec::new())]);
+    assert_eq!(names(&file).unwrap(), "");
+    assert_eq!(read_with(&file, "", 0).unwrap().revision, 1_000_000_007);
+}
+
+#[test]
+fn a_prefix_that_matches_nothing_is_found() {
+    let order = PrefixOrder {
+        prefix: "/a/".into(),
+        more_prefixes: vec!["/b/".into(), "/c/*".into()],
+        revision: 9,
+        ..PrefixOrder::default()
+    };
+    let scratch = Scratch {
+        directory: std::env::temp_dir(),
+        stays_free: 0,
+    };
+    let read = |history| {
+        Database::read(&mut &file(history)[..], &order.wanted(false), &scratch).unwrap()
+    };
+    let (backup, cluster) = (
+        read(&[("/a/1", 9), ("/b/1", 9), ("/c/1", 9)]),
+        read(&[("/d/1", 9)]),
+    );
+    let restore = Restore {
+        order: &order,
+        backup: &backup,
+        cluster: &cluster,
+    };
+    assert_eq!(restore.unmatched_prefix().unwrap().unwrap(), "/c/*");
+    assert_eq!(
+        restore.preview().unwrap().0.listed[0].keys,
+        ["/a/1", "/b/1"]
+    );
 }

@@ -11,17 +11,32 @@ pub const DEPTH: u8 = 2;
 /// So many prefixes are named.
 pub(crate) const NAMED: usize = 50;
 
-/// A key up to its last slash, with at most `depth` parts after `from`. Without a slash, the key itself.
+/// The first of these that a key contains separates its parts.
+const SEPARATORS: &[u8] = b"/:|._-";
+
+/// A key up to its last separator, with at most `depth` parts after `from`. Without a separator, the key up to
+/// its first digit.
 fn prefix_of(key: &[u8], from: usize, depth: u8) -> &[u8] {
-    // A slash at the beginning ends no part.
-    let slashes = (from + 1..key.len()).filter(|at| key[*at] == b'/');
-    slashes
-        .take(depth.into())
-        .last()
-        .map_or(key, |at| &key[..=at])
+    // A separator at the beginning ends no part.
+    let positions = || from + 1..key.len();
+    let end = SEPARATORS.iter().find_map(|separator| {
+        let found = positions().filter(|at| key[*at] == *separator);
+        Some(found.take(depth.into()).last()? + 1)
+    });
+    let digit = || {
+        (from..key.len())
+            .find(|at| key[*at].is_ascii_digit())
+            .filter(|at| *at > from)
+    };
+    &key[..end.or_else(digit).unwrap_or(key.len())]
 }
 
 impl PrefixUsage {
+    /// Whether it names a prefix rather than a single key.
+    pub fn is_group(&self) -> bool {
+        self.keys > 1 || self.prefix.ends_with('/')
+    }
+
     /// The bytes of all revisions.
     pub fn all_bytes(&self) -> u64 {
         self.bytes + self.old_bytes
@@ -37,7 +52,9 @@ impl PrefixUsage {
 impl Usage {
     fn rank(&mut self, (prefix, mut sum): (Vec<u8>, PrefixUsage)) {
         self.total.add(&sum);
-        sum.prefix = text::written(&prefix);
+        if sum.prefix.is_empty() || prefix.ends_with(b"/") {
+            sum.prefix = text::written(&prefix);
+        }
         let order = (Reverse(sum.all_bytes()), &sum.prefix);
         let place = self
             .prefixes
@@ -77,8 +94,18 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
             ..PrefixUsage::default()
         };
         match open.iter_mut().find(|(it, _)| it == own) {
-            Some((_, sum)) => sum.add(&takes),
-            None => open.push((own.to_vec(), takes)),
+            Some((_, sum)) => {
+                sum.add(&takes);
+                sum.prefix.clear();
+            }
+            // It has the name of the key until a second one is added.
+            None => open.push((
+                own.to_vec(),
+                PrefixUsage {
+                    prefix: text::written(name),
+                    ..takes
+                },
+            )),
         }
         Ok(())
     })?;

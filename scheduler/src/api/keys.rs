@@ -199,7 +199,16 @@ async fn restore(
 ) -> Answer {
     let given = received(asks::named("restore --prefix"), &path, &query)?;
     // An empty variable in a script must not mean all keys.
-    require(&given, "prefix")?;
+    let prefixes = given.all("prefix");
+    if prefixes.contains(&"") || prefixes.is_empty() != given.is("all-keys") {
+        return Err(Refused::bad_request(
+            "prefix must be given, or else all_keys=true",
+        ));
+    }
+    if given.is("only-missing") && given.is("delete-new") {
+        return Err(Refused::bad_request("only_missing excludes delete_new"));
+    }
+    let mut prefixes = prefixes.into_iter().map(str::to_owned);
     let revision = match given.get("revision").map(str::parse) {
         Some(Ok(revision @ 1..)) => revision,
         None if given.is("dry-run") => 0,
@@ -208,7 +217,11 @@ async fn restore(
     let cluster_id = given.get("cluster-id").map(str::to_owned);
     let order = PrefixOrder {
         backup: complete(&state, given.text("backup")).await?,
-        prefix: given.text("prefix").to_owned(),
+        prefix: prefixes.next().unwrap_or_default(),
+        more_prefixes: prefixes.collect(),
+        only_missing: given.is("only-missing"),
+        skip_leased: given.is("skip-leased"),
+        overwrite_leased: given.is("overwrite-leased"),
         delete_new: given.is("delete-new"),
         drop_ended_leases: given.is("drop-ended-leases"),
         cluster_id: cluster_id.unwrap_or_else(|| state.backups.cluster_id()),

@@ -76,7 +76,7 @@ fn prefixes(usage: &Usage) -> Markup {
             ol.panel.steps {
                 @for it in &usage.prefixes {
                     @let name = html! { code { (it.prefix) } };
-                    @if it.prefix.ends_with('/') && it.prefix != usage.total.prefix {
+                    @if it.is_group() && it.prefix != usage.total.prefix {
                         (row(&html! { a href=(link(&it.prefix)) { (name) } }, it))
                     } @else {
                         (row(&name, it))

@@ -46,6 +46,13 @@ impl Given {
             Kind::Switch if text.parse::<bool>().is_err() => wrong("true or false"),
             Kind::Count if text.parse::<u64>().is_err() => wrong("a whole number"),
             Kind::OneOf(words) if !words.contains(&text) => wrong(&words.join(" or ")),
+            _ if argument.is_repeated => {
+                self.values
+                    .entry(argument.name)
+                    .or_default()
+                    .push(text.into());
+                Ok(())
+            }
             _ => match self.values.insert(argument.name, vec![text.into()]) {
                 Some(_) => Err(format!("{name} is given twice")),
                 None => Ok(()),

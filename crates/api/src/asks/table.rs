@@ -259,7 +259,13 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/backups/{backup}/restore", Writers)
         .with(&[word("backup", "BACKUP", "An id from `backup list`, or latest."),
             option("prefix", "PREFIX", "Write back only the keys with this prefix, while the cluster serves. Other \
-                keys are not touched.").required(true),
+                keys are not touched. Repeat the option for several prefixes.").of(Text).repeated(),
+            flag("all-keys", "Write back the whole keyspace, while the cluster serves.").excludes("prefix"),
+            flag("only-missing", "Write back only keys that do not exist now.").excludes("delete-new"),
+            flag("skip-leased", "Leave out keys that had a lease, such as locks that have been released since.")
+                .excludes("drop-ended-leases"),
+            flag("overwrite-leased", "Also overwrite or delete keys that another lease holds now. This takes \
+                locks from their owners."),
             flag("delete-new", "Also delete the keys of the prefix that the backup does not have."),
             flag("drop-ended-leases", "Write keys whose lease has expired, without a lease. They never expire. \
                 Otherwise they are left out."),
@@ -344,8 +350,8 @@ pub static ASKS: &[Ask] = {
     ask("usage", "Show which prefixes fill the database, largest first.\n\n\
             The scheduler reads the snapshot of a follower. Values are never shown.")
         .at(Get, "/v1/usage", Operators).answers(&[KEY_LINES, BAD_QUERY])
-        .with(&[PREFIX, option("depth", "COUNT", "Group keys by this many parts after the prefix. A part ends with \
-            a slash.").of(Count).or("2")]),
+        .with(&[PREFIX, option("depth", "COUNT", "Group keys by this many parts after the prefix. Parts are separated by \
+            `/`, or in keys without one by a colon, bar, dot, underscore or dash.").of(Count).or("2")]),
     ask("defragment", "Release unused database space to the file system. A member serves no requests \
             meanwhile.\n\nMembers are defragmented one at a time, the leader last. `plan status maintenance` shows \
             the progress.")

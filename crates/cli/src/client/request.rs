@@ -49,6 +49,12 @@ impl Request {
             };
             match argument.sent {
                 Sent::Never => {}
+                Sent::Url if argument.is_repeated => {
+                    let values = given.all(name).into_iter();
+                    request
+                        .query
+                        .extend(values.map(|it| (argument.sent_name(), it.to_owned())));
+                }
                 Sent::Url => request = request.with(&argument.sent_name(), Some(value)),
                 Sent::ValueOf(parameter) => request = request.with(parameter, Some(name)),
                 Sent::List => request = request.with_body(json!(given.all(name))),

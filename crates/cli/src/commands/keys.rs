@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Cursor, Read, Write};
+use std::path::Path;
 
 use etcd_api::asks::Given;
 use etcd_api::keys::{KeyLine, NOW, ShownKey, size};
@@ -37,6 +38,15 @@ pub(crate) async fn look(
         (None, line) if output.json => Ok(writeln!(out, "{}", serde_json::json!(line))?),
         (None, line) => Ok(writeln!(out, "{}", drawn(&line, output.paint))?),
     };
+    if let Some(other) = given
+        .get("other")
+        .filter(|it| is_file(it) && !Path::new(it).exists())
+    {
+        let (id, other) = (given.text("id"), etcd_config::hide_url_passwords(other));
+        return Err(Failure::Usage(format!(
+            "there is no file {other}. To compare a key or a prefix with the cluster, run `backup diff {id} now {other}`"
+        )));
+    }
     let names = || given.get("id").into_iter().chain(given.get("other"));
     if names().any(is_file) {
         let wanted =

@@ -5,7 +5,10 @@ use std::time::Instant;
 
 use etcd_api::asks::{self, Given};
 use etcd_api::backups::{Backup, BackupList};
-use etcd_api::keys::{KeyLine, PartialRestore, PartialState, PrefixPreview, Tally};
+use etcd_api::keys::{
+    KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
+    PrefixPreview, Tally,
+};
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -27,6 +30,10 @@ pub(crate) async fn run(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
+    if given.all("prefix").contains(&"") {
+        let why = "a prefix cannot be empty. To restore all keys while the cluster serves, use --all-keys";
+        return Err(Failure::Usage(why.to_owned()));
+    }
     let mut given = given.clone();
     let wanted = given.text("backup").to_owned();
     if is_elsewhere(&wanted) {
@@ -44,6 +51,14 @@ pub(crate) async fn run(
     let dry_run = Request::of(&given.clone().with("dry-run", "true"));
     let preview = key_lines::one(client, &dry_run, pick).await?;
     let order = &preview.order;
+    // Release 1.0.0 ignores parameters that it does not know.
+    if (order.only_missing, order.skip_leased)
+        != (given.is("only-missing"), given.is("skip-leased"))
+    {
+        let why =
+            "--only-missing and --skip-leased need a scheduler of release 1.1.0 or later";
+        return Err(Failure::NotDone(why.to_owned()));
+    }
     let mut said = previewed(&preview);
     if wanted == "latest" {
         let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
@@ -73,7 +88,7 @@ pub(crate) async fn run(
     }
     if !given.is("yes") {
         said += "The scheduler saves the current data as another backup first.";
-        confirm(&said, &format!("Restore {}?", order.prefix))?;
+        confirm(&said, &format!("Restore {}?", scope(order)))?;
     }
     let confirmed = given
         .with("backup", &order.backup)
@@ -128,7 +143,7 @@ async fn until_ended(
 fn previewed(PrefixPreview { order, keys }: &PrefixPreview) -> String {
     format!(
         "Keys of {} that would be restored from backup {}, as of revision {}:\n{}",
-        order.prefix,
+        scope(order),
         order.backup,
         order.revision,
         counted(keys, NAMED_IN_PREVIEW)
@@ -139,7 +154,7 @@ pub(crate) fn drawn(restore: &PartialRestore) -> String {
     let state = restore.state.said();
     let mut text = format!(
         "The restore of {} from backup {} {state}: {}.\n{}",
-        restore.order.prefix,
+        scope(&restore.order),
         restore.order.backup,
         one_line(&restore.progress()),
         counted(&restore.keys, usize::MAX)
@@ -156,9 +171,18 @@ pub(crate) fn drawn(restore: &PartialRestore) -> String {
 /// One line for each count, with the names of keys that need a look.
 fn counted(keys: &Tally, named_at_most: usize) -> String {
     let line = |count: u64, what: &dyn std::fmt::Display| format!("{count:>9} {what}\n");
-    let mut text = line(keys.added, &"added")
-        + &line(keys.overwritten, &"overwritten")
-        + &line(keys.deleted, &"deleted")
+    let writes = [
+        (keys.added, KeyRemark::Added),
+        (keys.overwritten, KeyRemark::Overwritten),
+        (keys.deleted, KeyRemark::Deleted),
+    ];
+    let mut text = writes
+        .map(|(count, why)| {
+            let listed = keys.listed.iter().find(|it| it.why == why);
+            line(count, &why)
+                + &listed.map_or_else(String::new, |it| names(it, NAMED_IN_PREVIEW))
+        })
+        .concat()
         + &line(keys.same, &"as in the backup already");
     if keys.kept > 0 {
         text += &line(
@@ -166,14 +190,28 @@ fn counted(keys: &Tally, named_at_most: usize) -> String {
             &"newer than the backup, and kept (--delete-new deletes them)",
         );
     }
-    for named in &keys.named {
+    let remarks = keys.named.iter().chain(&keys.listed);
+    for named in remarks.filter(|it| writes.iter().all(|(_, why)| *why != it.why)) {
         text += &line(named.count, &format!("{}:", named.why));
-        let shown = &named.keys[..named.keys.len().min(named_at_most)];
-        text.extend(shown.iter().map(|key| format!("{:12}{key}\n", "")));
-        let more = named.count.saturating_sub(shown.len() as u64);
-        if more > 0 {
-            text += &format!("{:12}and {more} more\n", "");
-        }
+        text += &names(named, named_at_most);
     }
     text
+}
+
+fn names(named: &NamedKeys, at_most: usize) -> String {
+    let shown = &named.keys[..named.keys.len().min(at_most)];
+    let more = named.count.saturating_sub(shown.len() as u64);
+    let more = (more > 0).then(|| format!("and {more} more"));
+    shown
+        .iter()
+        .chain(&more)
+        .map(|key| format!("{:12}{key}\n", ""))
+        .collect()
+}
+
+fn scope(order: &PrefixOrder) -> String {
+    match order.prefix.as_str() {
+        "" => "the whole keyspace".to_owned(),
+        _ => order.prefixes().cloned().collect::<Vec<_>>().join(", "),
+    }
 }

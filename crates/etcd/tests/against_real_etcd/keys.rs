@@ -215,7 +215,11 @@ async fn pass(
 }
 
 fn named(tally: &Tally, why: KeyRemark) -> String {
-    let of_it = tally.named.iter().filter(|it| it.why == why);
+    let of_it = tally
+        .named
+        .iter()
+        .chain(&tally.listed)
+        .filter(|it| it.why == why);
     let mut keys: Vec<_> = of_it.flat_map(|it| it.keys.clone()).collect();
     keys.sort();
     keys.join(" ")
@@ -363,6 +367,105 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
         assert_eq!(
             client.get("/002", None).await.unwrap().kvs()[0].version(),
             1
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
+    let (cluster, mut client) = start().await;
+    let former = client.lease_grant(3000, None).await.unwrap().id();
+    let owner = client.lease_grant(3000, None).await.unwrap().id();
+    for (key, lease) in [("/data", 0), ("/leader", former), ("/released", former)] {
+        client.put(key, "old", leased(lease)).await.unwrap();
+    }
+    let backup = read(&cluster, "/").await;
+    for (flag, expected, remark, keys) in [
+        (
+            "",
+            "/data=old /leader=new* /lock=new* /released=old*",
+            KeyRemark::Leased,
+            "/released",
+        ),
+        (
+            "delete",
+            "/data=old /leader=new* /lock=new* /released=old*",
+            KeyRemark::HeldByOtherLease,
+            "/leader /lock",
+        ),
+        (
+            "skip",
+            "/data=old /leader=new* /lock=new*",
+            KeyRemark::LeaseSkipped,
+            "/released",
+        ),
+        (
+            "missing",
+            "/data=new /leader=new* /lock=new* /released=old*",
+            KeyRemark::Exists,
+            "/data",
+        ),
+        (
+            "overwrite",
+            "/data=old /leader=old* /lock=new* /released=old*",
+            KeyRemark::TakenFromLease,
+            "/leader",
+        ),
+    ] {
+        delete_prefix(&mut client, "/").await;
+        for (key, lease) in [("/data", 0), ("/leader", owner), ("/lock", owner)] {
+            client.put(key, "new", leased(lease)).await.unwrap();
+        }
+        let now = read(&cluster, "/").await;
+        let order = PrefixOrder {
+            delete_new: flag == "delete",
+            skip_leased: flag == "skip",
+            only_missing: flag == "missing",
+            overwrite_leased: flag == "overwrite",
+            revision: now.revision,
+            ..PrefixOrder::default()
+        };
+        let tally = pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        assert_eq!(all(&mut client).await, expected, "{flag}");
+        assert_eq!(named(&tally, remark), keys, "{flag}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preview_predicts_the_growth_of_the_database() {
+    let (cluster, mut client) = start().await;
+    for (size, count) in [
+        (10, 4000),
+        (1300, 400),
+        (1900, 300),
+        (2048, 300),
+        (5000, 100),
+        (30_000, 100),
+    ] {
+        let prefix = format!("/{size}/");
+        for first in (0..count).step_by(20) {
+            let put = |key| TxnOp::put(format!("{prefix}{key}"), vec![7; size], None);
+            let puts: Vec<_> = (first..first + 20).map(put).collect();
+            client.txn(Txn::new().and_then(puts)).await.unwrap();
+        }
+        let backup = read(&cluster, &prefix).await;
+        delete_prefix(&mut client, &prefix).await;
+        let now = read(&cluster, &prefix).await;
+        let order = PrefixOrder {
+            revision: now.revision,
+            ..PrefixOrder::default()
+        };
+        let restore = Restore {
+            order: &order,
+            backup: &backup,
+            cluster: &now,
+        };
+        let (_, predicted) = restore.preview().unwrap();
+        pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        let grown = read(&cluster, &prefix).await.live_bytes() - now.live_bytes();
+        assert!(
+            predicted.abs_diff(grown) < grown / 20,
+            "values of {size} bytes: {predicted} predicted, {grown} used"
         );
     }
 }

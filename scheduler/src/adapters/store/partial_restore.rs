@@ -1,13 +1,14 @@
 //! The newest partial restore, so that the next scheduler goes on with it.
 
-use etcd_api::keys::PartialRestore;
+use etcd_api::keys::{PartialRestore, PartialState};
 use serde::{Deserialize, Serialize};
 
 use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES, Table};
 
 const KEY: &str = "partial-restore";
 const WHAT: &str = "the partial restore";
-const FORMAT: u32 = 1;
+/// Format 2 marks a running restore that release 1.0.0 would resume without its options and lease checks.
+const FORMAT: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct Entry {
@@ -37,7 +38,11 @@ impl Store {
     /// When it cannot be written.
     pub fn put_partial_restore(&self, restore: PartialRestore) -> Result<(), StoreError> {
         let entry = Entry {
-            format: FORMAT,
+            format: if restore.state == PartialState::Running {
+                FORMAT
+            } else {
+                1
+            },
             restore,
         };
         // It names keys, and JSON can double their length.
@@ -67,7 +72,14 @@ mod tests {
         let read = store.partial_restore().unwrap().unwrap();
         assert_eq!(read.progress(), "1 of 3 keys written");
         assert_eq!((read.order.revision, read.order.delete_new), (7, true));
-        store.put(Table::Records, KEY, br#"{"format": 2}"#).unwrap();
+        let second = FIRST.replace(r#""format": 1"#, r#""format": 2"#).replace(
+            r#""delete_new": true"#,
+            r#""delete_new": false, "more_prefixes": ["/b/"], "only_missing": true"#,
+        );
+        store.put(Table::Records, KEY, second.as_bytes()).unwrap();
+        let order = store.partial_restore().unwrap().unwrap().order;
+        assert!(order.only_missing && order.more_prefixes == ["/b/"]);
+        store.put(Table::Records, KEY, br#"{"format": 3}"#).unwrap();
         let newer = store.partial_restore();
         assert!(matches!(newer, Err(StoreError::Newer { .. })), "{newer:?}");
     }

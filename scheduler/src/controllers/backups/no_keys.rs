@@ -48,6 +48,11 @@ pub enum NoKeys {
          `defragment --free-space`"
     )]
     NoRoom(u64, u64),
+    /// A prefix of the request.
+    #[error(
+        "no key starts with {0:?}, in the backup or in the cluster. A prefix has no wildcards; `backup keys` lists the keys"
+    )]
+    NoMatch(String),
     /// So many keys are not back.
     #[error("{0} keys are missing")]
     Missing(u64),

@@ -112,7 +112,7 @@ impl Fill {
             Some(Ok(None)) => "It has no keys".to_owned(),
             Some(Ok(Some(it))) => {
                 let name: String = it.prefix.chars().take(LONGEST_NAME).collect();
-                let what = match it.prefix.ends_with('/') {
+                let what = match it.is_group() {
                     true => format!("prefix is {name}"),
                     false => "part is a single key".to_owned(),
                 };

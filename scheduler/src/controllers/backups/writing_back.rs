@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use etcd_admin::MemberClient;
 use etcd_api::keys::{PrefixOrder, PrefixPreview, Tally};
-use etcd_keys::restoring::{Restore, Write};
-use etcd_keys::{Database, Wanted};
+use etcd_keys::Database;
+use etcd_keys::restoring::{BYTES_AT_ONCE, Restore, Write};
 use etcd_planner::alarms::megabytes;
 use etcd_planner::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot};
@@ -34,8 +34,12 @@ fn judged(restore: &Restore<'_>, quota: u64) -> Result<Tally, NoKeys> {
     }
     let (keys, bytes) = restore.preview()?;
     if bytes > 0 {
-        // etcd does not fill its pages.
-        judge_room(restore.cluster.live_bytes() + bytes + bytes / 4, quota)?;
+        judge_room(restore.cluster.live_bytes() + bytes, quota)?;
+        // etcd adds each request to the size of the file, whatever is free in it.
+        let file = restore.cluster.file_bytes + bytes.min(BYTES_AT_ONCE);
+        if file >= quota {
+            return Err(NoKeys::NoRoom(megabytes(file), megabytes(quota)));
+        }
     }
     Ok(keys)
 }
@@ -75,7 +79,7 @@ impl Backups {
         mut order: PrefixOrder,
         doing: &Doing,
     ) -> Result<PrefixPreview, NoKeys> {
-        let wanted = Wanted::of(&order.prefix, None, false);
+        let wanted = order.wanted(false);
         let backup = self.keys_of(&order.backup, &wanted, doing).await?;
         let (cluster, _) = self.keys_now(&wanted, doing).await?;
         self.judge_cluster(&order)?;
@@ -89,6 +93,9 @@ impl Backups {
                 backup: &backup,
                 cluster: &cluster,
             };
+            if let Some(prefix) = restore.unmatched_prefix()? {
+                return Err(NoKeys::NoMatch(prefix.clone()));
+            }
             let keys = judged(&restore, quota)?;
             Ok(PrefixPreview { order, keys })
         })
@@ -100,7 +107,7 @@ impl Backups {
         self: &Arc<Self>,
         order: &PrefixOrder,
     ) -> Result<Arc<Database>, NoKeys> {
-        let wanted = Wanted::of(&order.prefix, None, true);
+        let wanted = order.wanted(true);
         let read = self.keys_of(&order.backup, &wanted, &self.partial.doing);
         Ok(Arc::new(read.await?))
     }
@@ -111,7 +118,7 @@ impl Backups {
         order: &PrefixOrder,
         backup: Arc<Database>,
     ) -> Result<(), NoKeys> {
-        let wanted = Wanted::of(&order.prefix, None, false);
+        let wanted = order.wanted(false);
         let (cluster, source) = self.keys_now(&wanted, &self.partial.doing).await?;
         let url = &source.url;
         let member = MemberClient::connect(url, certificates::for_url(url)).await?;

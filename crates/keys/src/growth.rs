@@ -1,0 +1,44 @@
+//! Predicts the pages that new revisions take, by splitting leaves as bbolt does.
+//!
+//! etcd appends revisions in order. A leaf is closed before it passes 90 % of a page, but only once it has
+//! two entries, and it takes whole pages. So two values of 2 KiB take 8 KiB.
+
+const PAGE: u64 = 4096;
+const FILLED: u64 = PAGE * 9 / 10;
+const LEAF_HEADER: u64 = 16;
+const MIN_ENTRIES: u64 = 2;
+/// The 33 bytes with which a branch page, also filled to 90 %, points to a leaf.
+const BRANCH_ENTRY: u64 = 37;
+
+#[derive(Default)]
+pub(crate) struct Growth {
+    closed_bytes: u64,
+    open_bytes: u64,
+    open_entries: u64,
+}
+
+impl Growth {
+    pub(crate) fn append(&mut self, entry_bytes: u64) {
+        if self.open_entries >= MIN_ENTRIES
+            && LEAF_HEADER + self.open_bytes + entry_bytes > FILLED
+        {
+            *self = Growth {
+                closed_bytes: self.bytes(),
+                ..Growth::default()
+            };
+        }
+        self.open_bytes += entry_bytes;
+        self.open_entries += 1;
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        match self.open_entries {
+            0 => self.closed_bytes,
+            _ => {
+                self.closed_bytes
+                    + (LEAF_HEADER + self.open_bytes).next_multiple_of(PAGE)
+                    + BRANCH_ENTRY
+            }
+        }
+    }
+}
