@@ -167,6 +167,11 @@ section! {
         /// before. To see and delete the others, run `dcos-etcd debug reservations --release`.
         new_cluster: bool = false, Kind::Switch, FREE;
 
+        /// The ID of this service's framework after Mesos has removed it, by a teardown or
+        /// the failover timeout. The scheduler then registers a new framework and starts
+        /// the members on their volumes. Any other ID has no effect.
+        replace_framework: Option<String> = None, Kind::OptionalText(text::ONE_LINE), PROCESS;
+
         /// Whether this change may reduce `node.count`. This protects the cluster from
         /// shrinking by mistake. It counts once: the next smaller `node.count` needs it again.
         allow_scale_in: bool = false, Kind::Switch, FREE;
@@ -440,6 +445,11 @@ section! {
 
         /// For how many months the newest backup of each month is kept.
         keep_monthly: u64 = 6, KEEP, PROCESS;
+
+        /// Cluster IDs, as `backup show` prints them, whose backups the retention may
+        /// delete besides those of the current cluster; `import` stands for imported
+        /// backups. Never name the cluster of another installation that still runs.
+        take_over: Vec<String> = Vec::new(), Kind::List(text::ONE_LINE), PROCESS;
     }
 }
 
@@ -469,7 +479,8 @@ section! {
         tls_key: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
         /// A file with CA certificates, in PEM format. A client with a certificate of one
-        /// of them may do everything in the API, without a token. Needs
+        /// of them needs no token. It may do everything, unless its common name starts
+        /// with `read:` or `operate:`. Needs
         /// `scheduler.tls_certificate`.
         client_ca: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
@@ -502,7 +513,7 @@ section! {
         advertise_url: Option<String> = None, Kind::OptionalText(text::URL), PROCESS;
 
         /// The directory of the scheduler's state store. Without the state store, the
-        /// scheduler cannot manage the cluster. The data of the members is stored
+        /// scheduler has to adopt the running cluster. The data of the members is stored
         /// elsewhere.
         state_dir: PathBuf = PathBuf::from("/var/lib/etcd-scheduler"),
             Kind::Text(text::PATH), PROCESS;
@@ -517,8 +528,9 @@ section! {
         zookeeper_credentials: Option<PathBuf> = None,
             Kind::OptionalText(text::PATH), PROCESS;
 
-        /// A file with the tokens that the API accepts. Without it, anyone who can
-        /// connect can use the API.
+        /// A file with the tokens that the API accepts. Without it, and without
+        /// `scheduler.dcos_url` or `scheduler.client_ca`, the API is open and may listen
+        /// only on loopback, unless `scheduler.insecure_api` is set.
         token_file: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
         /// The executor binary that agents fetch from the scheduler. Empty for the file

@@ -4,7 +4,6 @@
 //! place, so etcd never starts on a part of it.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use etcd_admin::pages::Pages;
@@ -23,8 +22,6 @@ const UNFINISHED: &str = "restoring";
 
 /// From 3.6 on, `etcdctl` does not restore. It may say so, or do nothing.
 pub(crate) const MISSING_TOOL: &str = "etcdutl is missing. Add it to scheduler.etcd_dir";
-
-const PIECE: usize = 1 << 20;
 
 /// `etcdutl` names the new member and its cluster as etcd does.
 const AS_FOR_ETCD: [&str; 4] = [
@@ -97,6 +94,16 @@ pub async fn restore(
     if restored.len() >= spec.tuning.quota_backend_bytes {
         run(&tool, &["defrag".to_owned(), directory], sandbox).await?;
     }
+    if let Some(index) = spec.first_raft_index {
+        let directory = unfinished.clone();
+        let advanced = tokio::task::spawn_blocking(move || {
+            etcd_admin::advance_raft_index(&directory, index)
+        });
+        let advanced = advanced.await.map_err(|why| why.to_string())?;
+        advanced.map_err(|why| {
+            format!("cannot advance the raft index of the restored data: {why}")
+        })?;
+    }
     volume::put_in_place(&data, &unfinished).map_err(|error| error.to_string())?;
     // It takes as much of the sandbox as the database. Data of a former member is deleted once the
     // new one votes.
@@ -112,14 +119,7 @@ pub async fn restore(
 async fn judge(spec: &LaunchSpec, snapshot: &Path) -> Result<(), String> {
     let file = snapshot.to_owned();
     let read = tokio::task::spawn_blocking(move || {
-        let (mut file, mut pages) = (File::open(file)?, Pages::default());
-        let mut piece = vec![0; PIECE];
-        loop {
-            match file.read(&mut piece)? {
-                0 => return Ok::<_, io::Error>(pages.finish()),
-                length => pages.feed(&piece[..length]),
-            }
-        }
+        Pages::read(File::open(file)?).map(Pages::finish)
     });
     let contents = read.await.map_err(|why| why.to_string())?;
     // What cannot be understood is left to etcd.

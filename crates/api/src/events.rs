@@ -209,6 +209,16 @@ pub enum What {
         /// The id of the backup.
         id: String,
     },
+    /// A backup was deleted from the store.
+    BackupDeleted {
+        /// The id of the backup.
+        id: String,
+    },
+    /// Options were changed, by a request or by a start of the scheduler.
+    OptionsChanged {
+        /// Their names.
+        options: Vec<String>,
+    },
     /// Something is newly wrong with the backups, and `/v1/status` warns of it.
     BackupTrouble {
         /// `unreadable`, `late`, `ahead`, `not_deleted`, `worse`, `store_changed` or

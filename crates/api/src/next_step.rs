@@ -144,7 +144,10 @@ impl ServiceStatus {
                 let waiting = pod.waiting.as_ref().filter(|it| it.code == code)?;
                 let host = pod.host.as_deref().unwrap_or_default();
                 let advice = advice.replace("POD", &pod.name).replace("HOST", host);
-                step(&format!("pod {}: {}", pod.name, waiting.text), &advice)
+                step(
+                    &format!("pod {}: {}", pod.name, waiting.text),
+                    &pod.executable(&advice),
+                )
             })
         })
     }
@@ -173,6 +176,21 @@ fn step(reason: &str, advice: &str) -> Option<NextStep> {
 }
 
 impl PodStatus {
+    /// The advice up to the first command that would be refused, and then the reason.
+    fn executable(&self, advice: &str) -> String {
+        let mut sentences = Vec::new();
+        for sentence in advice.split(". ") {
+            let refusal = sentence
+                .split('`')
+                .find_map(|it| self.refused_commands.get(it));
+            sentences.push(refusal.map_or(sentence, String::as_str));
+            if refusal.is_some() {
+                break;
+            }
+        }
+        sentences.join(". ")
+    }
+
     /// What to do if the pod's disk is slow.
     pub fn slow_disk(&self) -> Option<NextStep> {
         Some(NextStep {
@@ -254,5 +272,19 @@ mod tests {
             let advice = status.next_step().unwrap().advice;
             assert!(!advice.contains("`pod re"), "{advice}");
         }
+    }
+
+    #[test]
+    fn a_command_that_would_be_refused_is_not_advised() {
+        let mut status = status(|status| status.pods[1].host = Some("b".to_owned()));
+        unhealthy(&mut status.pods[1], "agent_unreachable", "unreachable");
+        check(&status, "`pod replace etcd-1`");
+        status.pods[1]
+            .refused_commands
+            .insert("pod replace etcd-1".into(), "Resume the plan first".into());
+        assert_eq!(
+            status.next_step().unwrap().advice,
+            "Bring back agent b. Resume the plan first"
+        );
     }
 }

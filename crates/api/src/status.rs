@@ -6,6 +6,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -177,6 +178,9 @@ pub struct PodStatus {
     pub probe_error: Option<String>,
     /// Why the pod is waiting.
     pub waiting: Option<Waiting>,
+    /// While the pod waits: repair commands that would be refused now, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub refused_commands: BTreeMap<String, String>,
     /// Failed launches.
     pub failures: PodFailures,
     /// Since when its member is down, as far as this is known.

@@ -10,7 +10,7 @@
 //! * [`known_bugs`]: which bugs of a version can lose data.
 //! * [`data_dir`], [`wal`], [`wal_end`] and [`v2_data`]: what is in a data directory,
 //!   which member owns it, how far its log goes, and whether it has data that only old
-//!   versions read. They need no etcd. Only [`commit_all`] changes something.
+//!   versions read. They need no etcd. Only [`commit_all`] and [`advance_raft_index`] change something.
 //!
 //! This crate makes no decisions. Ids are etcd's plain 64-bit numbers.
 
@@ -41,4 +41,5 @@ pub use snapshot::{SnapshotStream, SnapshotSum};
 pub use v2_data::has_v2_data;
 pub use wal::WalIdentity;
 pub use wal_end::committing::commit_all;
+pub use wal_end::raft_index::advance_raft_index;
 pub use wal_end::{LogEnd, log_end};

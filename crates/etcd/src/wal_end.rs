@@ -18,6 +18,7 @@ use crate::wal::WalDamage;
 use crate::wal::records::{Next, RECORD_ENTRY, RECORD_SNAPSHOT, RECORD_STATE, Records};
 
 pub(crate) mod committing;
+pub(crate) mod raft_index;
 
 /// Whether clients of the v2 API have sent requests behind this entry.
 pub(crate) fn has_v2_request_after(

@@ -32,6 +32,9 @@ const LONGEST_PAGE: u64 = 256 << 20;
 /// How many long pages may claim the same place. All but one of them are free.
 const OVERLAPS: usize = 1024;
 
+/// The key of [`Contents::applied_index`]. Its value follows it directly, in big-endian order.
+pub const APPLIED_INDEX_KEY: &[u8] = b"consistent_index";
+
 /// So many bytes from the beginning tell the length of each database.
 pub const BEGINNING: usize = *PAGE_SIZES.end() + META;
 
@@ -44,6 +47,12 @@ pub struct Contents {
     pub has_users: bool,
     /// The version of the cluster, such as `3.5.0`. Its members had this minor version.
     pub cluster_version: Option<String>,
+    /// The raft index of the last entry that was applied to it.
+    pub applied_index: u64,
+    /// The term of that entry. 0 before etcd 3.5.
+    pub applied_term: u64,
+    /// The offset of the page that stores them.
+    pub applied_page_offset: u64,
 }
 
 /// The newest state that the first pages name.
@@ -130,6 +139,8 @@ struct Node {
     buckets: Vec<(u64, Bucket)>,
     has_users: bool,
     cluster_version: Option<String>,
+    applied_index: u64,
+    applied_term: u64,
     is_damaged: bool,
 }
 
@@ -258,6 +269,12 @@ impl Node {
                     continue;
                 }
                 (b"auth", b"authEnabled") => self.has_users = value == [1],
+                (b"meta", APPLIED_INDEX_KEY) => {
+                    self.applied_index = value.try_into().map_or(0, u64::from_be_bytes)
+                }
+                (b"meta", b"term") => {
+                    self.applied_term = value.try_into().map_or(0, u64::from_be_bytes)
+                }
                 (b"cluster", b"clusterVersion") => {
                     self.cluster_version = Some(String::from_utf8_lossy(value).into());
                 }
@@ -278,6 +295,21 @@ impl Node {
 }
 
 impl Pages {
+    /// Reads a whole file.
+    ///
+    /// # Errors
+    ///
+    /// Those of the reader.
+    pub fn read(mut file: impl io::Read) -> io::Result<Self> {
+        let (mut pages, mut piece) = (Pages::default(), vec![0; 1 << 20]);
+        loop {
+            match file.read(&mut piece)? {
+                0 => return Ok(pages),
+                length => pages.feed(&piece[..length]),
+            }
+        }
+    }
+
     /// Takes the next part of the database.
     pub fn feed(&mut self, piece: &[u8]) {
         // Only a visitor can fail.
@@ -405,6 +437,11 @@ impl Pages {
             next.extend(node.buckets);
             let contents = &mut tree.contents;
             contents.has_users |= node.has_users;
+            if node.applied_index > 0 {
+                contents.applied_index = node.applied_index;
+                contents.applied_term = node.applied_term;
+                contents.applied_page_offset = page * tree.page_size;
+            }
             contents.cluster_version =
                 contents.cluster_version.take().or(node.cluster_version);
         }
@@ -431,6 +468,7 @@ mod tests {
                     live_bytes: 7 * PAGE as u64,
                     has_users,
                     cluster_version: Some("3.5.0".to_owned()),
+                    ..Contents::default()
                 };
                 assert_eq!(pages.finish(), Ok(expected), "{size}");
             }

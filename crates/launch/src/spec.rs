@@ -44,6 +44,9 @@ pub struct LaunchSpec {
     /// How many revisions the restored data leaves out. 0 for the usual number.
     #[serde(default)]
     pub new_revisions: u64,
+    /// The raft index at which restored data begins, so that etcd rejects the auth tokens of earlier clusters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_raft_index: Option<u64>,
     /// The size of the database that is restored, if it is known.
     #[serde(default)]
     pub restored_bytes: u64,
@@ -416,6 +419,7 @@ pub(crate) mod tests {
             snapshot_url: None,
             reseed_from: None,
             new_revisions: 0,
+            first_raft_index: None,
             restored_bytes: 0,
             history: DataHistory {
                 was_started: false,

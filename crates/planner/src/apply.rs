@@ -75,6 +75,7 @@ impl Model {
             Event::Probed { pod, probe } => self.note_probe(pod, probe),
             Event::Tried(answer) => trial::note_answer(self, answer),
             Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
+            Event::NewestBackup(newest) => self.observed.newest_backup = newest,
             Event::Hashed(round) => self.observed.hashes = Some(round),
             Event::CertificatesSeen { pod, seen } => {
                 self.see(pod, |it| it.certificates = Some(seen));

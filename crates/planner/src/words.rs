@@ -291,7 +291,8 @@ fn shut_out(is_served: bool, members: &str) -> String {
         ),
         false => format!(
             "not known whether clients are served: the scheduler gets no answer from {members}. Ask a \
-             member with `etcdctl endpoint health` before you restore anything. Then check {check}"
+             member with `etcdctl endpoint health` before you restore anything. Then check whether the hosts \
+             are up, and {check}"
         ),
     }
 }

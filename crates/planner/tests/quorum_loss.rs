@@ -31,6 +31,7 @@ use agents::{T0, decide, subscribed, target};
 fn check(voters: &str, expected: &str) {
     let mut model = subscribed(target(""));
     model.record.cluster = Cluster::Formed(Incarnation {
+        first_raft_index: None,
         token: ClusterToken("dcos-1".into()),
         cluster_id: ClusterId(1),
         since: Timestamp(1),

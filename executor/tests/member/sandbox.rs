@@ -113,6 +113,7 @@ impl Sandbox {
             snapshot_url: None,
             reseed_from: None,
             new_revisions: 0,
+            first_raft_index: None,
             restored_bytes: 0,
             history: DataHistory {
                 was_started: false,

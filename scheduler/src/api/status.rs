@@ -168,6 +168,11 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
             .collect(),
         probe_error: probe.and_then(|it| Some(it.answer.as_ref().err()?.why.clone())),
         waiting: published.waiting.get(&index).map(waiting),
+        refused_commands: published
+            .refused_advice
+            .get(&index)
+            .cloned()
+            .unwrap_or_default(),
         failures: PodFailures {
             in_a_row: pod.failures.in_a_row,
             last: pod.failures.last.clone(),

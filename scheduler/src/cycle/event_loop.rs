@@ -69,6 +69,13 @@ pub enum LoopError {
     /// Mesos will never take us back like this.
     #[error("Mesos refuses this framework permanently")]
     Mesos(#[source] SubscriptionError),
+    /// The framework with this ID was torn down.
+    #[error(
+        "Mesos has removed the framework, by a teardown or its failover timeout, and stopped the members. Their \
+         data is safe on the volumes. To start them again, run `dcos etcd update start --set \
+         service.replace_framework={0}`. Without DC/OS, start the scheduler with that option"
+    )]
+    FrameworkRemoved(String),
 }
 
 /// What the loop is wired to.

@@ -79,7 +79,9 @@ impl StartError {
             | StartError::OtherApp { .. }
             | StartError::Unusable(_) => EXIT_OPTIONS,
             StartError::Client(_) | StartError::Listen { .. } => EXIT_SYSTEM,
-            StartError::Loop(LoopError::Mesos(_)) => EXIT_MESOS,
+            StartError::Loop(LoopError::Mesos(_) | LoopError::FrameworkRemoved(_)) => {
+                EXIT_MESOS
+            }
         }
     }
 

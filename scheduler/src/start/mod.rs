@@ -7,6 +7,7 @@ pub mod logging;
 pub mod masters;
 pub mod plan_update;
 mod subscribing;
+mod teardown;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use etcd_config::{Options, Signer};
 use etcd_launch::Sha256;
+use etcd_planner::observed::NewestBackup;
 use etcd_planner::programs::{Archive, Programs};
 use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
@@ -73,6 +75,7 @@ pub async fn run(
     api.backups.resume_partial_restore(&api.store).await;
     tokio::spawn(Arc::clone(&api.backups).keep_schedule());
     tokio::spawn(Arc::clone(&api.backups).watch_usage());
+    tokio::spawn(Arc::clone(&api.backups).watch_newest());
     let past = keeper(&api);
     tokio::spawn(past.clone().keep());
     let web_url = doors.web_url.clone();
@@ -130,6 +133,7 @@ async fn prepare(
     let store = Arc::new(open_store(&started.options).await?);
     let past = Past::read(&store);
     let artifacts = Arc::new(artifacts(&started.options)?);
+    let target_before = store.load()?.map(|it| it.record.target);
     let mut beginning = begin(&started, &store, &artifacts).await?;
     let options = &beginning.options;
     let access = Arc::new(access(options, marathon)?);
@@ -139,6 +143,13 @@ async fn prepare(
     let (pictures, published) = watch::channel(Arc::new(first));
     let past = past.await.unwrap_or_default();
     let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
+    if let Some(before) = target_before {
+        events.note_options(
+            &store.changes(&before, &beginning.model.target_id)?,
+            None,
+            now,
+        );
+    }
     let metrics = Arc::new(Metrics::default());
     let readers = Readers::default();
     let backups = Backups::new(
@@ -218,6 +229,8 @@ async fn begin(
     }
     let mut beginning = options_in_use::begin(store, started, &served)?;
     look_for_programs(artifacts, &mut beginning.model);
+    beginning.model.observed.newest_backup = NewestBackup::Pending;
+    teardown::replace_framework(store, &mut beginning)?;
     if marathon.removes_service {
         remove_service(&mut beginning.model);
     }
@@ -279,7 +292,14 @@ fn service_account(
         return Ok(None);
     };
     let authorities = masters::authorities(options)?;
-    Ok(Some(ServiceAccount::new(secret, authorities.as_deref())?))
+    match ServiceAccount::new(secret, authorities.as_deref()) {
+        // A service that never started for lack of its secret must still be removable.
+        Err(error) if marathon.removes_service => {
+            tracing::warn!(%error, "uninstalling without the service account");
+            Ok(None)
+        }
+        account => Ok(Some(account?)),
+    }
 }
 
 /// Opens the state store where the options say. ZooKeeper is waited for elsewhere than on a

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use etcd_launch::{MemberId, PodIndex};
+use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
@@ -81,6 +82,8 @@ pub struct Published {
     pub set_since: Vec<String>,
     /// What operators should know of members.
     pub notes: Vec<String>,
+    /// For each waiting pod, the commands that must not be advised, and why.
+    pub refused_advice: BTreeMap<PodIndex, BTreeMap<String, String>>,
 }
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
@@ -129,6 +132,10 @@ impl Published {
             refusals: model.observed.refusals.clone(),
             agents: agents_in_use(model),
             unknown_reservations: model.observed.unknown_reservations.clone(),
+            refused_advice: waiting
+                .keys()
+                .map(|pod| (*pod, refused_advice(model, *pod)))
+                .collect(),
             plans: plans(model, &waiting),
             waiting,
             service_waiting,

@@ -157,6 +157,27 @@ impl EventLog {
         kept.next - 1
     }
 
+    /// Records a change of options, if there is one.
+    pub(crate) fn note_options(
+        &self,
+        changes: &[etcd_config::Change],
+        by: Option<Actor>,
+        now: Timestamp,
+    ) {
+        if changes.is_empty() {
+            return;
+        }
+        let options = changes.iter().map(|it| it.option.to_owned()).collect();
+        let values: Vec<_> = changes
+            .iter()
+            .map(|it| format!("{}: {} -> {}", it.option, it.from, it.to))
+            .collect();
+        let mut event = NewEvent::of_service(What::OptionsChanged { options })
+            .because(Some(values.join(", ")));
+        event.asked_by = by;
+        self.add(vec![event], now);
+    }
+
     /// The events after a sequence, or all without one; at most `limit`.
     pub fn after(&self, after: Option<u64>, limit: usize) -> Page {
         let kept = self.kept();

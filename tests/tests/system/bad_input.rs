@@ -140,13 +140,19 @@ async fn a_master_that_cannot_be_reached_is_waited_for() {
 #[tokio::test]
 async fn a_framework_that_was_torn_down_is_told_so() {
     let mut service = Service::deployed().await.unwrap();
-    let framework = service.status().await.unwrap().framework_id.unwrap();
+    let before = service.status().await.unwrap();
+    etcd_tests::etcd::put(&before, "key", "value")
+        .await
+        .unwrap();
+    let framework = before.framework_id.unwrap();
     service.kill_scheduler().unwrap();
     let master = service.cluster.master_address().to_string();
     let operator =
         OperatorClient::new(master.parse().unwrap(), &Access::default()).unwrap();
     operator
-        .teardown(v1::FrameworkId { value: framework })
+        .teardown(v1::FrameworkId {
+            value: framework.clone(),
+        })
         .await
         .unwrap();
     service.start_scheduler(None).unwrap();
@@ -157,11 +163,17 @@ async fn a_framework_that_was_torn_down_is_told_so() {
         "{}",
         service.end_of_log()
     );
+    let advice = format!("service.replace_framework={framework}`");
     assert!(
-        service.end_of_log().contains("framework"),
+        service.end_of_log().contains(&advice),
         "{}",
         service.end_of_log()
     );
+    service.set_option("service", "replace_framework", json!(framework));
+    service.start_scheduler(None).unwrap();
+    let after = service.wait_until_healthy().await.unwrap();
+    let value = etcd_tests::etcd::get(&after, "key").await.unwrap();
+    assert_eq!(value.as_deref(), Some("value"));
 }
 
 /// The master demands a credential of frameworks.

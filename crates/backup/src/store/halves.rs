@@ -21,6 +21,12 @@ pub struct Half {
 }
 
 impl Half {
+    /// The cluster in whose folder it lies.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        self.path.as_ref().rsplit('/').nth(2).unwrap_or_default()
+    }
+
     pub(super) fn all(files: &[ObjectMeta]) -> Vec<Half> {
         let paths = files.iter().map(|it| &it.location);
         let manifests = paths.filter(|it| it.filename() == Some(MANIFEST));

@@ -12,8 +12,10 @@ use object_store::{ObjectMeta, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::archive_name;
 use super::halves::Half;
 use super::{BackupError, MANIFEST, Store};
+use crate::manifest::Verified;
 use crate::{Doubt, Manifest};
 
 /// Manifests that are read at once.
@@ -57,6 +59,9 @@ struct File {
     e_tag: Option<String>,
     /// `None` if it is damaged.
     manifest: Option<Manifest>,
+    /// What the last look found wrong with the archive beside it.
+    #[serde(skip)]
+    archive_fault: Option<Verified>,
 }
 
 impl File {
@@ -66,6 +71,7 @@ impl File {
             modified_ms: found.last_modified.timestamp_millis(),
             e_tag: found.e_tag.clone(),
             manifest,
+            archive_fault: None,
         }
     }
 
@@ -74,6 +80,22 @@ impl File {
         let modified_ms = found.last_modified.timestamp_millis();
         (self.bytes, self.modified_ms, &self.e_tag) == (bytes, modified_ms, e_tag)
     }
+}
+
+/// An earlier verification says nothing of an archive that has been deleted or cut since.
+fn archive_fault(manifest: &Manifest, stored_bytes: Option<u64>) -> Option<Verified> {
+    let error = match stored_bytes {
+        None => "its archive is missing from the store".to_owned(),
+        Some(bytes) if bytes < manifest.archive_bytes => format!(
+            "its archive has only {bytes} of {} bytes",
+            manifest.archive_bytes
+        ),
+        Some(_) => return None,
+    };
+    Some(Verified {
+        at_ms: manifest.ended_at_ms,
+        error: Some(error),
+    })
 }
 
 impl Known {
@@ -132,10 +154,28 @@ impl Known {
         unread
     }
 
+    fn check_archives(&self, url: &str, found: &[ObjectMeta]) {
+        let sizes: BTreeMap<&str, u64> = found
+            .iter()
+            .map(|it| (it.location.as_ref(), it.size))
+            .collect();
+        for (path, file) in self.lock().stores.get_mut(url).into_iter().flatten() {
+            file.archive_fault = file.manifest.as_ref().and_then(|manifest| {
+                let archive = path.strip_suffix(MANIFEST)?.to_owned()
+                    + &archive_name(manifest.is_encrypted);
+                archive_fault(manifest, sizes.get(archive.as_str()).copied())
+            });
+        }
+    }
+
     fn manifests(&self, url: &str) -> Vec<Manifest> {
         let read = self.lock();
         let files = read.stores.get(url).into_iter().flat_map(BTreeMap::values);
-        let manifests = files.filter_map(|it| it.manifest.clone());
+        let manifests = files.filter_map(|it| {
+            let mut manifest = it.manifest.clone()?;
+            manifest.verified = it.archive_fault.clone().or(manifest.verified);
+            Some(manifest)
+        });
         let mut manifests: Vec<Manifest> = manifests.collect();
         let ids: HashSet<String> = manifests.iter().map(|it| it.id.clone()).collect();
         for manifest in &mut manifests {
@@ -221,6 +261,7 @@ impl Store {
         let reading = stream::iter(unread).map(|found| self.read_file(found, silent_for));
         let reading = reading.buffer_unordered(READ_AT_ONCE);
         reading.try_collect::<()>().await?;
+        self.known.check_archives(url, &files);
         Ok(Half::all(&files))
     }
 
@@ -300,7 +341,16 @@ impl Store {
     ) -> Result<Option<Manifest>, BackupError> {
         let path = self.folder_of(known).join(MANIFEST);
         let read = self.of(known).read_manifest(&path, SILENT_FOR).await?;
+        let archive = self.folder_of(known).join(archive_name(known.is_encrypted));
+        let size = async {
+            match self.of(known).store.head(&archive).await {
+                Err(object_store::Error::NotFound { .. }) => Ok(None),
+                found => found.map(|it| Some(it.size)),
+            }
+        };
+        let size = self.of(known).answer(SILENT_FOR, size).await?;
         Ok(read.flatten().map(|it| Manifest {
+            verified: archive_fault(&it, size).or_else(|| it.verified.clone()),
             doubt: known.doubt.clone(),
             earlier_store: known.earlier_store.clone(),
             ..it

@@ -148,6 +148,10 @@ pub(crate) async fn reseed(
              members\nhave are permanently lost. If one of them can come back, bring it back instead.",
             choices(&left, pod)
         );
+        // It ranks the members and the newest backup.
+        let status: ServiceStatus = client.read(&status_request()).await?;
+        let advice = status.waiting.map(|it| format!("\nStatus: {}", it.text));
+        let loses = loses + &advice.unwrap_or_default();
         confirm(&loses, &format!("Restore {pod}?"))?;
     }
     let told: Message = client.read(&Request::of(given)).await?;

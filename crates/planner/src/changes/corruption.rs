@@ -151,9 +151,10 @@ fn what_differs(model: &Model) -> Option<Cause> {
     Some(if largest.len() >= majority {
         cause!(
             "the data of {} differs from that of {} at revision {revision}. Reset it: \
-             `pod reset`",
+             `pod reset {}`",
             names(&fewer),
-            names(largest)
+            names(largest),
+            fewer.first()?
         )
     } else {
         cause!(

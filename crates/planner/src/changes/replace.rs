@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
+use crate::changes::restore::sources;
 use crate::changes::{agents, pause};
 use crate::floor::stopping;
 use crate::health::{alarms, member_list, quorum, quorum_loss};
@@ -340,7 +341,7 @@ pub(crate) fn take_back(draft: &mut Draft<'_>) {
         .restore
         .as_ref()
         .is_some_and(Restore::is_under_way);
-    if is_restored || quorum_loss::reason(draft).is_none() {
+    if is_restored || quorum_loss::reason(draft, sources::advice).is_none() {
         return;
     }
     let members = member_list::unconfirmed(draft);

@@ -14,6 +14,7 @@
 //! cluster would wait for its end.
 
 mod judging;
+pub(crate) mod sources;
 
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 use judging::{may_bring_quorum_back, nobody_is_served, who_serves, why_unreachable};
@@ -307,9 +308,26 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
         let end = end(index).filter(|_| knows_all);
         Reverse((end, answer.map(|answer| answer.raft_index)))
     });
-    if let Some(seat) = newest {
-        let by = "service.reseed_after".to_owned();
-        ask_member(&mut draft.record, seat, Vec::new(), by, now);
+    let by = "service.reseed_after".to_owned();
+    // A restore that has failed needs an operator.
+    let has_failed = draft
+        .record
+        .restore
+        .as_ref()
+        .is_some_and(|it| it.by == by && it.is_undecided());
+    match newest.and_then(|pod| sources::newer(model, pod).ok()) {
+        Some(sources::Source::Member(pod)) => {
+            ask_member(&mut draft.record, pod, Vec::new(), by, now)
+        }
+        Some(sources::Source::Backup(id))
+            if !has_failed && judge_unsaved(model, &[]).is_ok() =>
+        {
+            ask(&mut draft.record, id.to_owned(), by, now);
+            if let Some(restore) = &mut draft.record.restore {
+                restore.without_saving = true;
+            }
+        }
+        _ => {}
     }
 }
 
@@ -355,9 +373,10 @@ fn explain_total_loss(draft: &mut Draft<'_>) {
         && !record.seats.values().any(Seat::votes);
     let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
     if has_lost_all && !is_restored && record.cluster.is_formed() {
-        let what = "the data of all members is lost. Restore the newest backup with \
-                    `restore latest`"
-            .to_owned();
+        let what = format!(
+            "the data of all members is lost. {}",
+            sources::advice(draft.model)
+        );
         draft.service_waiting = Some(WaitingReason::NoQuorum { what });
     }
 }

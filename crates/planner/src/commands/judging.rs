@@ -1,5 +1,6 @@
 //! What operators ask for through the API, and whether they may have it now.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use etcd_launch::PodIndex;
@@ -255,6 +256,30 @@ impl Command {
             }
         }
     }
+}
+
+/// The commands that `status` may advise for a pod and that would be refused now, each with the reason.
+pub fn refused_advice(model: &Model, pod: PodIndex) -> BTreeMap<String, String> {
+    let replace = |place| Command::ReplacePod {
+        pod,
+        how: HowToReplace {
+            place,
+            force: false,
+        },
+        dry_run: true,
+    };
+    let commands = [
+        ("replace", replace(NewPlace::Any)),
+        ("reset", replace(NewPlace::InPlace)),
+        ("restart", Command::RestartPod { pod }),
+    ];
+    commands
+        .into_iter()
+        .filter_map(|(verb, command)| {
+            let refusal = command.judge(model, String::new()).err()?;
+            Some((format!("pod {verb} {pod}"), refusal.to_string()))
+        })
+        .collect()
 }
 
 /// Judges the event that would carry out a command. Returns what the operator should know.

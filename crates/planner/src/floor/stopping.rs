@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, Phase, PodIndex};
 
+use crate::health::serving::{self, Serving, Witness};
 use crate::health::{defragmenting, member_list, quorum};
 use crate::model::Model;
 use crate::model::effect::Effect;
@@ -56,7 +57,14 @@ pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuoru
     if voters <= 1 || left >= quorum::majority(voters) {
         return Ok(());
     }
+    let (unheard, down) = down.into_iter().partition(|pod| {
+        matches!(
+            serving::of_member(model, *pod),
+            Serving::Seen(Witness::Executor | Witness::Refused)
+        )
+    });
     Err(WouldLoseQuorum {
+        unheard,
         left,
         voters,
         paused,

@@ -150,8 +150,8 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
     let advice = if is_mended {
         "Space is being freed, see `plan status maintenance`"
     } else {
-        "Run `defragment --free-space`, which deletes old revisions. If all data is live, \
-         delete keys first, or raise etcd.quota"
+        "Run `defragment --free-space`, which deletes old revisions. Only if `usage` shows few of them, \
+         delete keys, or raise etcd.quota"
     };
     let told = told.join(", ");
     let what = format!("the database is full, and etcd refuses writes: {told}. {advice}");
@@ -176,7 +176,7 @@ pub fn quota(seat: &Seat) -> Option<u64> {
 pub fn fullness(index: PodIndex, answer: &MemberAnswer, quota: u64) -> String {
     let (size, in_use) = (answer.db_size_bytes, answer.db_size_in_use_bytes);
     format!(
-        "{index} uses {} MB of {} MB ({} MB live)",
+        "{index} uses {} MB of {} MB ({} MB of keys and their old revisions)",
         megabytes(size),
         megabytes(quota),
         megabytes(in_use)

@@ -3,9 +3,7 @@
 //! The scheduler keeps the remaining members running. As soon as enough others are back,
 //! etcd continues by itself.
 
-use std::cmp::Reverse;
-
-use etcd_launch::{LogPosition, PodIndex};
+use etcd_launch::PodIndex;
 
 use crate::health::quorum;
 use crate::health::serving::{self, Serving, Witness};
@@ -18,7 +16,12 @@ use crate::words::WaitingReason;
 /// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
 /// members that are known to be down count as such, since a scheduler that has just started knows
 /// nothing about any member.
-pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
+///
+/// `recovery` advises what to do if too few voters can come back.
+pub(crate) fn reason(
+    draft: &Draft<'_>,
+    recovery: fn(&Model) -> String,
+) -> Option<WaitingReason> {
     if !draft.record.cluster.is_formed() {
         return None;
     }
@@ -64,7 +67,7 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
     let with_data: Vec<PodIndex> =
         voters.iter().filter(|it| !is_gone(it)).copied().collect();
     if do_not_meet(draft, &voters) {
-        let remedy = begin_anew(model, &with_data);
+        let remedy = recovery(model);
         let what = "the hosts have other addresses than before, so the members do not find each other";
         let what = format!("{what}. {remedy}");
         return Some(WaitingReason::NoQuorum { what });
@@ -85,7 +88,7 @@ pub(crate) fn reason(draft: &Draft<'_>) -> Option<WaitingReason> {
     );
     let remedy = match with_data.len() < needed && !is_restored {
         true => {
-            let remedy = begin_anew(model, &with_data);
+            let remedy = recovery(model);
             format!(
                 "Too many are permanently gone: {}. {remedy}",
                 down.join(", ")
@@ -134,46 +137,6 @@ fn bring_back(missing: usize, down: &[String], left: &[PodIndex]) -> String {
     };
     let down = down.join(", ");
     format!("Bring back {missing} of: {down}. The cluster then continues by itself{save}")
-}
-
-/// Too few voters can come back, so only a new cluster can go on. It begins with the newest data that
-/// is left, and with a backup only if all members are seen to have none.
-fn begin_anew(model: &Model, with_data: &[PodIndex]) -> String {
-    let is_away = |pod: &PodIndex| {
-        let task = model.task(*pod);
-        task.is_none_or(|task| task.state.is_out_of_reach())
-    };
-    let (away, mut there): (Vec<PodIndex>, Vec<PodIndex>) =
-        with_data.iter().copied().partition(is_away);
-    // A founder may not have met the others before its host moved.
-    there.retain(|pod| !model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log));
-    let end = |pod: &PodIndex| last_entry(model, *pod).map(|it| (it.term, it.index));
-    let newest = there.iter().max_by_key(|pod| (end(pod), Reverse(**pod)));
-    let knows_all = there.len() < 2 || there.iter().all(|pod| end(pod).is_some());
-    match (newest, away.as_slice()) {
-        (None, []) => "Restore the newest backup: `restore latest`".to_owned(),
-        (_, [first, ..]) => {
-            format!(
-                "Bring back the host of {first} first, which may have the newest data"
-            )
-        }
-        (Some(_), _) if !knows_all => {
-            "Waiting up to 1 min to see which member has the newest data".to_owned()
-        }
-        (Some(newest), _) => {
-            format!("Re-bootstrap from the remaining data: `reseed {newest}`")
-        }
-    }
-}
-
-/// How far a member's data goes, as etcd or its executor has told.
-fn last_entry(model: &Model, index: PodIndex) -> Option<LogPosition> {
-    let told = model.seen(index).disk_room.and_then(|told| told.log_end);
-    let answered = quorum::fresh_answer(model, index).map(|answer| LogPosition {
-        term: answer.raft_term,
-        index: answer.raft_index,
-    });
-    told.or(answered)
 }
 
 /// A voter, as far as the quorum needs it.

@@ -101,7 +101,10 @@ fn of_running(model: &Model, index: PodIndex, seat: &Seat) -> Serving {
         let is_newest = task.is_none_or(|task| task.at <= told.at);
         // A member without a quorum writes nothing. One that is only slow does.
         let stands_still = told.log_end.is_some();
-        if signs.serves && age <= SERVES_COUNTS_FOR {
+        // A report from before the silence may be the last word of a host that has died.
+        let silent_since = model.seen(index).silent_since;
+        let is_current = silent_since.is_none_or(|since| since <= told.at);
+        if signs.serves && is_current && age <= SERVES_COUNTS_FOR {
             return Serving::Seen(Witness::Executor);
         }
         if !signs.serves && stands_still && is_newest && age <= ABSENT_COUNTS_FOR {

@@ -118,6 +118,7 @@ fn formed(cluster_id: ClusterId, since: Timestamp) -> Cluster {
     // Only the members know the real token. Their ids were made from it.
     let token = token(cluster_id);
     Cluster::Formed(Incarnation {
+        first_raft_index: None,
         token,
         cluster_id,
         since,

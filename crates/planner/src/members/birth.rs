@@ -15,6 +15,10 @@ use crate::model::record::{
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
+/// More than etcd commits. A raft index derived from the clock is therefore above those of all earlier
+/// clusters, also of those that the persisted state does not know.
+const RAFT_ENTRIES_PER_MS: u64 = 100;
+
 /// Once every founder has a place, fixes who they are.
 ///
 /// The record is stored before any founder is launched, so that whatever
@@ -79,7 +83,13 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
         });
     }
     let since = draft.now();
+    let target = &draft.model.target;
+    let is_restored =
+        draft.record.restore_source().is_some() || target.restore_from.is_some();
+    // Authentication needs client certificates.
+    let may_have_tokens = is_restored && target.tuning.client_cert_auth;
     draft.record.cluster = Cluster::Forming(Incarnation {
+        first_raft_index: may_have_tokens.then_some(since.0 * RAFT_ENTRIES_PER_MS),
         token,
         cluster_id,
         since,

@@ -288,6 +288,9 @@ fn launch_spec(
         Some(RestoreSource::Member { identity, .. }) => (None, Some(*identity)),
     };
     let deletes_old = deletes_old && restored_bytes > 0;
+    let is_restored = restore_from.is_some() || reseed_from.is_some();
+    let cluster = draft.record.cluster.incarnation().filter(|_| is_restored);
+    let first_raft_index = cluster.and_then(|it| it.first_raft_index);
     Some(LaunchSpec {
         format: FORMAT,
         pod: index,
@@ -299,6 +302,7 @@ fn launch_spec(
         snapshot_url: None,
         reseed_from,
         new_revisions,
+        first_raft_index,
         restored_bytes,
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.

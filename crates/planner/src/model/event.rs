@@ -69,6 +69,8 @@ pub enum Event {
     Tried(TrialAnswer),
     /// An executor reported the free disk space of its member's volume.
     RoomTold(RoomReport),
+    /// The newest backup is another one, or more is known of it.
+    NewestBackup(crate::model::observed::NewestBackup),
     /// Members were asked for the hash of their data at one revision.
     Hashed(HashRound),
     /// A member's ports were asked for their certificates.

@@ -50,7 +50,7 @@ pub use seats::Seats;
 pub use wish::{KeptBack, Paused, Updating, Wish};
 
 /// The newest format of the record that this release writes.
-pub const RECORD_FORMAT: u32 = 2;
+pub const RECORD_FORMAT: u32 = 3;
 
 /// ZooKeeper, where the record can be stored, refuses values of 1 MB. A quarter of that
 /// leaves time to react when the record grows.
@@ -313,6 +313,9 @@ pub struct Incarnation {
     pub cluster_id: ClusterId,
     /// When the ids were fixed.
     pub since: Timestamp,
+    /// The raft index at which restored data begins. Initial members that disagree on it would diverge.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_raft_index: Option<u64>,
 }
 
 /// A rolling restart that an operator asked for. It covers all members that were launched

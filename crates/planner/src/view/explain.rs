@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use etcd_launch::{OpenFiles, Phase, PodIndex};
 
 use crate::changes::pause;
+use crate::changes::restore::sources;
 use crate::floor::plan_order;
 use crate::health::{quorum, quorum_loss};
 use crate::model::observed::{TaskSeen, TaskState};
@@ -22,7 +23,7 @@ const FILES_IN_RESERVE: u64 = 5;
 /// has lost quorum.
 pub(crate) fn explain(draft: &mut Draft<'_>) {
     if draft.service_waiting.is_none() {
-        draft.service_waiting = quorum_loss::reason(draft);
+        draft.service_waiting = quorum_loss::reason(draft, sources::advice);
     }
     // The record may have been lost before the cluster had formed.
     if let Some(WaitingReason::NoQuorum { what }) = &mut draft.service_waiting

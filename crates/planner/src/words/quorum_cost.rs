@@ -15,6 +15,8 @@ pub struct WouldLoseQuorum {
     pub paused: Vec<PodIndex>,
     /// The pods that are down for another reason.
     pub down: Vec<PodIndex>,
+    /// The pods that serve clients, but do not answer the scheduler.
+    pub unheard: Vec<PodIndex>,
 }
 
 impl std::error::Error for WouldLoseQuorum {}
@@ -36,6 +38,13 @@ impl fmt::Display for WouldLoseQuorum {
         }
         if !self.down.is_empty() {
             write!(f, ". Bring back {} first", names(&self.down))?;
+        }
+        if !self.unheard.is_empty() {
+            write!(
+                f,
+                ". The scheduler cannot check {}, where clients are served. See `status`",
+                names(&self.unheard)
+            )?;
         }
         Ok(())
     }

@@ -81,7 +81,7 @@ fn nothing_is_done_where_nobody_knows_who_is_right() {
     );
     check(
         &with("", &[(0, 5), (1, 6), (2, 5)]),
-        "service: the data of etcd-1 differs from that of etcd-0 and etcd-2 at revision 7. Reset it: `pod reset`",
+        "service: the data of etcd-1 differs from that of etcd-0 and etcd-2 at revision 7. Reset it: `pod reset etcd-1`",
     );
     check(&with("", &ALL_EQUAL), "");
 }
@@ -94,7 +94,7 @@ fn alarms_of_former_members_are_taken_back() {
             &format!("disarm {kind} of member 9"),
         );
     }
-    let said = "service: the database is full, and etcd refuses writes: etcd-1 uses 2048 MB of 2048 MB (0 MB live). Run `defragment --free-space`, which deletes old revisions. If all data is live, delete keys first, or raise etcd.quota";
+    let said = "service: the database is full, and etcd refuses writes: etcd-1 uses 2048 MB of 2048 MB (0 MB of keys and their old revisions). Run `defragment --free-space`, which deletes old revisions. Only if `usage` shows few of them, delete keys, or raise etcd.quota";
     let alarm = "memberID:2 alarm:NOSPACE ";
     let mut full = with(alarm, &ALL_EQUAL);
     for probe in full.observed.probes_mut() {

@@ -124,6 +124,7 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
     let mut record = Record::new(id.clone());
     if up > 0 {
         record.cluster = Cluster::Formed(Incarnation {
+            first_raft_index: None,
             token: ClusterToken("dcos-1".into()),
             cluster_id: ClusterId(1),
             since: Timestamp(1),

@@ -499,7 +499,7 @@ fn a_full_database_is_explained() {
     let why = plan(&cared.model, &turn).service_waiting.unwrap();
     assert_eq!(
         why.to_string(),
-        "the database is full, and etcd refuses writes: etcd-0 uses 2048 MB of 2048 MB (2000 MB live), etcd-2 uses 2048 MB of 2048 MB (2000 MB live). Run `defragment --free-space`, which deletes old revisions. If all data is live, delete keys first, or raise etcd.quota"
+        "the database is full, and etcd refuses writes: etcd-0 uses 2048 MB of 2048 MB (2000 MB of keys and their old revisions), etcd-2 uses 2048 MB of 2048 MB (2000 MB of keys and their old revisions). Run `defragment --free-space`, which deletes old revisions. Only if `usage` shows few of them, delete keys, or raise etcd.quota"
     );
 }
 
@@ -572,7 +572,7 @@ fn live_data_is_said_to_be_live() {
     give_room(&mut cared, 1900 * MIB);
     cared.check("service: no_space");
     cared.check_plan(
-        "ERROR; compact COMPLETE: , agents COMPLETE: COMPLETE COMPLETE COMPLETE, disarm ERROR: ; etcd-0 uses 1900 MB of 2048 MB (1900 MB live). All of it is live data: delete keys or raise etcd.quota, then try again",
+        "ERROR; compact COMPLETE: , agents COMPLETE: COMPLETE COMPLETE COMPLETE, disarm ERROR: ; etcd-0 uses 1900 MB of 2048 MB (1900 MB of keys and their old revisions). The compaction freed too little: keep fewer revisions, delete keys or raise etcd.quota, then try again",
     );
 }
 

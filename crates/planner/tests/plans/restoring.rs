@@ -397,6 +397,7 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
             panic!("{:?}", record.cluster);
         };
         record.cluster = Cluster::Forming(Incarnation {
+            first_raft_index: None,
             cluster_id: ClusterId(99),
             ..incarnation
         });

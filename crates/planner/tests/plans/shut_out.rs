@@ -2,7 +2,7 @@
 
 use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::changes::restore::{self, RestoreRefusal};
-use etcd_planner::observed::NoAnswer;
+use etcd_planner::observed::{NewestBackup, NoAnswer};
 
 use super::resizing::Run;
 use super::*;
@@ -36,7 +36,9 @@ fn silence(run: &mut Run, pod: u16, wants_user: bool) {
 
 fn may_serve(refused: Result<(), RestoreRefusal>) -> Option<String> {
     match refused {
-        Err(RestoreRefusal::MayServe(members)) => Some(members),
+        Err(RestoreRefusal::MayServe(members) | RestoreRefusal::Serves(members)) => {
+            Some(members)
+        }
         _ => None,
     }
 }
@@ -108,4 +110,89 @@ fn a_member_that_serves_is_not_down() {
     };
     assert!(!is_replaced(true));
     assert!(is_replaced(false));
+}
+
+fn status(run: &Run) -> String {
+    let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
+    decision.service_waiting.unwrap().to_string()
+}
+
+fn pass(run: &mut Run, seconds: u64) {
+    run.now = run.now.plus(std::time::Duration::from_secs(seconds));
+    run.model.apply(Event::Tick, run.now);
+}
+
+#[test]
+fn the_last_report_of_a_dead_host_is_no_evidence() {
+    let mut run = Run::new(|_| {});
+    (0..3).for_each(|pod| tell(&mut run, pod, true));
+    pass(&mut run, 1);
+    (0..3).for_each(|pod| silence(&mut run, pod, false));
+    pass(&mut run, 6);
+    assert!(
+        status(&run).starts_with("not known whether"),
+        "{}",
+        status(&run)
+    );
+    tell(&mut run, 1, true);
+    assert!(
+        status(&run).starts_with("clients are served"),
+        "{}",
+        status(&run)
+    );
+}
+
+#[test]
+fn refusals_advise_nothing_that_cannot_help() {
+    let mut run = Run::new(|_| {});
+    (0..3).for_each(|pod| silence(&mut run, pod, true));
+    let refusal = restore::judge(&run.model, &[0, 1, 2].map(PodIndex)).unwrap_err();
+    assert!(!refusal.to_string().contains("--fenced"), "{refusal}");
+    let refusal =
+        etcd_planner::changes::pause::judge(&run.model, PodIndex(0)).unwrap_err();
+    assert!(!refusal.to_string().contains("Bring back"), "{refusal}");
+}
+
+/// The WAL of etcd-0, the only member that is left, ends with term 2 and index 11.
+#[test]
+fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
+    let backup = |term, index| NewestBackup::Read {
+        id: "b".into(),
+        position: LogPosition { term, index },
+    };
+    let member = Some("the data of etcd-0");
+    for (newest, advice, restored) in [
+        (NewestBackup::None, "`reseed etcd-0`", member),
+        (backup(2, 11), "`reseed etcd-0`", member),
+        (
+            backup(2, 12),
+            "data`. Last raft entries: backup b (term 2, index 12), etcd-0 (term 2, index 11)",
+            Some("b"),
+        ),
+        (backup(3, 10), "`restore b ", Some("b")),
+        (NewestBackup::Pending, "Reading the newest backup", None),
+        (
+            NewestBackup::Unreadable("timeout".into()),
+            "backup store first",
+            None,
+        ),
+    ] {
+        let mut run = Run::new(|_| {});
+        (0..3).for_each(|pod| silence(&mut run, pod, false));
+        for pod in [1, 2].map(PodIndex) {
+            let seat = run.model.record.seats.get_mut(pod).unwrap();
+            seat.launch = None;
+            seat.placement.as_mut().unwrap().notes.host_gone = true;
+        }
+        tell(&mut run, 0, false);
+        run.model.apply(Event::NewestBackup(newest), run.now);
+        pass(&mut run, 10);
+        assert!(status(&run).contains(advice), "{}", status(&run));
+        run.model.target.reseed_after_ms = Some(1000);
+        let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
+        assert_eq!(
+            decision.record.restore.map(|it| it.what).as_deref(),
+            restored
+        );
+    }
 }

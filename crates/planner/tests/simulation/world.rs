@@ -36,6 +36,7 @@ use etcd_planner::{
     plan_commands, quorum,
 };
 
+mod advice;
 mod checks;
 mod earlier_release;
 mod executors;
@@ -550,12 +551,14 @@ impl World {
         self.see_certificates();
         self.inbox.push(Event::Tick);
         self.tell_results();
+        self.take_backups();
         self.operator_step();
         self.replace_hosts();
         if self.tick.is_multiple_of(50) {
             self.check_record_size()?;
         }
-        self.scheduler_step()
+        self.scheduler_step()?;
+        self.check_advice()
     }
 
     fn tell_results(&mut self) {

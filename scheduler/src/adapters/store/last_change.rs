@@ -1,5 +1,6 @@
 //! The options before the last change, so that an operator can go back to them.
 
+use etcd_config::{Change, Options, merged, option_table};
 use etcd_planner::record::TargetId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,10 +11,33 @@ const LAST_CHANGE_KEY: &str = "last-change";
 const WHAT: &str = "the last change of options";
 
 /// Both as an options file has them.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct LastChange {
     before: Value,
     after: Value,
+    /// The earlier values of those changed options that only a start of the scheduler sets.
+    #[serde(default)]
+    before_start: Option<Value>,
+}
+
+/// Marathon sets these at each start.
+const SET_BY_MARATHON: [&str; 3] = [
+    "scheduler.listen",
+    "scheduler.advertise_url",
+    "scheduler.state_dir",
+];
+
+fn is_set_at_start(change: &Change) -> bool {
+    option_table().any(|row| row.name == change.option && row.change.only_at_start)
+}
+
+/// The values that these options have in a target, as an options file.
+fn values(changes: &[&Change], options: &Options) -> Option<Value> {
+    let (all, mut file) = (serde_json::to_value(options).ok()?, None::<Value>);
+    for (section, key) in changes.iter().filter_map(|it| it.option.split_once('.')) {
+        file.get_or_insert_default()[section][key] = all[section][key].clone();
+    }
+    file
 }
 
 impl Store {
@@ -32,7 +56,7 @@ impl Store {
         };
         // A crash, or an earlier release, may have left another change unnoted.
         let is_present = self.given(present)?.as_ref() == Some(&last.after);
-        Ok(is_present.then_some(last.before))
+        Ok(is_present.then(|| last.before_start.iter().fold(last.before, merged)))
     }
 
     /// Notes that the service was brought from one target to another. The way back does not count as
@@ -45,12 +69,46 @@ impl Store {
         let (Some(before), Some(after)) = (self.given(from)?, self.given(to)?) else {
             return Ok(());
         };
-        if before == after || self.options_before(from)?.as_ref() == Some(&after) {
+        let changes = self.changes(from, to)?;
+        let at_start: Vec<_> = changes.iter().filter(|it| is_set_at_start(it)).collect();
+        if before == after && at_start.is_empty() {
             return Ok(());
         }
-        let change = LastChange { before, after };
+        let before_start = self.options(from)?.and_then(|it| values(&at_start, &it));
+        let after_start = self.options(to)?.and_then(|it| values(&at_start, &it));
+        let is_way_back = self.options_before(from)?
+            == Some(after_start.iter().fold(after.clone(), merged));
+        // Other binaries come with a package version, which no option takes back.
+        let has_other_binaries = at_start.iter().any(|it| it.class.restarts_members());
+        let change = match is_way_back || has_other_binaries {
+            true => LastChange::default(),
+            false => LastChange {
+                before,
+                after,
+                before_start,
+            },
+        };
         // Two targets are in it.
         self.put_value(LAST_CHANGE_KEY, WHAT, &change, 2 * TARGET_LIMIT_BYTES)
+    }
+
+    /// The options that an operator has changed between two targets.
+    pub(crate) fn changes(
+        &self,
+        from: &TargetId,
+        to: &TargetId,
+    ) -> Result<Vec<Change>, StoreError> {
+        let both = self.options(from)?.zip(self.options(to)?);
+        let mut changes =
+            both.map_or_else(Vec::new, |(old, new)| etcd_config::changes(&old, &new));
+        changes.retain(|it| !SET_BY_MARATHON.contains(&it.option));
+        Ok(changes)
+    }
+
+    fn options(&self, id: &TargetId) -> Result<Option<Options>, StoreError> {
+        Ok(self
+            .target(id)?
+            .and_then(|it| serde_json::from_value(it.options).ok()))
     }
 
     fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {

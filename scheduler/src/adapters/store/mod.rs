@@ -34,6 +34,7 @@ mod zookeeper;
 
 use std::path::{Path, PathBuf};
 
+use etcd_planner::offer::FrameworkId;
 use etcd_planner::record::{RECORD_FORMAT, RECORD_LIMIT_BYTES, TargetId};
 use etcd_planner::{Record, Target};
 use serde::de::DeserializeOwned;
@@ -55,6 +56,7 @@ const TARGET_LIMIT_BYTES: usize = 256 * 1024;
 
 const RECORD_KEY: &str = "current";
 const START_OPTIONS_KEY: &str = "start-options";
+const REMOVED_FRAMEWORK_KEY: &str = "removed-framework";
 const AUTHORITIES_KEY: &str = "certificate-authorities";
 
 /// What belongs together.
@@ -353,6 +355,23 @@ impl Store {
         }
         let what = "the start options";
         self.put_value(START_OPTIONS_KEY, what, given, TARGET_LIMIT_BYTES)
+    }
+
+    /// The last framework of which Mesos said that it was removed.
+    pub(crate) fn removed_framework(&self) -> Result<Option<FrameworkId>, StoreError> {
+        self.value(REMOVED_FRAMEWORK_KEY, "the removed framework")
+    }
+
+    pub(crate) fn put_removed_framework(
+        &self,
+        id: &FrameworkId,
+    ) -> Result<(), StoreError> {
+        self.put_value(
+            REMOVED_FRAMEWORK_KEY,
+            "the removed framework",
+            id,
+            TARGET_LIMIT_BYTES,
+        )
     }
 
     /// The certificate authorities, encrypted. `None` if there are none yet.

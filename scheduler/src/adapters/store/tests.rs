@@ -301,7 +301,7 @@ fn a_newer_record_is_refused() {
     // Of a newer format nothing but the place of the number is promised.
     put_raw(
         &directory,
-        &json!({"record": {"format": 3, "pods": "elsewhere"}}),
+        &json!({"record": {"format": 4, "pods": "elsewhere"}}),
     );
     let error = Store::open(directory.path()).err().unwrap();
     assert!(
@@ -347,6 +347,7 @@ fn format_1_stays_readable() {
     assert_eq!(
         record.cluster,
         Cluster::Formed(Incarnation {
+            first_raft_index: None,
             token: ClusterToken("dcos-5d1c".into()),
             cluster_id: ClusterId(0xc1),
             since: Timestamp(1_763_690_000_000),
@@ -582,4 +583,18 @@ fn flipped_bits_after_a_kill_never_bring_back_an_older_record() {
         refused += u32::from(refused_for_good(&directory, &what));
     }
     assert!(refused > 0, "no flip was seen; the test does not test");
+}
+
+#[test]
+fn format_3_is_written_only_while_members_restore_with_a_first_raft_index() {
+    let frozen =
+        r#"{"token": "t", "cluster_id": CLUSTER, "since": 5, "first_raft_index": 500}"#;
+    let mut record = samples::healthy_model().record;
+    let id = json!(record.cluster.incarnation().unwrap().cluster_id).to_string();
+    let cluster: Incarnation =
+        serde_json::from_str(&frozen.replace("CLUSTER", &id)).unwrap();
+    record.cluster = Cluster::Forming(cluster.clone());
+    assert_eq!(record.oldest_format(), 3);
+    record.cluster = Cluster::Formed(cluster);
+    assert_eq!(record.oldest_format(), 1);
 }

@@ -293,6 +293,9 @@ async fn take(
         }
         answer => answer?,
     };
+    state
+        .events
+        .note_options(&proposal.changes, Some(by.clone()), clock::now());
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();
     let note = move |store: &Store| {

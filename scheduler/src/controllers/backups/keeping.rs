@@ -1,8 +1,9 @@
 //! Which backups are kept, and how the others are deleted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use etcd_api::What;
 use etcd_api::backups::Backup;
 use etcd_backup::{Doubt, Keep, Manifest, Store, doubt, order};
 use etcd_planner::record::{RestoreSource, RestoreStage};
@@ -11,6 +12,7 @@ use tracing::{info, warn};
 
 use super::{Backups, CANCELED_WITHIN, NoBackup, caught, is_bad, is_usual, shown};
 use crate::state::clock;
+use crate::told::events::NewEvent;
 
 /// Backups that are deleted at once.
 const DELETED_AT_ONCE: usize = 8;
@@ -68,6 +70,7 @@ impl Backups {
         let all = [known, &[next]].concat();
         let old = not_needed(&all, self.keep, self.is_own_disk, at_ms);
         old.into_iter()
+            .filter(|it| self.owns(&it.cluster_id))
             .map(|it| it.id.clone())
             .filter(|id| !id.is_empty())
             .collect()
@@ -75,10 +78,10 @@ impl Backups {
 
     /// Why a new backup must not displace the older ones.
     pub(super) fn doubt(&self, new: &Manifest) -> Option<Doubt> {
-        let state = self.state();
+        let known = self.preferred(&self.lineage());
         let is_good =
             |it: &&Manifest| it.earlier_store.is_none() && is_usual(it) && !is_bad(it);
-        let before: Vec<&Manifest> = state.known.iter().filter(is_good).collect();
+        let before: Vec<&Manifest> = known.iter().filter(is_good).collect();
         // An operator has chosen the data of a restored cluster.
         let published = self.published.borrow();
         let restore = published.record.restore.as_ref();
@@ -112,18 +115,24 @@ impl Backups {
         let manifests = self.look().await?;
         let now = clock::now().0;
         let old = not_needed(&manifests, keep, self.is_own_disk, now);
-        let old: Vec<Manifest> = old.into_iter().cloned().collect();
+        let old: Vec<Manifest> = old
+            .into_iter()
+            .filter(|it| self.owns(&it.cluster_id))
+            .cloned()
+            .collect();
         let deleting = stream::iter(old).map(|it| self.delete_unneeded(&store, it));
         let deleting = deleting.buffer_unordered(DELETED_AT_ONCE);
         let ended: Vec<Result<String, NoBackup>> = deleting.collect().await;
-        let deleted: BTreeSet<&String> = ended.iter().flatten().collect();
-        self.state().known.retain(|it| !deleted.contains(&it.id));
-        let (halves, mut seen) = {
+        let (mut halves, mut seen) = {
             let mut state = self.state();
             let seen = std::mem::take(&mut state.halves_seen);
             (std::mem::take(&mut state.halves), seen)
         };
+        halves.retain(|it| self.owns(it.cluster_id()));
         let of_halves = store.delete_halves(&halves, now, &mut seen).await;
+        for _ in of_halves.iter().flatten() {
+            self.note_deleted("(incomplete)", "its upload broke off more than a day ago");
+        }
         self.state().halves_seen = seen;
         let refused = ended.into_iter().filter_map(Result::err);
         // Those that are needed now are old the next time, too.
@@ -143,7 +152,15 @@ impl Backups {
         }
         info!(id = old.id, "deleting an old backup");
         store.delete(&old).await?;
+        self.note_deleted(&old.id, &format!("the retention keeps {}", self.kept));
         Ok(old.id)
+    }
+
+    pub(super) fn note_deleted(&self, id: &str, why: &str) {
+        self.state().known.retain(|it| it.id != id);
+        let event = NewEvent::of_service(What::BackupDeleted { id: id.to_owned() });
+        self.events
+            .add(vec![event.because(Some(why.to_owned()))], clock::now());
     }
 
     /// Whether members need the backup, or it is being verified.
@@ -184,7 +201,7 @@ impl Backups {
         for known in &mut self.state().known {
             known.doubt.take_if(|doubt| doubt.better == manifest.id);
         }
-        self.state().known.retain(|it| it.id != manifest.id);
+        self.note_deleted(&manifest.id, "`backup delete` was run");
         self.tell_troubles();
         Ok(shown(manifest, &store))
     }

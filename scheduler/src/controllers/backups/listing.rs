@@ -180,7 +180,18 @@ impl Backups {
         {
             return Ok(found);
         }
-        choose(&self.listed().await?, id)
+        self.choose(&self.listed().await?, id)
+    }
+
+    pub(super) fn choose(
+        &self,
+        all: &[Manifest],
+        id: &str,
+    ) -> Result<Manifest, NoBackup> {
+        match id {
+            LATEST => choose(&self.preferred(all), id),
+            _ => choose(all, id),
+        }
     }
 
     /// The archive of a backup, from this byte on.
@@ -202,13 +213,13 @@ impl Backups {
 
     /// When the newest backup was begun, as far as that is known.
     pub fn newest(&self) -> Option<u64> {
-        Some(newest_usual(&self.state().known)?.begun_at_ms)
+        Some(newest_usual(&self.lineage())?.begun_at_ms)
     }
 
     /// Whether a test could restore the newest backup, if there was one.
     pub fn is_newest_verified(&self) -> Option<bool> {
-        let state = self.state();
-        let verified = newest_usual(&state.known)?.verified.as_ref()?;
+        let known = self.lineage();
+        let verified = newest_usual(&known)?.verified.as_ref()?;
         Some(verified.error.is_none())
     }
 }

@@ -9,7 +9,8 @@
 //! | how far is it, and how did it end? | `attempts.rs` |
 //! | how is data copied from a member? | `taking.rs` |
 //! | which backups are there? | `listing.rs` |
-//! | which ones are deleted? | `keeping.rs` |
+//! | which ones are deleted? | `keeping.rs`, `ownership.rs` |
+//! | is one newer than the volumes that are left? | `newest.rs` |
 //! | can a backup be restored? | `verifying.rs` |
 //! | what comes before a restore? | `restoring.rs` |
 //! | how are the keys of a backup or of the cluster read? | `looking.rs` |
@@ -25,8 +26,10 @@ mod importing;
 mod keeping;
 mod listing;
 mod looking;
+mod newest;
 mod no_backup;
 mod no_keys;
+mod ownership;
 mod partial_restore;
 mod restoring;
 mod schedule;
@@ -91,6 +94,8 @@ pub struct Backups {
     credentials: Option<String>,
     schedule: Option<Schedule>,
     keep: Keep,
+    /// Other clusters whose backups the retention applies to.
+    taken_over: Vec<String>,
     /// The same in words.
     kept: String,
     /// Whether each new backup is verified.
@@ -142,8 +147,8 @@ struct State {
     unknown: Option<String>,
     /// The verification that is under way.
     verification: Option<verifying::Running>,
-    /// What is wrong with the backup that was verified last.
-    not_verified: Option<String>,
+    /// The id of the backup that was verified last, if something is wrong with it, and what.
+    not_verified: Option<(String, String)>,
     usages: usage::Usages,
 }
 
@@ -209,6 +214,7 @@ impl Backups {
             credentials: backup.credentials.clone(),
             schedule: Schedule::new(&backup.schedule).ok(),
             keep,
+            taken_over: backup.take_over.clone(),
             kept: match backup.store {
                 Some(_) => backup.kept(),
                 None => format!("the newest {KEPT_ON_OWN_DISK}"),

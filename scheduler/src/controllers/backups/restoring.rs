@@ -22,7 +22,6 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::listing::choose;
 use super::{BEFORE_RESTORE, Backups, LATEST, NoBackup};
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
@@ -92,7 +91,7 @@ impl Backups {
         true
     }
 
-    async fn mark_damaged(&self, manifest: &Manifest, why: String) {
+    pub(super) async fn mark_damaged(&self, manifest: &Manifest, why: String) {
         if let Err(error) = self.note_verified(manifest.clone(), Some(why)).await {
             warn!(%error, "cannot record that the backup is damaged");
         }
@@ -133,7 +132,7 @@ async fn newest_whole(
 ) -> Result<Manifest, NoBackup> {
     let mut all = backups.look().await?;
     loop {
-        let manifest = choose(&all, id)?;
+        let manifest = backups.choose(&all, id)?;
         let refused = |why: String| NoBackup::Damaged {
             id: manifest.id.clone(),
             why,
@@ -195,7 +194,10 @@ fn judge_programs(manifest: &Manifest, programs: &Programs) -> Result<(), String
 }
 
 /// Reads the whole archive, and compares all checksums. Tells what is in it, if that is understood.
-async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, NoBackup> {
+pub(super) async fn check(
+    store: &Store,
+    manifest: &Manifest,
+) -> Result<Option<Contents>, NoBackup> {
     let damaged = |why: String| NoBackup::Damaged {
         id: manifest.id.clone(),
         why,
@@ -358,7 +360,7 @@ async fn save_again(
             last?
         }
     };
-    backups.state().known.retain(|it| it.id != first.id);
+    backups.note_deleted(&first.id, "a newer backup for the same restore replaces it");
     Ok(last)
 }
 

@@ -80,8 +80,8 @@ impl Backups {
     async fn look_again(self: &Arc<Self>) {
         let was_known = self.state().is_read;
         match self.look().await {
-            Ok(manifests) if !was_known => {
-                if let Some(newest) = newest_usual(&manifests) {
+            Ok(_) if !was_known => {
+                if let Some(newest) = newest_usual(&self.lineage()) {
                     self.resume_verification(newest);
                 }
             }

@@ -419,3 +419,67 @@ async fn manifests_are_read_once() {
     assert_eq!(looks_at(&first).await, 3 * 2);
     assert_eq!(looks_at(&backups(state.path(), published)).await, 3 * 2);
 }
+
+async fn put_backup(backups: &Backups, cluster_id: &str, minutes_ago: u64) -> Manifest {
+    let begun_at_ms = clock::now().0 - minutes_ago * 60_000;
+    let store = backups.store().await.unwrap();
+    let mut writing = store.begin(cluster_id, begun_at_ms, 4).unwrap();
+    writing.put(b"data").await.unwrap();
+    let manifest = Manifest {
+        id: store::id(begun_at_ms),
+        cluster_id: cluster_id.to_owned(),
+        begun_at_ms,
+        ..Manifest::default()
+    };
+    writing.finish(manifest).await.unwrap()
+}
+
+#[tokio::test]
+async fn backups_of_another_installation_stay_until_they_are_taken_over() {
+    let state = tempfile::tempdir().unwrap();
+    let mut backups =
+        backups(state.path(), samples::published(&samples::healthy_model()));
+    let old = put_backup(&backups, &backups.cluster_id(), 9).await;
+    let own = put_backup(&backups, &backups.cluster_id(), 8).await;
+    for minutes_ago in [2, 1] {
+        put_backup(&backups, "aa", minutes_ago).await;
+    }
+    Arc::get_mut(&mut backups).unwrap().is_own_disk = false;
+    let keep = Keep {
+        last: 1,
+        ..Keep::default()
+    };
+    backups.delete_old(keep).await;
+    assert_eq!(backups.look().await.unwrap().len(), 3);
+    let events = backups.events.after(None, 10).events;
+    assert_eq!(events[1].text, format!("backup {} was deleted", old.id));
+    assert_eq!(backups.show(LATEST).await.unwrap().id, own.id);
+    assert_eq!(backups.newest(), Some(own.begun_at_ms));
+
+    Arc::get_mut(&mut backups).unwrap().taken_over = vec!["aa".into()];
+    backups.delete_old(keep).await;
+    assert_eq!(backups.look().await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn list_and_status_follow_the_store() {
+    let state = tempfile::tempdir().unwrap();
+    let backups = backups(state.path(), samples::published(&samples::healthy_model()));
+    let older = put_backup(&backups, "c1", 2).await;
+    let newest = put_backup(&backups, "c1", 1).await;
+    backups.note_verified(newest.clone(), None).await.unwrap();
+    std::fs::remove_file(backups.store().await.unwrap().location(&newest)).unwrap();
+    let listed = backups.list().await.unwrap().backups.pop().unwrap();
+    for backup in [listed, backups.show(&newest.id).await.unwrap()] {
+        assert!(backup.verified.unwrap().error.unwrap().contains("missing"));
+    }
+    assert!(backups.warnings()[0].contains("missing"));
+    assert_eq!(backups.show(LATEST).await.unwrap().id, older.id);
+
+    backups
+        .note_verified(newest.clone(), Some("damaged".into()))
+        .await
+        .unwrap();
+    backups.delete(&newest.id).await.unwrap();
+    assert_eq!(backups.warnings(), [""; 0]);
+}

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use etcd_api::What;
 use etcd_backup::{Manifest, order};
 
+use super::newest_usual;
+use super::verifying::cannot_be_restored;
 use super::{Backups, is_bad, is_usual};
 use crate::state::clock;
 use crate::told::events::NewEvent;
@@ -21,7 +23,7 @@ pub(super) enum Trouble {
     Failed(String),
     #[error("The scheduler cannot read the backups: {0}")]
     Unreadable(String),
-    #[error("The last backup {0}")]
+    #[error("{0}")]
     NotVerified(String),
     #[error("A backup was due {0} minutes ago, and there is none since")]
     Late(u64),
@@ -34,11 +36,12 @@ pub(super) enum Trouble {
     NotDeleted { count: usize, why: String },
     #[error(
         "Backup {id} may lack data: {why}. Older backups are kept. If data was lost, type `restore \
-         {better}`. If not, type `backup delete {better}`"
+         {better}`. If not, type `backup delete {better}`{caution}"
     )]
     Worse {
         id: String,
         better: String,
+        caution: &'static str,
         why: String,
     },
     #[error(
@@ -100,10 +103,30 @@ fn ahead(known: &[Manifest], now: u64) -> Option<Trouble> {
     })
 }
 
+/// What is wrong with the newest backup, or else with the one that was verified last, while it exists.
+fn not_verified(known: &[Manifest], last: Option<(String, String)>) -> Option<Trouble> {
+    let newest = newest_usual(known);
+    let of_newest = newest.and_then(|it| {
+        Some((
+            it.id.clone(),
+            cannot_be_restored(it.verified.as_ref()?.error.as_ref()?),
+        ))
+    });
+    let (id, what) =
+        of_newest.or(last.filter(|(id, _)| known.iter().any(|it| it.id == *id)))?;
+    Some(Trouble::NotVerified(
+        match newest.is_some_and(|it| it.id == id) {
+            true => format!("The last backup {what}"),
+            false => format!("Backup {id} {what}"),
+        },
+    ))
+}
+
 impl Backups {
     fn troubles(&self) -> Vec<Trouble> {
         let failed = self.attempt().and_then(|it| it.error);
         let due = self.due(self.newest());
+        let known = self.lineage();
         let state = self.state();
         let now = clock::now().0;
         let due = due.filter(|_| state.is_read);
@@ -113,11 +136,16 @@ impl Backups {
             count: state.not_deleted.len(),
             why: why.clone(),
         });
-        let mut own = state.known.iter().filter(|it| it.earlier_store.is_none());
+        let mut own = known.iter().filter(|it| it.earlier_store.is_none());
         let newest = own.rfind(|it| is_usual(it) && !is_bad(it));
         let worse = newest.and_then(|it| {
             let doubt = it.doubt.clone()?;
-            Some(Trouble::Worse {
+let is_foreign = |it: &Manifest| it.id == doubt.better && !self.owns(&it.cluster_id);
+Some(Trouble::Worse {
+caution: match known.iter().any(is_foreign) {
+true => ", unless it belongs to another installation. In that case, give this one its own backup.store",
+false => "",
+},
                 id: it.id.clone(),
                 better: doubt.better,
                 why: doubt.why,
@@ -148,10 +176,10 @@ impl Backups {
             });
         let told = failed.map(Trouble::Failed).into_iter();
         told.chain(state.unknown.clone().map(Trouble::Unreadable))
-            .chain(state.not_verified.clone().map(Trouble::NotVerified))
+            .chain(not_verified(&known, state.not_verified.clone()))
             .chain(late)
             .chain(worse)
-            .chain(ahead(&state.known, now))
+            .chain(ahead(&known, now))
             .chain(not_deleted)
             .chain(changed)
             .chain(unread)

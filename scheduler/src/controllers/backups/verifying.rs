@@ -71,13 +71,14 @@ impl Backups {
         let (asked, told) = self.enter_verification(manifest)?;
         let (this, manifest) = (Arc::clone(self), manifest.clone());
         tokio::spawn(async move {
-            let task_id = asked.task_id.clone();
+            let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let followed = async {
                 this.follow(manifest, asked, told).await;
                 Ok(())
             };
             if let Err(why) = super::caught(followed).await {
-                this.state().not_verified = Some(format!("was not verified: {why}"));
+                this.state().not_verified =
+                    Some((id, format!("was not verified: {why}")));
             }
             // Only now is the result written down.
             let is_it = |it: &mut Running| it.asked.task_id == task_id;
@@ -88,18 +89,11 @@ impl Backups {
         Ok(())
     }
 
-    /// What a scheduler before this one found out about a backup, or did not.
+    /// Verifies a backup that a scheduler before this one did not get to.
     pub(super) fn resume_verification(self: &Arc<Self>, manifest: &Manifest) {
-        match &manifest.verified {
-            Some(verified) => {
-                let why = verified.error.as_ref();
-                self.state().not_verified = why.map(|why| cannot_be_restored(why));
-            }
-            None if self.verifies => {
-                let begun = self.verify(manifest);
-                begun.unwrap_or_else(|why| info!(%why, "the backup is not verified"));
-            }
-            None => {}
+        if manifest.verified.is_none() && self.verifies {
+            let begun = self.verify(manifest);
+            begun.unwrap_or_else(|why| info!(%why, "the backup is not verified"));
         }
     }
 
@@ -158,7 +152,8 @@ impl Backups {
             Err(_) if has_run && self.is_damaged(&manifest).await => return,
             Err(why) => {
                 warn!(id, why, "the backup was not verified");
-                self.state().not_verified = Some(format!("was not verified: {why}"));
+                self.state().not_verified =
+                    Some((id, format!("was not verified: {why}")));
                 return;
             }
         };
@@ -185,7 +180,9 @@ impl Backups {
                     .because(error.clone())
             }
         };
-        self.state().not_verified = error.as_deref().map(cannot_be_restored);
+        self.state().not_verified = error
+            .as_deref()
+            .map(|why| (manifest.id.clone(), cannot_be_restored(why)));
         let at_ms = clock::now().0;
         self.events.add(vec![event], clock::now());
         manifest.verified = Some(manifest::Verified { at_ms, error });
@@ -269,7 +266,7 @@ impl Backups {
     }
 }
 
-fn cannot_be_restored(why: &str) -> String {
+pub(super) fn cannot_be_restored(why: &str) -> String {
     format!("cannot be restored: {why}")
 }
 

@@ -107,6 +107,17 @@ pub fn judge(
 ) -> Vec<Refusal> {
     let programs = &served.programs;
     let mut reasons = Vec::from_iter(served.contradiction.clone());
+    let has_started = record
+        .seats
+        .values()
+        .filter_map(|it| it.membership.enrolled())
+        .any(|it| it.started);
+    if record.advances_raft_index()
+        && has_started
+        && programs.executor != present.executor
+    {
+        reasons.push("all members must restore their data with the same executor. Restart the scheduler after the restore".to_owned());
+    }
     if !programs.has_same_etcd(present) {
         reasons.extend(dangers(programs, options));
         match programs.version {

@@ -112,11 +112,11 @@ pub fn begin(
         && so_far.is_some()
         && found.programs == held.programs;
     let (id, wanted) = store_target(store, &held.options, &held.given, held.programs)?;
+    store.note_change(&record.target, &id)?;
     if is_as_before {
         record.rename_target(&id);
     }
     if record.target != id {
-        store.note_change(&record.target, &id)?;
         let tls_so_far = so_far.map(|it| it.target.tls);
         let switches_tls = tls_so_far != Some(wanted.target.tls);
         record.overrides.target_changed(switches_tls);

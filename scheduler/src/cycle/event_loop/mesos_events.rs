@@ -60,7 +60,15 @@ impl EventLoop {
                 info!("Mesos has removed the framework");
                 self.apply(Event::FrameworkRemoved);
             }
-            SessionEvent::Failed { error } => return Err(LoopError::Mesos(error)),
+            SessionEvent::Failed { error } => {
+                return Err(match (error, &self.model.record.framework_id) {
+                    (SubscriptionError::FrameworkRemoved, Some(id)) => {
+                        self.store.put_removed_framework(id)?;
+                        LoopError::FrameworkRemoved(id.0.clone())
+                    }
+                    (error, _) => LoopError::Mesos(error),
+                });
+            }
         }
         Ok(())
     }

@@ -228,6 +228,7 @@ async fn pausing_a_pod_and_letting_it_go_on() {
         assert_eq!((command, status), (expected, 200));
     }
     let cost = PauseRefusal::WouldLoseQuorum(WouldLoseQuorum {
+        unheard: Vec::new(),
         left: 1,
         voters: 3,
         paused: vec![PodIndex(0)],

@@ -508,6 +508,10 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
                 if *on { "enabled" } else { "disabled" }
             )
         }
+        What::BackupDeleted { id } => format!("backup {id} was deleted"),
+        What::OptionsChanged { options } => {
+            format!("options changed: {}", options.join(", "))
+        }
         What::BackupComplete { id } => format!("backup {id} is complete"),
         What::BackupFailed { id } => format!("backup {id} failed"),
         What::BackupVerified { id } => format!("backup {id} can be restored"),

@@ -159,7 +159,7 @@ async fn the_real_client_from_start_to_end() {
         .says("etcd plan watch update --for 100", &["COMPLETE"])
         .await;
     operator
-        .says("etcd describe", &["\"heartbeat_interval\": 100", "DEBUG"])
+        .says("etcd describe", &["\"heartbeat_interval\": 100", "INFO"])
         .await;
     versions::back_and_forth(&operator).await;
 
@@ -404,4 +404,21 @@ async fn installed_and_uninstalled_ten_times() {
         operator.says("package uninstall etcd --yes", &[]).await;
         operator.wait_until_gone().await;
     }
+}
+
+#[tokio::test]
+async fn a_service_without_its_secret_can_be_uninstalled() {
+    let operator = Operator::new("etcd-dcos-secret", &json!({"node": {"count": 1}}));
+    operator.says("package uninstall etcd --yes", &[]).await;
+    operator.wait_until_gone().await;
+    let options = json!({"service": {"service_account": "etcd", "service_account_secret": "missing"}});
+    let options = operator.file("secret.json", &options);
+    operator
+        .says(
+            &format!("package install etcd --options={options} --yes --app"),
+            &[],
+        )
+        .await;
+    operator.says("package uninstall etcd --yes", &[]).await;
+    operator.wait_until_gone().await;
 }

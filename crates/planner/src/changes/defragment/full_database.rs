@@ -115,7 +115,7 @@ pub(super) fn finish(draft: &mut Draft<'_>) {
     }
     if let (Some(fullness), false) = (large, raised.is_empty()) {
         let why = cause!(
-            "{fullness}. All of it is live data: delete keys or raise etcd.quota, \
+            "{fullness}. The compaction freed too little: keep fewer revisions, delete keys or raise etcd.quota, \
              then try again"
         );
         end(draft, Some(why.into()));

@@ -44,6 +44,15 @@ pub enum RestoreRefusal {
          them with --fenced"
     )]
     MayServe(String),
+    /// Fencing cannot overrule what was seen.
+    #[error(
+        "{0} served clients a moment ago, and what they have written would be lost. Let the scheduler save \
+         their data first: it must reach these members. If you have just switched their hosts off, try again in 1 min"
+    )]
+    Serves(String),
+    /// The request contradicts itself.
+    #[error("{0} cannot be both fenced and the source of the data")]
+    SourceFenced(PodIndex),
     /// The member has no data to begin with.
     #[error("{0} does not run, so its newest data is not known. Bring it back first")]
     NotRunning(PodIndex),
@@ -71,7 +80,7 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
         return Err(RestoreRefusal::NotFormed);
     }
     if let Some(members) = why_shut_out(model).filter(|_| is_formed) {
-        return Err(RestoreRefusal::MayServe(members));
+        return Err(RestoreRefusal::Serves(members));
     }
     match why_unreachable(model, fenced) {
         Some(why) => Err(RestoreRefusal::Unreachable(why)),
@@ -88,9 +97,15 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
 pub fn judge_unsaved(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
     judge(model, fenced)?;
     match model.record.cluster.is_formed() {
-        true => nobody_is_served(model, fenced).map_err(RestoreRefusal::MayServe),
+        true => {
+            nobody_is_served(model, fenced).map_err(|members| may_serve(model, members))
+        }
         false => Ok(()),
     }
+}
+
+fn may_serve(model: &Model, members: String) -> RestoreRefusal {
+    who_serves(model).map_or(RestoreRefusal::MayServe(members), RestoreRefusal::Serves)
 }
 
 /// The members that may serve clients, and what is known of each.
@@ -191,23 +206,25 @@ pub fn judge_member(
         return Err(RestoreRefusal::HasQuorum);
     }
     if let Some(members) = why_shut_out(model) {
-        return Err(RestoreRefusal::MayServe(members));
+        return Err(RestoreRefusal::Serves(members));
     }
-    let may_serve = |voter: &&PodIndex| {
+    let may_vote = |voter: &&PodIndex| {
         **voter == index || (!fenced.contains(voter) && may_run(model, **voter))
     };
-    let running: Vec<&PodIndex> = voters.iter().filter(may_serve).collect();
+    let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
     if voters.len() > 1 && running.len() >= quorum::majority(voters.len()) {
         if !quorum_loss::are_scattered(&model.record, &running) {
             return Err(RestoreRefusal::MostRun);
         }
         // After a move of all hosts the members do not find each other.
-        nobody_is_served(model, fenced).map_err(RestoreRefusal::MayServe)?;
+        nobody_is_served(model, fenced).map_err(|members| may_serve(model, members))?;
     }
     judge(model, fenced)?;
     let seat = model.record.seats.get(index);
     let votes = seat.is_some_and(|seat| seat.votes() && seat.runs());
-    let votes = votes && !fenced.contains(&index);
+    if fenced.contains(&index) {
+        return Err(RestoreRefusal::SourceFenced(index));
+    }
     match is_known_to_run(model, index) && votes && model.target.wants(index) {
         true => Ok(()),
         false => Err(RestoreRefusal::NotRunning(index)),

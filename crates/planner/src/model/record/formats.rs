@@ -15,6 +15,11 @@ use super::{
 use crate::model::time::Timestamp;
 
 impl Record {
+    /// Whether initial members may still restore data with a first raft index, which releases before 1.1.0 ignore.
+    pub fn advances_raft_index(&self) -> bool {
+        matches!(&self.cluster, super::Cluster::Forming(it) if it.first_raft_index.is_some())
+    }
+
     /// The oldest format whose readers understand this record.
     pub fn oldest_format(&self) -> u32 {
         let is_new = |seat: &Seat| {
@@ -30,7 +35,8 @@ impl Record {
                 || matches!(end, Some(EndKind::TooLittleMemory { .. }))
         };
         match self.seats.values().any(is_new) {
-            true => RECORD_FORMAT,
+            _ if self.advances_raft_index() => RECORD_FORMAT,
+            true => 2,
             false => 1,
         }
     }

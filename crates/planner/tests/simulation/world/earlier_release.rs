@@ -2,7 +2,7 @@
 //!
 //! The samples come from the simulated worlds of those releases. Never edit them.
 
-use etcd_planner::record::{RECORD_FORMAT, RestoreStage};
+use etcd_planner::record::RestoreStage;
 use serde::Deserialize;
 
 use super::*;
@@ -131,7 +131,7 @@ fn each_goes_on_to_its_end() {
 fn a_duty_needs_format_2() {
     for Sample { amid, record, .. } in samples() {
         if ["replacement", "drain", "repair"].contains(&amid.as_str()) {
-            assert_eq!(record.oldest_format(), RECORD_FORMAT, "{amid}");
+            assert_eq!(record.oldest_format(), 2, "{amid}");
         }
     }
 }

@@ -1,11 +1,16 @@
 //! The scheduler is shut out while clients are served, and an operator who types what the status says.
 
-use etcd_planner::observed::NoAnswer;
+use etcd_launch::LogPosition;
+use etcd_planner::commands::judging::Command;
+use etcd_planner::observed::{NewestBackup, NoAnswer};
 
 use super::*;
 
 /// In a tick, as long as the scheduler may be shut out.
 pub(super) const SHUT_OUT_ONCE_IN: u64 = 60;
+const BACKUP_EVERY: u64 = 3;
+/// The operator who types only what the status advises.
+const OBEDIENT: &str = "bob";
 
 /// What keeps the scheduler from members that serve.
 #[derive(Default)]
@@ -16,6 +21,8 @@ pub(super) struct ShutOut {
     deaf_until: u64,
     /// Somebody has switched on etcd's users.
     users_are_on: bool,
+    /// How many writes the newest backup of each cluster has.
+    backups: BTreeMap<ClusterId, u64>,
     /// Whether the operator believes the worst at times.
     pub(super) panics: bool,
     /// Whether etcd serves, as each executor last saw.
@@ -107,22 +114,27 @@ impl World {
         };
         // The operator may give up what no client is served from.
         let cluster = self.etcd.clusters.get(&replaced);
-        if restore.is_some_and(|it| it.without_saving) {
+        if restore.is_some_and(|it| it.without_saving && it.by != OBEDIENT) {
             let serves = cluster.is_some_and(|it| it.leader.is_some());
             return match serves {
                 true => Err("a cluster that serves is given up without a copy".into()),
                 false => Ok(()),
             };
         }
+        let backup = self.shut_out.backups.get(&replaced).copied();
         let kept = match from {
-            RestoreSource::Backup { .. } => 0,
+            RestoreSource::Backup { .. } => backup.unwrap_or_default(),
             RestoreSource::Member { identity, .. } => {
                 let mut own = self.logs_left(replaced);
                 let own = own.find(|it| it.identity.member_id == identity.member_id);
                 own.map_or(0, |wal| wal.log)
             }
         };
-        let newest = self.logs_left(replaced).map(|wal| wal.log).max();
+        let newest = self
+            .logs_left(replaced)
+            .map(|wal| wal.log)
+            .max()
+            .max(backup);
         match newest.filter(|newest| *newest > kept) {
             Some(newest) => {
                 Err(format!("{kept} of {newest} acknowledged writes are left"))
@@ -135,10 +147,6 @@ impl World {
     pub(super) fn obey(&mut self) {
         let reason = self.decide().service_waiting;
         let text = reason.map(|it| it.to_string()).unwrap_or_default();
-        let (fenced, by) = (Vec::new(), "alice".to_owned());
-        let named = text
-            .split_once("`reseed etcd-")
-            .and_then(|(_, it)| it.split('`').next());
         if text.contains("auth disable`") {
             self.note(|| "the operator switches etcd's users off".into());
             self.shut_out.users_are_on = false;
@@ -146,19 +154,45 @@ impl World {
             self.note(|| "the operator opens the firewall".into());
             self.shut_out.walls.clear();
             self.shut_out.deaf_until = 0;
-        } else if let Some(number) = named.and_then(|it| it.parse().ok()) {
-            let pod = PodIndex(number);
-            self.inbox.push(Event::ReseedAsked { pod, fenced, by });
-        } else if text.contains("`restore latest`") {
-            let (backup, deletes_old, without_saving) = ("latest".into(), false, false);
-            self.inbox.push(Event::RestoreAsked {
-                backup,
-                deletes_old,
-                without_saving,
-                fenced,
-                by,
+        } else {
+            let advised = advice::commands(&text, None)
+                .unwrap_or_default()
+                .into_iter();
+            let recovery = advised.filter(|it| {
+                matches!(it, Command::Reseed { .. } | Command::Restore { .. })
             });
+            let accepted =
+                recovery.filter_map(|it| it.judge(&self.model, OBEDIENT.into()).ok());
+            self.inbox.extend(accepted.map(|(event, _)| event));
         }
+    }
+
+    /// Takes the scheduled backups, and tells the planner of the newest one.
+    pub(super) fn take_backups(&mut self) {
+        let Some(id) = self
+            .stored
+            .cluster
+            .incarnation()
+            .map(|it| it.cluster_id)
+            .filter(|_| self.obeys)
+        else {
+            return;
+        };
+        if self.tick.is_multiple_of(BACKUP_EVERY)
+            && self.reaches_the_cluster()
+            && let Some(cluster) = self.etcd.clusters.get(&id)
+        {
+            self.shut_out.backups.insert(id, cluster.committed);
+        }
+        let newest =
+            self.shut_out
+                .backups
+                .get(&id)
+                .map_or(NewestBackup::None, |&index| NewestBackup::Read {
+                    id: "1".into(),
+                    position: LogPosition { term: 1, index },
+                });
+        self.model.observed.newest_backup = newest;
     }
 
     /// An operator who believes the worst: everything is restored as soon as it is allowed.

@@ -1,5 +1,6 @@
 //! Options that an operator asks for while the scheduler runs.
 
+use etcd_config::Value;
 use etcd_config::load::{LoadErrors, Origin};
 use etcd_config::{Asked, Change, GivenOptions, Options, Refusal, Warning, judge_change};
 use etcd_planner::alarms::megabytes;
@@ -72,6 +73,9 @@ pub fn propose(
     if let Some(refusal) = etcd_choice::judge_options(&programs, &new) {
         return Err(NotProposed::Refused(vec![refusal]));
     }
+    if let Some(refusal) = without_effect(&changes, &sent) {
+        return Err(NotProposed::Refused(vec![refusal]));
+    }
     let (_, mut warnings) = new.check();
     // These options add up, and whoever sets one may expect just that number.
     if let Some(change) = changes
@@ -88,6 +92,30 @@ pub fn propose(
         changes,
         warnings,
     })
+}
+
+/// `etcd.version` and `etcd.sha256` only describe the archive at `etcd.uri`. Without that option, the DC/OS
+/// package ignores them.
+fn without_effect(changes: &[Change], sent: &GivenOptions) -> Option<Refusal> {
+    let has_archive = sent.applied_to(&Options::default()).etcd.uri.is_some();
+    let is_other_archive = changes.iter().any(|it| it.option == "etcd.sha256");
+    let change = changes
+        .iter()
+        .filter(|it| it.to != Value::Unset)
+        .find(|it| match it.option {
+            "etcd.version" => {
+                !has_archive || !is_other_archive && it.from != Value::Unset
+            }
+            "etcd.sha256" => !has_archive,
+            _ => false,
+        })?;
+    Some(Refusal {
+option: change.option,
+from: Some(change.from.clone()),
+to: change.to.clone(),
+reason: "it only describes the archive at etcd.uri, so the members would keep their etcd. Set etcd.uri, \
+                 etcd.sha256 and etcd.version together, or leave all three empty".to_owned(),
+})
 }
 
 /// Refuses a quota that is smaller than a database: after its restart, the member would

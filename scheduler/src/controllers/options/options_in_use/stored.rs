@@ -89,7 +89,12 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 }
 
 /// Options that the release before does not know. If it finds one of them, it drops all stored options.
-const NEW: [(&str, &str); 2] = [("etcd", "max_request_bytes"), ("etcd", "max_txn_ops")];
+const NEW: [(&str, &str); 4] = [
+    ("service", "replace_framework"),
+    ("backup", "take_over"),
+    ("etcd", "max_request_bytes"),
+    ("etcd", "max_txn_ops"),
+];
 
 fn as_json(options: &Options) -> Value {
     // Plain data with string keys.

@@ -546,3 +546,42 @@ fn a_change_says_how_many_backups_stay() {
     assert_eq!(said(only).unwrap(), "the store keeps the newest 5");
     assert_eq!(said(json!({"verify": false})), None);
 }
+
+#[test]
+fn cancel_takes_back_the_last_change_also_if_a_start_made_it() {
+    let service = Service::new();
+    let tuned = json!({"etcd": {"heartbeat_interval": 120}});
+    let scheduled =
+        etcd_config::merged(tuned.clone(), &json!({"backup": {"schedule": "0 4 * * *"}}));
+    service.start(&json!({}));
+    service.start(&tuned);
+    let id = service.start(&scheduled).model.target_id;
+    let before = service.store.options_before(&id).unwrap().unwrap();
+    assert_eq!(before["etcd"], tuned["etcd"]);
+    assert_eq!(
+        before["backup"]["schedule"],
+        json!(Options::default().backup.schedule)
+    );
+    let id = service.start(&tuned).model.target_id;
+    assert_eq!(service.store.options_before(&id).unwrap(), None);
+}
+
+#[test]
+fn a_version_without_its_archive_is_refused() {
+    let service = Service::new();
+    let id = service.start(&json!({})).model.target_id;
+    let present = service.store.target(&id).unwrap().unwrap();
+    let mut on_dcos = started(&json!({}));
+    on_dcos.marathon.app = Some("/etcd".into());
+    let refusal = propose(
+        &on_dcos,
+        &present,
+        br#"{"etcd": {"version": "3.5.31"}}"#,
+        false,
+    )
+    .unwrap_err();
+    assert!(
+        refusal.to_string().contains("would keep their etcd"),
+        "{refusal}"
+    );
+}

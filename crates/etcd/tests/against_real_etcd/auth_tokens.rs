@@ -1,0 +1,85 @@
+//! Auth tokens from before a restore.
+
+use std::fs;
+use std::process::Command;
+
+use etcd_client::{Client, ConnectOptions};
+use etcd_keys::pages::Pages;
+use tokio::time::{sleep, timeout};
+
+use crate::copies::copied;
+use crate::servers::{START_LIMIT, TestCluster, etcd_program};
+
+#[tokio::test]
+async fn an_old_token_is_rejected_at_once_after_a_restore() {
+    let mut cluster = TestCluster::start("tokens", 1).await;
+    let url = cluster.members[0].client_url.clone();
+    let mut client = Client::connect([&url], None).await.unwrap();
+    for _ in 0..100 {
+        client.put("key", "value", None).await.unwrap();
+    }
+    let data = copied(&cluster).await;
+    let contents = Pages::read(&data[..]).unwrap().finish().unwrap();
+    assert!(
+        contents.applied_index > 100 && contents.applied_term > 1,
+        "{contents:?}"
+    );
+    let snapshot = cluster.directory.path().join("snapshot");
+    fs::write(&snapshot, data).unwrap();
+    let log_in = async |cluster: &TestCluster| {
+        let member = cluster.members[0].client().await;
+        member
+            .enable_authentication(Some("password"))
+            .await
+            .unwrap();
+        let options = ConnectOptions::new().with_user("root", "password");
+        Client::connect([&url], Some(options)).await.unwrap()
+    };
+    let mut old = log_in(&cluster).await;
+
+    let initial_cluster = cluster.initial_cluster();
+    let member = &mut cluster.members[0];
+    member.kill().await;
+    fs::remove_dir_all(&member.data_dir).unwrap();
+    let restored = Command::new(etcd_program().with_file_name("etcdutl"))
+        .args([
+            "snapshot",
+            "restore",
+            "--skip-hash-check",
+            "--name",
+            &member.name,
+        ])
+        .args([
+            "--initial-cluster",
+            &initial_cluster,
+            "--initial-advertise-peer-urls",
+            &member.peer_url,
+        ])
+        .arg("--data-dir")
+        .args([&member.data_dir, &snapshot])
+        .output()
+        .unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    etcd_admin::advance_raft_index(&member.data_dir, 1 << 47).unwrap();
+    // The second start replays a WAL that has entries after the gap.
+    cluster.start_all().await;
+    cluster.members[0].kill().await;
+    cluster.start_all().await;
+
+    let mut new = log_in(&cluster).await;
+    assert_eq!(new.get("key", None).await.unwrap().kvs()[0].version(), 100);
+    let rejected = async {
+        while !old
+            .get("key", None)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("invalid auth token")
+        {
+            sleep(START_LIMIT / 600).await;
+        }
+    };
+    timeout(START_LIMIT, rejected)
+        .await
+        .expect("the old token hangs");
+}

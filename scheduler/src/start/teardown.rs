@@ -1,0 +1,52 @@
+//! Recovers from the removal of the framework. Mesos has killed the tasks, but keeps reservations and volumes.
+
+use etcd_planner::Event;
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::observed::TaskEnd;
+use etcd_planner::offer::FrameworkId;
+
+use crate::adapters::store::{Store, StoreError};
+use crate::controllers::options::options_in_use::Beginning;
+use crate::state::clock;
+
+/// Gives the service a new framework ID if Mesos has refused the old one and an operator has named it.
+pub(super) fn replace_framework(
+    store: &Store,
+    beginning: &mut Beginning,
+) -> Result<(), StoreError> {
+    let model = &mut beginning.model;
+    let named = beginning
+        .options
+        .service
+        .replace_framework
+        .clone()
+        .map(FrameworkId);
+    if named.is_none()
+        || named != model.record.framework_id
+        || named != store.removed_framework()?
+    {
+        return Ok(());
+    }
+    let launches = model
+        .record
+        .seats
+        .values()
+        .filter_map(|seat| seat.running());
+    let ends: Vec<_> = launches
+        .map(|launch| TaskStatus {
+            task_id: launch.task_id.clone(),
+            agent_id: Some(launch.agent_id.clone()),
+            verdict: TaskVerdict::Over(TaskEnd::Gone),
+            words: "Mesos removed the framework".to_owned(),
+            report: None,
+        })
+        .collect();
+    for status in ends {
+        model.apply(Event::TaskStatus(status), clock::now());
+    }
+    let record = &mut model.record;
+    record.reserved_as = record.reserved_as.take().or(named);
+    record.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
+    beginning.version = store.save(record, beginning.version)?;
+    Ok(())
+}
