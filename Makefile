@@ -12,7 +12,7 @@ SEEDS   ?= 10000
 RUNS    ?= 20
 
 .PHONY: help protoc build setup up down status build-tests setup-tests test test-system test-long steady \
-	simulation chaos lint deny release packages bench pictures
+	simulation chaos fuzz lint deny release packages bench pictures
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
@@ -23,7 +23,7 @@ help:
 	@echo 'make down [CLEAN=1]                         stops everything; with CLEAN=1 deletes everything that make up created'
 	@echo 'make test [T=NAME]                          the quick tests, or those with this in their names'
 	@echo 'make test-system | test-long [T=NAME]       the other tiers: see docs/development/testing.md'
-	@echo 'make setup | build | steady | simulation | chaos | lint | deny | release | packages | bench | pictures'
+	@echo 'make setup | build | steady | simulation | chaos | fuzz | lint | deny | release | packages | bench | pictures'
 
 protoc:
 	@[ -e $(LOCAL) ] || echo 'First build: 6 to 11 minutes on 2 cores; later builds take seconds.'
@@ -88,6 +88,9 @@ simulation:
 chaos: setup-tests
 	ETCD_CHAOS_SECONDS=$(SECONDS) ETCD_CHAOS_REPORT="$(CURDIR)/target/chaos.txt" \
 	TEST_FLAGS=--nocapture tests/run long chaos::
+
+fuzz: build-tests
+	tests/fuzz/run $(SECONDS) $(T)
 
 # The pictures in the documents, from a real cluster in a real browser.
 pictures: setup-tests

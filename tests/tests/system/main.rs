@@ -5,6 +5,7 @@
 
 mod a_while;
 mod adoption;
+mod aged;
 mod backup_trouble;
 mod backups;
 mod bad_input;

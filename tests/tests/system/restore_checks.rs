@@ -183,3 +183,34 @@ async fn data_with_users_is_refused_before_a_member_stops() {
     let watched = operator.run("plan watch restore").await.unwrap();
     assert_eq!(watched.code, 75, "{watched:?}");
 }
+
+#[tokio::test]
+async fn a_backup_is_advised_if_the_last_member_is_older() {
+    let mut service = Service::deployed().await.unwrap();
+    service.give_lead_to("etcd-1").await.unwrap();
+    let before = service.status().await.unwrap();
+    let stale = service.agent_of(&before, "etcd-0").unwrap();
+    service.cluster.agents()[stale].host_reboot().unwrap();
+    let url = before.pods[1].client_url.clone().unwrap();
+    etcd::client_at(vec![url])
+        .await
+        .unwrap()
+        .put("late", "kept", None)
+        .await
+        .unwrap();
+    service
+        .command_line()
+        .unwrap()
+        .succeed("backup create")
+        .await
+        .unwrap();
+    crate::aged::lose_two_hosts(&mut service, &before).await;
+    service.cluster.agents()[stale].start_again().unwrap();
+
+    crate::aged::obey(&mut service, "restore", "--yes --wait").await;
+    let after = service.wait_until_healthy().await.unwrap();
+    assert_eq!(
+        etcd::get(&after, "late").await.unwrap().as_deref(),
+        Some("kept")
+    );
+}

@@ -1,0 +1,82 @@
+//! Coverage-guided fuzzing of our own parsers. `ETCD_FUZZ_TARGET` chooses one; `make fuzz` runs all.
+//! A panic, a hang or an allocation beyond libFuzzer's limit is a finding.
+
+#![no_main]
+#![expect(clippy::unwrap_used, reason = "a target fails by panicking")]
+
+use std::io::{self, Read};
+use std::sync::LazyLock;
+
+use etcd_backup::unpacking::Unpacked;
+use etcd_config::PlacementConstraints;
+use etcd_keys::{Database, Scratch, Wanted, looks, usage};
+use mesos_v1::recordio::RecordDecoder;
+
+static TARGET: LazyLock<fn(&[u8])> =
+    LazyLock::new(
+        || match std::env::var("ETCD_FUZZ_TARGET").unwrap().as_str() {
+            "bbolt" => bbolt,
+            "wal" => wal,
+            "recordio" => recordio,
+            "archive" => archive,
+            "constraints" => constraints,
+            other => panic!("there is no target {other}"),
+        },
+    );
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| TARGET(data));
+
+fn bbolt(mut data: &[u8]) {
+    let wanted = Wanted {
+        values: true,
+        is_checked: true,
+        ..Wanted::default()
+    };
+    let scratch = Scratch {
+        directory: std::env::temp_dir(),
+        stays_free: 0,
+    };
+    if let Ok(database) = Database::read(&mut data, &wanted, &scratch) {
+        looks::keys(&database, u64::MAX, &mut |_| Ok(())).unwrap();
+        usage::of(&database, b"", usage::DEPTH).unwrap();
+    }
+}
+
+fn wal(data: &[u8]) {
+    let directory = std::env::temp_dir().join("fuzzed-member");
+    let wal = directory.join("member/wal");
+    std::fs::create_dir_all(&wal).unwrap();
+    std::fs::write(wal.join("0000000000000000-0000000000000000.wal"), data).unwrap();
+    let _ = etcd_admin::data_dir::inspect(&directory);
+    let _ = etcd_admin::log_end(&directory);
+    let _ = etcd_admin::wal::bytes_per_entry(&directory);
+    let _ = etcd_admin::wal::bytes_read_at_start(&directory, 0);
+}
+
+/// The records must not depend on how the stream is cut into chunks.
+fn recordio(data: &[u8]) {
+    let records = |chunk_size| {
+        let (mut decoder, mut records) = (RecordDecoder::new(1000), Vec::new());
+        for chunk in data.chunks(chunk_size) {
+            decoder.feed(chunk);
+            while let Some(record) = decoder.next_record().transpose() {
+                let Ok(record) = record else { return records };
+                records.push(record);
+            }
+        }
+        records
+    };
+    assert_eq!(records(3), records(usize::MAX));
+}
+
+fn archive(data: &[u8]) {
+    let _ = io::copy(&mut Unpacked::new(data).take(1 << 22), &mut io::sink());
+}
+
+/// What is printed must parse again, since the scheduler stores it.
+fn constraints(data: &[u8]) {
+    match String::from_utf8_lossy(data).parse::<PlacementConstraints>() {
+        Ok(parsed) => assert_eq!(parsed.to_string().parse().ok(), Some(parsed)),
+        Err(error) => assert!(!error.to_string().is_empty()),
+    }
+}

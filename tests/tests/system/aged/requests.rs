@@ -1,0 +1,143 @@
+//! Runs the request table against a service. A new row is either run as it is, or fails until it is named here.
+
+use etcd_api::asks::{self, ASKS, Ask, Given, Sent};
+use etcd_api::routes::Method;
+use etcd_tests::{Service, etcd};
+
+use super::{at_rest, run};
+
+/// Reversible changes. The service comes to rest after each group.
+const CHANGES: [&[&str]; 7] = [
+    &[
+        "backup create",
+        "backup verify latest",
+        "backup download latest FILE --force",
+        "backup import FILE",
+        "backup delete latest",
+        "backup create",
+    ],
+    &[
+        "restore latest --prefix /step/ --yes",
+        "partial-restore stop",
+    ],
+    &[
+        "update start --set service.update_timeout=700 --wait",
+        "update cancel --wait",
+    ],
+    &["debug pod pause etcd-2", "debug pod resume etcd-2"],
+    &["pod restart etcd-1 --wait"],
+    &["defragment etcd-0", "plan watch maintenance"],
+    &[
+        "defragment --free-space",
+        "plan pause maintenance",
+        "plan resume maintenance",
+        "plan watch maintenance",
+    ],
+];
+
+/// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
+const NOT_REPEATED: [&str; 13] = [
+    "agent",
+    "plan force",
+    "plan start",
+    "plan stop",
+    "pod replace",
+    "pod reset",
+    "reseed",
+    "restore",
+    "tls issue",
+    "uninstall",
+    "update force",
+    "update pause",
+    "update resume",
+];
+
+#[test]
+fn every_change_of_the_request_table_is_classified() {
+    for ask in ASKS
+        .iter()
+        .filter(|it| it.method != Method::Get && !it.words.is_empty())
+    {
+        let is_run = CHANGES
+            .concat()
+            .iter()
+            .any(|line| line.starts_with(ask.command().0));
+        assert!(
+            is_run || NOT_REPEATED.iter().any(|it| ask.words.starts_with(it)),
+            "{}",
+            ask.words
+        );
+    }
+}
+
+pub(super) async fn change_and_undo(service: &mut Service) {
+    let file = service.root().join("backup.tar.gz").display().to_string();
+    for group in CHANGES {
+        let status = at_rest(service).await;
+        if group[0].starts_with("restore") {
+            etcd::client(&status)
+                .await
+                .unwrap()
+                .delete("/step/0", None)
+                .await
+                .unwrap();
+        }
+        for line in group {
+            run(service, &line.replace("FILE", &file)).await;
+        }
+    }
+    at_rest(service).await;
+}
+
+/// A value for a required argument.
+fn example(ask: &Ask, argument: &str) -> &'static str {
+    match argument {
+        "id" if ask.path.starts_with("/v1/backups") => "latest",
+        "id" => "target",
+        "key" => "/step/0",
+        "name" if ask.path.starts_with("/page") => "etcd-0",
+        "name" => "api",
+        "pod" | "on" => "etcd-0",
+        "plan" => "deploy",
+        "do" => "restart",
+        "file" => "style.css",
+        other => panic!("no example for {other} of {}", ask.path),
+    }
+}
+
+pub(super) async fn read_all(service: &Service, has_tls: bool) {
+    // An endless stream, and paths that need something that this service does not have.
+    let left_out = [
+        "/page/news",
+        "/artifacts/",
+        "/v1/state/properties/",
+        "/v1/agents/",
+    ];
+    let reads = asks::routes().filter(|it| {
+        it.method == Method::Get && !left_out.iter().any(|path| it.path.starts_with(path))
+    });
+    for ask in reads.filter(|it| has_tls || !it.path.starts_with("/v1/tls/")) {
+        let (mut given, mut query) = (Given::to(ask), String::new());
+        for argument in ask
+            .arguments
+            .iter()
+            .filter(|it| it.sent == Sent::Url && it.default.is_none())
+        {
+            if ask.has_in_path(argument) {
+                given = given.with(argument.name, example(ask, argument.name));
+            } else if argument.is_required
+                || ["/page/pod", "/page/ask"].contains(&ask.path)
+            {
+                query +=
+                    &format!("{}={}&", argument.sent_name(), example(ask, argument.name));
+            }
+        }
+        let path = format!("{}?{query}", given.fill(ask.path));
+        let response = service.begin_get(&path).await.unwrap();
+        let (code, body) = (response.status(), response.text().await.unwrap());
+        assert!(
+            code.is_success() && !body.contains(r#"{"failed":"#),
+            "{path}: {code} {body}"
+        );
+    }
+}
