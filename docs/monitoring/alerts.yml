@@ -49,6 +49,23 @@ groups:
           summary: "{{ $labels.service }} has no backup of the last two days."
           description: Run `dcos-etcd status` for the reason. Without backup.schedule, no backups are taken.
 
+      - alert: EtcdAlarm
+        expr: etcd_scheduler_alarm > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.service }} refuses writes: etcd has raised the alarm {{ $labels.kind }}."
+          description: Run `dcos-etcd status` for the cause and the next step.
+
+      - alert: EtcdDataDiffers
+        expr: etcd_scheduler_waiting{reason="data_differs"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The members of {{ $labels.service }} have different data."
+          description: Run `dcos-etcd status` to see which member differs.
+
       # Without metrics, the alerts above are silent.
       - alert: EtcdNotScraped
         expr: up{job=~"etcd|etcd-scheduler"} == 0 or absent(up{job="etcd"})

@@ -5,9 +5,12 @@
 //! limit of memory: garbage that is still there when etcd reaches it ends etcd.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
-/// Where agents have the control groups of Linux (version 1, the only one that Mesos 1.x knows).
+use mesos_v1::v1;
+
+/// Where agents mount cgroups, v1 or v2.
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 
 /// From here on, Go collects garbage before it asks for more memory. The rest is for the executor,
@@ -26,25 +29,73 @@ pub struct ContainerLimits {
     pub processors: Option<u64>,
 }
 
+/// The resources of the task and its executor, which is what Mesos sets as limits.
+static OF_TASK: OnceLock<ContainerLimits> = OnceLock::new();
+
+/// Remembers the task's resources, for limits that cannot be read.
+pub(crate) fn set_task(task: &v1::TaskInfo) {
+    let sum = |name: &str| {
+        let of_executor = task.executor.iter().flat_map(|it| &it.resources);
+        let named = task
+            .resources
+            .iter()
+            .chain(of_executor)
+            .filter(|it| it.name == name);
+        let sum: f64 = named.filter_map(|it| Some(it.scalar.as_ref()?.value)).sum();
+        (sum > 0.0).then_some(sum.ceil() as u64)
+    };
+    OF_TASK.get_or_init(|| ContainerLimits {
+        memory: sum("mem").map(|megabytes| megabytes << 20),
+        processors: sum("cpus"),
+    });
+}
+
 impl ContainerLimits {
     /// Those of the container in which this process is.
     pub fn read() -> Self {
-        ContainerLimits::of(&own_groups(), Path::new(CONTROL_GROUPS))
+        let of_task = OF_TASK.get().copied().unwrap_or_default();
+        ContainerLimits::of(&own_groups(), Path::new(CONTROL_GROUPS), of_task)
+    }
+
+    /// The same with the task's resources also where the agent enforces no limit.
+    pub(crate) fn or_of_task(self) -> Self {
+        let of_task = OF_TASK.get().copied().unwrap_or_default();
+        ContainerLimits {
+            memory: self.memory.or(of_task.memory),
+            processors: self.processors.or(of_task.processors),
+        }
     }
 
     /// `groups` is the content of `/proc/self/cgroup`.
-    fn of(groups: &str, mounted: &Path) -> Self {
-        let number = |controller: &str, file: &str| -> Option<u64> {
-            // Without a limit of time there is -1.
-            read(groups, mounted, controller, file)?.trim().parse().ok()
+    fn of(groups: &str, mounted: &Path, of_task: Self) -> Self {
+        let read = |controller, v1: &[&str], v2| match Cgroup::find(
+            groups, mounted, controller,
+        )? {
+            Cgroup::V1(own) => v1
+                .iter()
+                .map(|file| fs::read_to_string(own.join(file)).ok())
+                .collect(),
+            Cgroup::V2(own) => fs::read_to_string(own.join(v2)).ok(),
+            // The limit is on a parent that cannot be seen.
+            Cgroup::V2Leaf(own) => fs::read_to_string(own.join(v2))
+                .ok()
+                .filter(|it| !it.starts_with("max")),
         };
-        let memory = number("memory", "memory.limit_in_bytes");
-        let time = number("cpu", "cpu.cfs_quota_us");
-        let period = number("cpu", "cpu.cfs_period_us").filter(|period| *period > 0);
+        let memory = read("memory", &["memory.limit_in_bytes"], "memory.max");
+        let cpu = read("cpu", &["cpu.cfs_quota_us", "cpu.cfs_period_us"], "cpu.max");
+        // Without a limit, the files have `max`, -1, or a number that no machine has.
+        let number = |word: &str| {
+            word.trim()
+                .parse::<u64>()
+                .ok()
+                .filter(|it| (1..1 << 60).contains(it))
+        };
         ContainerLimits {
-            // Without a limit there is a number that no machine has.
-            memory: memory.filter(|bytes| *bytes < 1 << 60),
-            processors: time.zip(period).map(|(time, period)| time.div_ceil(period)),
+            memory: memory.map_or(of_task.memory, |bytes: String| number(&bytes)),
+            processors: cpu.map_or(of_task.processors, |text| {
+                let (time, period) = text.split_once(char::is_whitespace)?;
+                Some(number(time)?.div_ceil(number(period)?))
+            }),
         }
     }
 
@@ -64,61 +115,150 @@ pub fn memory_in_use() -> Option<u64> {
 }
 
 fn memory_used_by(groups: &str, mounted: &Path) -> Option<u64> {
-    let numbers = read(groups, mounted, "memory", "memory.stat")?;
-    let mut lines = numbers.lines();
-    lines.find_map(|line| line.strip_prefix("total_rss ")?.parse().ok())
+    let (own, field) = match Cgroup::find(groups, mounted, "memory")? {
+        Cgroup::V1(own) => (own, "total_rss "),
+        Cgroup::V2(own) | Cgroup::V2Leaf(own) => (own, "anon "),
+    };
+    let numbers = fs::read_to_string(own.join("memory.stat")).ok()?;
+    numbers
+        .lines()
+        .find_map(|line| line.strip_prefix(field)?.parse().ok())
 }
 
 fn own_groups() -> String {
     fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
-fn read(groups: &str, mounted: &Path, controller: &str, file: &str) -> Option<String> {
-    let path = groups.lines().find_map(|line| {
-        let (_, line) = line.split_once(':')?;
-        let (names, path) = line.split_once(':')?;
-        let is_it = names.split(',').any(|name| name == controller);
-        is_it.then(|| path.trim_start_matches('/'))
-    })?;
-    fs::read_to_string(mounted.join(controller).join(path).join(file)).ok()
+/// The directory of the container's cgroup.
+enum Cgroup {
+    V1(PathBuf),
+    /// Mesos sets limits here, and runs the processes in the child `leaf`.
+    V2(PathBuf),
+    /// A container with an image sees only that child.
+    V2Leaf(PathBuf),
+}
+
+impl Cgroup {
+    fn find(groups: &str, mounted: &Path, controller: &str) -> Option<Self> {
+        let path_of = |wanted: &str| {
+            groups.lines().find_map(|line| {
+                let (names, path) = line.split_once(':')?.1.split_once(':')?;
+                names
+                    .split(',')
+                    .any(|name| name == wanted)
+                    .then(|| path.trim_start_matches('/'))
+            })
+        };
+        // A container with an image has its own cgroup at the mount point.
+        let below = |root: &Path, path: &str| {
+            Some(root.join(path))
+                .filter(|it| !path.is_empty() && !path.starts_with("..") && it.is_dir())
+        };
+        if let Some(path) = path_of(controller) {
+            let root = mounted.join(controller);
+            return Some(Cgroup::V1(below(&root, path).unwrap_or(root)));
+        }
+        match below(mounted, path_of("")?.trim_end_matches("/leaf")) {
+            Some(own) => Some(Cgroup::V2(own)),
+            // The root cgroup, whose usage is that of the machine, has no such file.
+            None => mounted
+                .join("memory.max")
+                .exists()
+                .then(|| Cgroup::V2Leaf(mounted.to_owned())),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn of_a_container() {
+    const OF_TASK: ContainerLimits = ContainerLimits {
+        memory: Some(500),
+        processors: Some(5),
+    };
+    const V1: &str = "4:memory:/mesos/a\n2:cpu,cpuacct:/mesos/a\n0::/\n";
+
+    /// `expected` has the memory limit, the CPU limit and the memory in use. 0 stands for none.
+    #[track_caller]
+    fn check(groups: &str, files: &[(String, &str)], expected: [u64; 3]) {
         let mounted = tempfile::tempdir().unwrap();
-        let write = |name: &str, content: &str| {
+        for (name, content) in files {
             let path = mounted.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, content).unwrap();
-        };
-        write("memory/mesos/a/memory.limit_in_bytes", "1107296256\n");
-        write("cpu/mesos/a/cpu.cfs_quota_us", "110000\n");
-        write("cpu/mesos/a/cpu.cfs_period_us", "100000\n");
-        write("memory/memory.limit_in_bytes", "9223372036854771712\n");
-        write("cpu/cpu.cfs_quota_us", "-1\n");
-        write("cpu/cpu.cfs_period_us", "100000\n");
-        let variables = |groups: &str| {
-            let limits = ContainerLimits::of(groups, mounted.path());
-            let variables = limits.variables_for_go();
-            let words = variables.map(|(name, value)| format!("{name}={value}"));
-            words.collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(
-            variables("4:memory:/mesos/a\n2:cpu,cpuacct:/mesos/a\n0::/\n"),
-            "GOMEMLIMIT=941201770 GOMAXPROCS=2"
-        );
-        assert_eq!(variables("4:memory:/\n2:cpu,cpuacct:/\n"), "");
-        // With version 2, or where they cannot be seen.
-        assert_eq!(variables("0::/user.slice\n"), "");
-        assert_eq!(variables("4:memory:/elsewhere\n"), "");
+            fs::write(path, format!("{content}\n")).unwrap();
+        }
+        let limits = ContainerLimits::of(groups, mounted.path(), OF_TASK);
+        let found = [
+            limits.memory,
+            limits.processors,
+            memory_used_by(groups, mounted.path()),
+        ];
+        assert_eq!(found.map(Option::unwrap_or_default), expected);
+    }
 
-        let numbers = "rss 1\ntotal_cache 900\ntotal_rss 70\ntotal_rss_huge 0\n";
-        write("memory/mesos/a/memory.stat", numbers);
-        let used = memory_used_by("4:memory:/mesos/a\n", mounted.path());
-        assert_eq!(used, Some(70));
+    #[test]
+    fn cgroups_v1() {
+        let group = |path, memory, time| {
+            [
+                (format!("memory/{path}/memory.limit_in_bytes"), memory),
+                (
+                    format!("memory/{path}/memory.stat"),
+                    "rss 1\ntotal_rss 70\ntotal_rss_huge 0",
+                ),
+                (format!("cpu/{path}/cpu.cfs_quota_us"), time),
+                (format!("cpu/{path}/cpu.cfs_period_us"), "100000"),
+            ]
+        };
+        let agent = [
+            group(".", "9223372036854771712", "-1"),
+            group("mesos/a", "1000", "110000"),
+        ]
+        .concat();
+        check(V1, &agent, [1000, 2, 70]);
+        check("4:memory:/\n2:cpu,cpuacct:/\n", &agent, [0, 0, 70]);
+        let image = group(".", "1000", "110000");
+        check(V1, &image, [1000, 2, 70]);
+        check(V1, &[], [500, 5, 0]);
+    }
+
+    #[test]
+    fn cgroups_v2() {
+        let group = |path, memory, cpu| {
+            [
+                (format!("{path}/memory.max"), memory),
+                (
+                    format!("{path}/memory.stat"),
+                    "anon 70\nfile 900\nanon_thp 0",
+                ),
+                (format!("{path}/cpu.max"), cpu),
+            ]
+        };
+        let unlimited = |path| group(path, "max", "max 100000");
+        let agent = [
+            group("mesos/a", "1000", "110000 100000"),
+            unlimited("mesos/a/leaf"),
+            unlimited("system.slice"),
+        ]
+        .concat();
+        check("0::/mesos/a/leaf\n", &agent, [1000, 2, 70]);
+        check("0::/system.slice\n", &agent, [0, 0, 70]);
+        for in_image in ["0::/\n", "0::/../../mesos/a/leaf\n"] {
+            check(in_image, &unlimited("."), [500, 5, 70]);
+        }
+        check("0::/\n", &[("memory.stat".into(), "anon 70")], [500, 5, 0]);
+    }
+
+    #[test]
+    fn variables_for_go() {
+        let limits = ContainerLimits {
+            memory: Some(1000),
+            processors: Some(1),
+        };
+        let variables: Vec<_> = limits.variables_for_go().collect();
+        assert_eq!(
+            variables,
+            [("GOMEMLIMIT", "850".into()), ("GOMAXPROCS", "2".into())]
+        );
     }
 }

@@ -2,11 +2,14 @@
 //! registered within a minute, and that includes what the fetcher does.
 
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::Context;
 use etcd_admin::SnapshotSum;
-use etcd_launch::sealed_snapshot::Opening;
+use etcd_launch::sealed_snapshot::{ExecutorKey, Opening, SealError};
+use etcd_launch::status_labels::SNAPSHOT_KEY;
+use mesos_v1::v1;
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
 
@@ -18,6 +21,19 @@ const WRITTEN_AT_ONCE: usize = 1 << 20;
 
 const NO_AUTHORITIES: &str =
     "the agent has no CA certificates for HTTPS. Install ca-certificates there";
+
+static KEY: LazyLock<Result<ExecutorKey, SealError>> = LazyLock::new(ExecutorKey::new);
+
+/// Announces the key in a status update. The scheduler encrypts snapshots for no other.
+pub(crate) fn key_label() -> v1::Labels {
+    let value = Some(KEY.as_ref().map(ExecutorKey::public).unwrap_or_default());
+    v1::Labels {
+        labels: vec![v1::Label {
+            key: SNAPSHOT_KEY.to_owned(),
+            value,
+        }],
+    }
+}
 
 /// Writes what is at the URL into the file. A scheduler with a key in its URL encrypts what it sends.
 ///
@@ -62,7 +78,7 @@ async fn write(
     mut look_at: impl FnMut(&[u8]),
 ) -> anyhow::Result<()> {
     let client = client_for(url)?;
-    let (url, mut opening) = match Opening::ask(url)? {
+    let (url, mut opening) = match Opening::ask_as(url, KEY.as_ref()?)? {
         Some((url, opening)) => (url, Some(opening)),
         None => (url.to_owned(), None),
     };

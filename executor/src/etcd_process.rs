@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
+use crate::container_limits::ContainerLimits;
 use crate::log_tail::LogTail;
 use crate::refused_connections::RefusedConnections;
 
@@ -122,6 +123,12 @@ pub(crate) fn command(program: &Path, arguments: &[String], directory: &Path) ->
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
+    // An operator can set them for all executors of an agent.
+    for (name, value) in ContainerLimits::read().or_of_task().variables_for_go() {
+        if std::env::var_os(name).is_none() {
+            command.env(name, value);
+        }
+    }
     command
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_launch::verification::VerifyBackup;
-use etcd_launch::{FORMAT, LaunchSpec, Phase, TrialAnswer, TrialRequest};
+use etcd_launch::{DRAIN_TIME, FORMAT, LaunchSpec, Phase, TrialAnswer, TrialRequest};
 use mesos_v1::{ExecutorEnvironment, ExecutorEvent, ExecutorHandle, ExecutorSession, v1};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -19,6 +19,7 @@ use crate::spec_reading::read_spec;
 use crate::trial::Trials;
 use crate::verification;
 use crate::volume_room;
+use crate::{container_limits, log_rotation};
 
 /// How long to wait until the agent has the last report. If the agent is away for longer,
 /// Mesos itself reports the end of the task.
@@ -66,6 +67,8 @@ pub async fn run() -> anyhow::Result<()> {
         info!("no task was launched; exiting");
         return Ok(());
     };
+    container_limits::set_task(&task);
+    tokio::spawn(log_rotation::run(sandbox.clone()));
     let data = task.data.as_deref().unwrap_or_default();
     if let Ok(request) = serde_json::from_slice::<VerifyBackup>(data) {
         verification::run(&request, task.task_id, &handle, &mut events, &sandbox).await;
@@ -95,6 +98,7 @@ async fn run_member(
         pod,
         generation,
         seen: seen_sender,
+        health: Default::default(),
     };
     let (stop_sender, stop) = watch::channel(None);
     let (request_sender, requests) = mpsc::channel(WAITING_REQUESTS);
@@ -107,6 +111,7 @@ async fn run_member(
     let answers = answer_requests(handle.clone(), spec.as_ref().ok(), sandbox, requests);
     let listener = Listener {
         handle,
+        reporter: &reporter,
         task_id: task.task_id,
         stop: stop_sender,
         requests: request_sender,
@@ -219,7 +224,8 @@ async fn first_task(events: &mut mpsc::Receiver<ExecutorEvent>) -> Option<v1::Ta
 }
 
 /// Turns messages of the agent, and signals, into requests to stop.
-struct Listener {
+struct Listener<'a> {
+    reporter: &'a MesosReporter,
     handle: ExecutorHandle,
     task_id: v1::TaskId,
     stop: watch::Sender<Option<StopAsked>>,
@@ -228,7 +234,7 @@ struct Listener {
     shutdown_grace: Duration,
 }
 
-impl Listener {
+impl Listener<'_> {
     /// Listens until the member has ended.
     async fn listen(&self, mut events: mpsc::Receiver<ExecutorEvent>, grace: Duration) {
         let mut terminate = signal(SignalKind::terminate()).ok();
@@ -246,7 +252,7 @@ impl Listener {
                     self.ask(grace);
                 }
                 event = events.recv(), if !session_is_over => match event {
-                    Some(event) => self.take(event, grace),
+                    Some(event) => self.take(event, grace).await,
                     None => {
                         error!("the session with the agent is over; etcd continues");
                         session_is_over = true;
@@ -256,7 +262,7 @@ impl Listener {
         }
     }
 
-    fn take(&self, event: ExecutorEvent, grace: Duration) {
+    async fn take(&self, event: ExecutorEvent, grace: Duration) {
         match event {
             ExecutorEvent::Kill {
                 task_id,
@@ -267,7 +273,12 @@ impl Listener {
                     .and_then(|period| u64::try_from(period.nanoseconds).ok())
                     .map(Duration::from_nanos);
                 info!("asked to stop");
-                self.ask(asked.unwrap_or(grace));
+                let grace = asked.unwrap_or(grace);
+                // A short grace period means that the whole cluster stops.
+                if grace > DRAIN_TIME && self.reporter.drain() {
+                    tokio::time::sleep(DRAIN_TIME).await;
+                }
+                self.ask(grace);
             }
             ExecutorEvent::Shutdown => {
                 info!("the agent shuts this executor down");
@@ -297,8 +308,12 @@ impl Listener {
 
     fn take_message(&self, data: &[u8]) {
         if let Ok(message) = serde_json::from_slice::<SchedulerMessage>(data) {
-            // One too many is dropped.
-            let _ = self.certificates.try_send(message);
+            if matches!(message, SchedulerMessage::Drain) {
+                self.reporter.drain();
+            } else {
+                // One too many is dropped.
+                let _ = self.certificates.try_send(message);
+            }
             return;
         }
         match serde_json::from_slice::<TrialRequest>(data) {

@@ -12,6 +12,8 @@ use etcd_launch::LogPosition;
 
 /// An older copy is accepted if it lacks only what came since the last look.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Load balancers should get a member back soon after it serves.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Follows the log of a member that answers, for as long as it is polled.
 ///
@@ -27,10 +29,15 @@ pub async fn follow(
             Err(error) => Err(error),
         };
         note_serves(looked.is_ok());
+        let pause = if looked.is_ok() {
+            LOOK_EVERY
+        } else {
+            RETRY_AFTER
+        };
         if let Ok(Some(position)) = looked {
             *reached = Some(reached.unwrap_or_default().or_later(position));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(pause).await;
     }
 }
 

@@ -1,11 +1,15 @@
 //! Where reports about the member go.
 
 use std::future::Future;
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use etcd_launch::{FORMAT, Phase, PodGeneration, PodIndex, Report};
 use mesos_v1::{ExecutorHandle, v1};
 use tokio::sync::watch;
+
+use crate::download;
+use crate::task_health::TaskHealth;
 
 /// Accepts reports, and knows when they are stored.
 pub trait Reporter {
@@ -15,6 +19,8 @@ pub trait Reporter {
     fn settled(&self) -> impl Future<Output = ()>;
     /// Notes what etcd does at this moment.
     fn note(&self, _: EtcdSeen) {}
+    /// Announces that the executor restarts etcd by itself, and why.
+    fn restarts(&self, _why: &str) {}
 }
 
 /// What a member's executor sees of its etcd, beside the phases.
@@ -40,6 +46,29 @@ pub struct MesosReporter {
     pub generation: PodGeneration,
     /// What etcd does, for [`crate::volume_room`].
     pub seen: watch::Sender<EtcdSeen>,
+    /// What Mesos was last told.
+    pub health: Mutex<TaskHealth>,
+}
+
+impl MesosReporter {
+    /// Sends a status update if the change shows in it.
+    fn update(&self, change: impl FnOnce(&mut TaskHealth) -> Option<v1::TaskStatus>) {
+        let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
+        if change(&mut health).is_some_and(|status| self.handle.update(status).is_err()) {
+            tracing::error!("the session with the agent is over; the report is lost");
+        }
+    }
+
+    /// Marks the task unhealthy for a while. Returns whether load balancers may still have it as a backend.
+    pub(crate) fn drain(&self) -> bool {
+        let mut was_healthy = false;
+        self.update(|health| {
+            let status = health.drain(Instant::now());
+            was_healthy = status.is_some();
+            status
+        });
+        was_healthy
+    }
 }
 
 impl Reporter for MesosReporter {
@@ -49,12 +78,15 @@ impl Reporter for MesosReporter {
             *before = seen;
             changes
         });
+        self.update(|health| health.checked(seen.serves, Instant::now()));
+    }
+
+    fn restarts(&self, why: &str) {
+        self.update(|health| health.restarts(why));
     }
 
     fn report(&self, phase: Phase) {
         tracing::info!(%phase, "reported");
-        let message = phase.to_string();
-        let state = state(&phase);
         let report = Report {
             format: FORMAT,
             pod: self.pod,
@@ -63,15 +95,13 @@ impl Reporter for MesosReporter {
         };
         let status = v1::TaskStatus {
             task_id: self.task_id.clone(),
-            state: state.into(),
-            message: Some(message),
+            message: Some(report.phase.to_string()),
             // This is plain data with string keys, so creating the JSON cannot fail.
             data: serde_json::to_vec(&report).ok().map(Into::into),
+            labels: Some(download::key_label()),
             ..Default::default()
         };
-        if self.handle.update(status).is_err() {
-            tracing::error!("the session with the agent is over; the report is lost");
-        }
+        self.update(|health| Some(health.entered(&report.phase, status)));
     }
 
     async fn settled(&self) {
@@ -81,22 +111,6 @@ impl Reporter for MesosReporter {
             tracing::error!("the session with the agent is over");
             std::future::pending::<()>().await;
         }
-    }
-}
-
-/// The Mesos state of each phase, as documented on [`Phase`].
-fn state(phase: &Phase) -> v1::TaskState {
-    match phase {
-        Phase::Preparing | Phase::Restoring | Phase::EtcdStarted => {
-            v1::TaskState::TaskStarting
-        }
-        Phase::Answering { .. }
-        | Phase::Crashed { .. }
-        | Phase::Paused
-        | Phase::Holds { .. } => v1::TaskState::TaskRunning,
-        Phase::Stopping => v1::TaskState::TaskKilling,
-        Phase::Stopped { .. } => v1::TaskState::TaskKilled,
-        Phase::Refused(_) => v1::TaskState::TaskFailed,
     }
 }
 

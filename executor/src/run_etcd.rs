@@ -11,8 +11,6 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
-use crate::container_limits::ContainerLimits;
-
 /// Becomes etcd. Returns only if that fails, with the reason.
 pub fn become_etcd(parent: i32, program: &OsString, arguments: &[OsString]) -> String {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
@@ -28,12 +26,6 @@ pub fn become_etcd(parent: i32, program: &OsString, arguments: &[OsString]) -> S
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("ETCD_") {
             command.env_remove(name);
-        }
-    }
-    // An operator can set them for all executors of an agent.
-    for (name, value) in ContainerLimits::read().variables_for_go() {
-        if std::env::var_os(name).is_none() {
-            command.env(name, value);
         }
     }
     let error = command.exec();

@@ -9,7 +9,7 @@ use mesos_v1::{ExecutorEvent, ExecutorHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use crate::download::download;
+use crate::download::{download, key_label};
 use crate::lone_etcd::LoneEtcd;
 use crate::program_check::check_program;
 use crate::restoring;
@@ -43,6 +43,7 @@ pub async fn run(
         task_id: task_id.clone(),
         state: state.into(),
         message: Some(message),
+        labels: Some(key_label()),
         ..Default::default()
     };
     let report = |status: v1::TaskStatus| {

@@ -209,6 +209,8 @@ pub enum What {
         /// The id of the backup.
         id: String,
     },
+    /// The executor restarts etcd to stay within the memory limit.
+    EtcdRestarted,
     /// A backup was deleted from the store.
     BackupDeleted {
         /// The id of the backup.

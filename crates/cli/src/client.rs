@@ -33,6 +33,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 /// A scheduler that was started again answers by then.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
+/// The same behind Admin Router, which refreshes its routes every 25 s.
+const ROUTED_WITHIN: Duration = Duration::from_secs(30);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// The scheduler's largest answer, a thousand events, is below one megabyte.
@@ -171,7 +173,10 @@ impl Client {
     ///
     /// If no answer comes in time, or the answer is an error.
     pub(crate) async fn ask(&self, request: &Request) -> Result<Answer, Failure> {
-        let within = STARTS_WITHIN.min(self.answer_within);
+        let within = self
+            .dcos_service()
+            .map_or(STARTS_WITHIN, |_| ROUTED_WITHIN)
+            .min(self.answer_within);
         let until = Instant::now() + within;
         let mut is_silent = self.is_silent || request.changes_nothing();
         loop {

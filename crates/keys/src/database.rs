@@ -1,5 +1,6 @@
 //! A database that was read: its keys in their order, alone or beside those of another one.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read};
 
 use crate::pages::{Bucket, Tree};
@@ -161,6 +162,34 @@ impl Database {
             }
         }
         Ok(())
+    }
+
+    /// A hash of all keys as they were at a revision, comparable within this process. `None` if that revision
+    /// is compacted or has not been reached.
+    ///
+    /// # Errors
+    ///
+    /// If a temporary file cannot be read.
+    pub fn digest(&self, revision: i64) -> io::Result<Option<u64>> {
+        if !(self.compacted..=self.revision).contains(&revision) {
+            return Ok(None);
+        }
+        let mut hasher = DefaultHasher::new();
+        self.keys(revision, &mut |name, key| {
+            if let Some(it) = key.then {
+                (
+                    name,
+                    it.create_revision,
+                    it.mod_revision,
+                    it.version,
+                    it.lease,
+                    it.hash,
+                )
+                    .hash(&mut hasher);
+            }
+            Ok(())
+        })?;
+        Ok(Some(hasher.finish()))
     }
 
     /// Goes through the keys of two databases side by side.

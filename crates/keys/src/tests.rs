@@ -228,3 +228,14 @@ fn a_prefix_that_matches_nothing_is_found() {
         ["/a/1", "/b/1"]
     );
 }
+
+#[test]
+fn digests_differ_only_where_the_keys_at_that_revision_do() {
+    let digest =
+        |history: &[_]| read_with(&file(history), "", 0).unwrap().digest(3).unwrap();
+    let expected = digest(&[("a", 1), ("b", 2)]);
+    assert_eq!(digest(&[("a", 1), ("b", 2), ("a", 0), ("c", 1)]), expected);
+    assert_ne!(digest(&[("a", 1), ("b", 3)]), expected);
+    assert_ne!(digest(&[("a", 1), ("c", 2)]), expected);
+    assert_eq!(digest(&[("a", 1)]), None);
+}

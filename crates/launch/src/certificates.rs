@@ -44,6 +44,8 @@ pub enum SchedulerMessage {
     Certificates(Certificates),
     /// The executor has to ask for new certificates.
     RenewCertificates,
+    /// The member is about to be removed from the cluster, so its task has to become unhealthy.
+    Drain,
 }
 
 /// Certificates for one member, in PEM format.

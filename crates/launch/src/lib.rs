@@ -25,6 +25,7 @@ pub mod room;
 #[cfg(feature = "sealing")]
 pub mod sealed_snapshot;
 pub mod spec;
+pub mod status_labels;
 pub mod trial;
 pub mod verification;
 pub mod version;
@@ -54,3 +55,6 @@ pub const DATA_DIRECTORY: &str = "etcd-data";
 /// A marker file in the data directory: the data is ready for use. In the original
 /// package's manual recovery, operators create it by hand.
 pub const INITIALIZED_MARKER: &str = "initialized";
+
+/// How long a member is unhealthy before a planned stop. dcos-net polls its agent every 2 s.
+pub const DRAIN_TIME: std::time::Duration = std::time::Duration::from_secs(3);

@@ -3,7 +3,8 @@
 //! The URL of a snapshot has a public key of the scheduler where other URLs have a user:
 //! `http://KEY@10.0.0.5:8080/artifacts/SECRET/etcd_snapshot.db`. The executor makes a key of its own, which
 //! never leaves it. It hides the public part in the request, together with the secret path. The scheduler
-//! encrypts the snapshot for that key. So whoever listens learns neither, and `TaskInfo` decrypts nothing.
+//! encrypts the snapshot for that key, if the task has also announced it in a status update.
+//! So whoever listens learns neither, and `TaskInfo` decrypts nothing.
 //!
 //! The encryption is HPKE (RFC 9180). It numbers the pieces, so one that was changed, left out or moved is
 //! noticed. An empty piece is the end.
@@ -106,6 +107,12 @@ pub struct SnapshotRequest {
 }
 
 impl SnapshotRequest {
+    /// The key that the answer is encrypted for, in hexadecimal digits.
+    #[must_use]
+    pub fn recipient(&self) -> String {
+        hex::encode(&self.reader.0)
+    }
+
     /// Begins to encrypt for whoever has asked. Returns the first bytes of the answer, too.
     ///
     /// # Errors
@@ -157,6 +164,30 @@ impl Sealing {
     }
 }
 
+/// The key pair for which an executor receives snapshots.
+pub struct ExecutorKey {
+    public: HpkePublicKey,
+    secret: HpkePrivateKey,
+}
+
+impl ExecutorKey {
+    /// Generates one.
+    ///
+    /// # Errors
+    ///
+    /// If the system gives no random numbers.
+    pub fn new() -> Result<Self, SealError> {
+        let (public, secret) = HPKE.generate_key_pair()?;
+        Ok(ExecutorKey { public, secret })
+    }
+
+    /// The public key, in hexadecimal digits.
+    #[must_use]
+    pub fn public(&self) -> String {
+        hex::encode(&self.public.0)
+    }
+}
+
 /// Decrypts a snapshot as it comes.
 pub struct Opening {
     path: String,
@@ -181,10 +212,22 @@ impl Opening {
     ///
     /// If the key is not a good one.
     pub fn ask(url: &str) -> Result<Option<(String, Self)>, SealError> {
+        Opening::ask_as(url, &ExecutorKey::new()?)
+    }
+
+    /// The same with a key that the scheduler knows.
+    ///
+    /// # Errors
+    ///
+    /// If the scheduler's key is not a good one.
+    pub fn ask_as(
+        url: &str,
+        key: &ExecutorKey,
+    ) -> Result<Option<(String, Self)>, SealError> {
         let Some((public, before, path)) = parts(url) else {
             return Ok(None);
         };
-        let (HpkePublicKey(reader), secret) = HPKE.generate_key_pair()?;
+        let (reader, secret) = (&key.public.0, key.secret.secret_bytes().to_vec().into());
         let request = [reader.as_slice(), path.as_bytes()].concat();
         let (EncapsulatedSecret(begin), hidden) =
             HPKE.seal(REQUEST, &[], &request, &public)?;

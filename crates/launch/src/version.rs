@@ -107,6 +107,9 @@ impl EtcdVersion {
     /// disturbing the leader. Only their names differ between versions, and etcd does not
     /// start with an unknown flag. `compares`: whether etcd also compares its data with
     /// its peers' before it serves.
+    ///
+    /// etcd's compact hash check stays off. It keeps its hashes in memory, so a restarted member would
+    /// hash its whole database in every period until the next compaction. The scheduler compares members.
     pub fn safety_flags(self, compares: bool) -> Vec<String> {
         let mut flags = Vec::new();
         if !self.has_pre_vote_by_default() {
@@ -114,17 +117,12 @@ impl EtcdVersion {
         }
         if self.has_feature_gates() {
             flags.push(format!(
-                "--feature-gates=InitialCorruptCheck={compares},CompactHashCheck=true,\
+                "--feature-gates=InitialCorruptCheck={compares},\
                  StopGRPCServiceOnDefrag=true"
             ));
             return flags;
         }
         flags.push(format!("--experimental-initial-corrupt-check={compares}"));
-        // 3.5.5 has it, too. But a restart during a compaction can then raise a false alarm of
-        // corruption (etcd#15919).
-        if self.has_since(None, Some(10)) {
-            flags.push("--experimental-compact-hash-check-enabled=true".to_owned());
-        }
         if self.has_since(None, Some(14)) {
             flags.push("--experimental-stop-grpc-service-on-defrag=true".to_owned());
         }
@@ -264,20 +262,15 @@ mod tests {
             "--pre-vote=true --experimental-initial-corrupt-check=true",
         );
         check("3.5.9", "--experimental-initial-corrupt-check=true");
-        check(
-            "3.5.10",
-            "--experimental-initial-corrupt-check=true \
-             --experimental-compact-hash-check-enabled=true",
-        );
+        check("3.5.10", "--experimental-initial-corrupt-check=true");
         check(
             "3.5.30",
             "--experimental-initial-corrupt-check=true \
-             --experimental-compact-hash-check-enabled=true \
              --experimental-stop-grpc-service-on-defrag=true",
         );
         check(
             "3.6.0",
-            "--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true,\
+            "--feature-gates=InitialCorruptCheck=true,\
              StopGRPCServiceOnDefrag=true",
         );
     }

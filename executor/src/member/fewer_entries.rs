@@ -27,13 +27,17 @@ impl<R: Reporter> Member<'_, R> {
                 .await;
             while !self.may_stop_in_its_turn(client).await {}
         };
+        let announce = |why| {
+            tracing::warn!("{why}");
+            self.reporter.restarts(why);
+        };
         tokio::select! {
             () = in_turn => {
-                tracing::warn!("clients write large values; starting etcd again with fewer entries in memory");
+                announce("clients write large values; starting etcd again with fewer entries in memory");
                 self.default_grace()
             }
             () = fills_the_memory(&self.data) => {
-                tracing::warn!("the raft log fills the memory; starting etcd again before the kernel kills it");
+                announce("the raft log fills the memory; starting etcd again before the kernel kills it");
                 GRACE_WITHOUT_MEMORY
             }
         }

@@ -44,7 +44,29 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
         Some(request) => format!("{ARTIFACT_PATH}{}", request.path),
         None => format!("{ARTIFACT_PATH}{path}/{file}"),
     };
-    let id = restored_at(state, &path).or_else(|| state.backups.served_at(&path))?;
+    let (id, tasks) = match restored_at(state, &path) {
+        Some(id) => {
+            let published = state.published();
+            let launches = published
+                .record
+                .seats
+                .values()
+                .filter_map(|it| it.running());
+            (id, launches.map(|it| it.task_id.clone()).collect())
+        }
+        None => (
+            state.backups.served_at(&path)?,
+            vec![state.backups.verifying_task()?],
+        ),
+    };
+    let key = request.as_ref().map(SnapshotRequest::recipient);
+    if !state.artifacts.recipients.admit(&tasks, key).await {
+        tracing::warn!(
+            id,
+            "refused to send a backup: no task has announced the key of the request"
+        );
+        return None;
+    }
     let (manifest, pieces) = match state.backups.read(&id, 0).await {
         Ok(found) => found,
         Err(why) => return Some(Refusal::Backup(why).into_response()),

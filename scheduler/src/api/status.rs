@@ -49,6 +49,7 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     status.warnings.extend(state.access.warning());
     status.warnings.extend(state.backups.warnings());
     status.warnings.extend(state.backups.usage_warning());
+    status.warnings.extend(state.backups.comparison_warning());
     status
         .warnings
         .extend(state.backups.partial_restore_warning());

@@ -10,6 +10,7 @@ use etcd_launch::PodIndex;
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::effect::{Operation, Outcome};
 use etcd_planner::offer::{AgentId, ExecutorId, OfferId, TaskId};
+use etcd_planner::record::Launch;
 use etcd_planner::{Effect, EffectId, Event};
 use mesos_v1::scheduler::{Call, call};
 use mesos_v1::{Epoch, SchedulerHandle, v1};
@@ -215,6 +216,15 @@ pub fn mesos_call(
         | Effect::SwitchAuthentication { .. }
         | Effect::MoveLeader { .. } => return Ok(None),
     }))
+}
+
+pub(super) fn drain_call(launch: &Launch) -> Result<Call, NoCall> {
+    let data = serde_json::to_vec(&SchedulerMessage::Drain)?;
+    Ok(Call::message(
+        v1_agent(&launch.agent_id),
+        v1_executor(&launch.executor_id),
+        data,
+    ))
 }
 
 fn short_grace() -> v1::KillPolicy {

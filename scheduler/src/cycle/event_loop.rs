@@ -323,7 +323,7 @@ impl EventLoop {
     }
 
     /// Effects on etcd run in their own tasks, so that the event loop never waits.
-    fn issue_elsewhere(&self, id: EffectId, effect: Effect) {
+    fn issue_elsewhere(&mut self, id: EffectId, effect: Effect) {
         let results = self.wiring.results_sender.clone();
         let metrics = self.wiring.metrics.clone();
         let readers = self.wiring.readers.clone();
@@ -337,9 +337,31 @@ impl EventLoop {
             return;
         }
         let urls = self.client_urls(&effect);
-        tokio::spawn(effects::ask_etcd(
-            id, effect, urls, readers, results, metrics,
-        ));
+        let delay = self.drain_before(&effect).unwrap_or_default();
+        tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            Box::pin(effects::ask_etcd(
+                id, effect, urls, readers, results, metrics,
+            ))
+            .await;
+        });
+    }
+
+    /// etcd exits when its member is removed, so load balancers have to drop it first. Returns how long that takes.
+    fn drain_before(&mut self, effect: &Effect) -> Option<Duration> {
+        let Effect::RemoveMember { pod, .. } = *effect else {
+            return None;
+        };
+        let launch = self.model.record.seats.get(pod)?.running();
+        let launch =
+            launch.filter(|_| quorum::is_healthy_voter_seen(&self.model, pod))?;
+        let job = MesosJob {
+            epoch: Epoch(self.model.session()?.epoch),
+            call: effects::drain_call(launch).ok()?,
+            effect: None,
+        };
+        self.send_to_master(job);
+        Some(etcd_launch::DRAIN_TIME)
     }
 
     /// Whether the agent that an effect is about tells what becomes of it.

@@ -261,6 +261,7 @@ fn certificates(
 fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
     let published = &api.published;
     tokio::spawn(hashing::compare_members(published.clone(), results.clone()));
+    tokio::spawn(Arc::clone(&api.backups).compare_large_databases());
     tokio::spawn(certificates::watch(
         Arc::clone(&api.certificates),
         published.clone(),

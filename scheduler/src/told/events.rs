@@ -378,6 +378,14 @@ impl Journal {
         self.log.number(vec![told], at)
     }
 
+    /// Records that an executor restarts its etcd by itself.
+    pub(crate) fn note_restart(&self, pod: PodIndex, why: &str, now: Timestamp) {
+        let mut event =
+            NewEvent::of_service(What::EtcdRestarted).because(Some(why.to_owned()));
+        event.pod = Some(pod);
+        self.log.add(vec![event], now);
+    }
+
     /// Takes in that the request with this sequence is carried out from now on.
     pub fn note_begun(&mut self, request: u64, pod: Option<PodIndex>) {
         self.requests.begin(request, pod);

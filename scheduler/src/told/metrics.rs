@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
+use etcd_planner::alarm::{Alarm, AlarmKind};
 use etcd_planner::effect::Operation;
 use etcd_planner::observed::{MesosLink, OfferStream};
 use etcd_planner::plans::Status;
@@ -363,6 +364,24 @@ fn gauges(published: &Published) -> Registry {
         certificates,
     );
 
+    let alarms = Family::<One, Level>::default();
+    let answers = published.probes.values().flat_map(|probe| &probe.answer);
+    let raised: Vec<_> = answers
+        .flat_map(|it| &it.errors)
+        .filter_map(|it| Alarm::parse(it))
+        .collect();
+    for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt] {
+        let is_raised = raised.iter().any(|it| it.kind == kind);
+        alarms
+            .get_or_create(&one("kind", kind.as_str()))
+            .set(is_raised.into());
+    }
+    registry.register(
+        "alarm",
+        "Whether etcd has raised the alarm NOSPACE or CORRUPT, and refuses writes",
+        alarms,
+    );
+
     let waiting = Family::<One, Level>::default();
     let reasons = published.waiting.values().chain(&published.service_waiting);
     for reason in reasons {
@@ -391,5 +410,83 @@ pub fn plan_status_number(status: Status) -> i64 {
         Status::Complete => 0,
         Status::Waiting | Status::Pending | Status::Delayed => 1,
         Status::Prepared | Status::Starting | Status::Started | Status::InProgress => 2,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_launch::PodIndex;
+    use etcd_planner::WaitingReason;
+    use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
+
+    use super::*;
+    use crate::samples;
+
+    /// A family without a sample is not encoded, so each gets one.
+    fn all_metrics() -> String {
+        let metrics = Metrics::default();
+        metrics.note_backup_troubles([("late", 1)]);
+        metrics.note_mesos_call("kill");
+        metrics.note_task_status("TASK_RUNNING");
+        metrics.note_effect_issued(&Effect::Revive);
+        metrics.note_api_request("GET", 200);
+        metrics
+            .operations
+            .get_or_create(&one("kind", "reserve"))
+            .inc();
+        let mut published = samples::published(&samples::healthy_model());
+        published.service_waiting = Some(WaitingReason::Reconciling);
+        let clients = Some(CertificateSeen {
+            serial: String::new(),
+            authority: None,
+            expires: published.at,
+        });
+        published.certificates.insert(
+            PodIndex(0),
+            CertificatesSeen {
+                clients,
+                peers: None,
+            },
+        );
+        let answer = &mut published.probes.get_mut(&PodIndex(0)).unwrap().answer;
+        answer
+            .as_mut()
+            .unwrap()
+            .errors
+            .push("memberID:1 alarm:NOSPACE".into());
+        metrics.openmetrics(&published).unwrap()
+    }
+
+    #[test]
+    fn alarms_are_exported() {
+        let page = all_metrics();
+        assert!(
+            page.contains("_alarm{kind=\"NOSPACE\"} 1")
+                && page.contains("_alarm{kind=\"CORRUPT\"} 0"),
+            "{page}"
+        );
+    }
+
+    #[test]
+    fn the_reference_lists_every_metric() {
+        let mut page = "# Metrics reference\n\n<!-- Generated from the registry: run `UPDATE_EXPECT=1 make test`. -->\n\n\
+            The scheduler serves these at `/v1/metrics/prometheus`. [Monitoring](../operations/monitoring.md) \
+            covers scraping, etcd's own metrics and alerts.\n\n| metric | type | labels | meaning |\n|---|---|---|---|\n".to_owned();
+        for family in all_metrics().split("# HELP ").skip(1) {
+            let lines: Vec<&str> = family.lines().collect();
+            let (name, help) = lines[0].split_once(' ').unwrap();
+            let kind = lines[1].rsplit(' ').next().unwrap();
+            let suffix = if kind == "counter" { "_total" } else { "" };
+            let labels = lines[2]
+                .split(['{', ','])
+                .filter_map(|it| it.split_once('='));
+            let labels: Vec<&str> = labels.map(|(label, _)| label).collect();
+            page += &format!(
+                "| `{name}{suffix}` | {kind} | {} | {help} |\n",
+                labels.join(", ")
+            );
+        }
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
+        expect_test::expect_file![path].assert_eq(&page);
     }
 }

@@ -317,13 +317,29 @@ async fn a_damaged_log_is_refused_and_explained() {
 /// the others can tell. etcd 3.7 asks them before it serves.
 #[tokio::test]
 async fn a_database_that_differs_is_noticed() {
+    Box::pin(a_difference_is_noticed(0)).await;
+}
+
+/// It exceeds a quarter of the members' memory, so it is compared through snapshots.
+#[tokio::test]
+async fn a_large_database_that_differs_is_noticed() {
+    Box::pin(a_difference_is_noticed(66)).await;
+}
+
+async fn a_difference_is_noticed(added_megabytes: u32) {
     let mut service = Service::on_agents(3).await.unwrap();
     let etcd = programs::etcd_of("3.5").unwrap();
+    service.set_option("etcd", "quota", json!(100));
     service.set_option("scheduler", "etcd_dir", json!(etcd.dir));
     service.start_scheduler(None).unwrap();
     let mut service = Meddled::of(service).await;
     let agreed = "what all members have agreed upon";
     let before = service.before.clone();
+    for key in 0..added_megabytes {
+        etcd::put(&before, &format!("large/{key}"), &"x".repeat(1 << 20))
+            .await
+            .unwrap();
+    }
     etcd::put(&before, "agreed", agreed).await.unwrap();
     service.wait_until_it_has_more().await;
     let differ = |volume: &Path| {
@@ -342,6 +358,15 @@ async fn a_database_that_differs_is_noticed() {
         fs::write(database, bytes).unwrap();
     };
     service.meddle_while_down(differ).await;
+    if added_megabytes > 0 {
+        // A scheduler compares soon after its start, and then only every few hours.
+        service
+            .wait_for("all answer", |it| it.pods.iter().all(|pod| pod.healthy))
+            .await
+            .unwrap();
+        service.kill_scheduler().unwrap();
+        service.start_scheduler(None).unwrap();
+    }
     // etcd itself does not notice, having no raft snapshot yet to tell it its peers.
     let found = |status: &ServiceStatus| {
         let waiting = status.waiting.as_ref();

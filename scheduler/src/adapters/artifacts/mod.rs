@@ -20,6 +20,7 @@ use sha2::Digest;
 
 mod kept;
 mod program;
+mod recipients;
 pub(crate) mod source;
 
 pub use kept::KeptPrograms;
@@ -175,6 +176,7 @@ pub struct Artifacts {
     paths: Mutex<BTreeMap<[u8; 32], LaunchPath>>,
     /// Snapshots are asked for with it.
     pub(crate) key: SchedulerKey,
+    pub(crate) recipients: recipients::Recipients,
 }
 
 /// What may be fetched under one path.
@@ -216,6 +218,7 @@ impl Artifacts {
             open: Mutex::new(open),
             paths: Mutex::default(),
             key: SchedulerKey::new()?,
+            recipients: Default::default(),
         })
     }
 

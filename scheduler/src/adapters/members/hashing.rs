@@ -100,8 +100,8 @@ fn launches_in_good_health(published: &Published) -> BTreeSet<TaskId> {
     launches.map(|launch| launch.task_id.clone()).collect()
 }
 
-/// Larger databases are compared by etcd alone, at each compaction.
-fn fit_in_memory(published: &Published) -> bool {
+/// Larger databases are compared through snapshots, since a hash would stall their members.
+pub(crate) fn fit_in_memory(published: &Published) -> bool {
     let memory = published.target.needs.mem.0 << 20;
     let mut answers = published.probes.values().flat_map(|probe| &probe.answer);
     answers.all(|answer| is_hashed_quickly(answer.db_size_in_use_bytes, memory))

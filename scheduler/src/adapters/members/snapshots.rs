@@ -36,6 +36,8 @@ pub(crate) struct Source {
 /// Which members may provide a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Donors {
+    /// This member, if it is healthy, even if it leads.
+    Only(PodIndex),
     /// Those that have all that clients have written.
     Healthy,
     /// Also those that are left after the loss of the quorum.
@@ -79,7 +81,11 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
                 cluster_id: cluster.cluster_id,
                 url,
             };
-            (!leads || leader_is_alone || are_left).then_some((applied, source))
+            let is_donor = match donors {
+                Donors::Only(wanted) => pod == wanted,
+                _ => !leads || leader_is_alone || are_left,
+            };
+            is_donor.then_some((applied, source))
         })
         .collect();
     sources.sort_by_key(|(applied, source)| (std::cmp::Reverse(*applied), source.pod));

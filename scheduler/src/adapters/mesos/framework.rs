@@ -161,8 +161,12 @@ pub fn launch_frame(
 /// What follows a task's name in its DNS name.
 pub fn dns_domain(options: &Options) -> String {
     let service = &options.service;
-    // DC/OS: a dot of the service's name is no dot of its DNS names.
-    let name = service.name.without_slashes().replace('.', "-");
+    let name = service.name.without_slashes().replace('_', "-");
+    // dcos-net makes one label of the service's name. Mesos-DNS keeps its dots.
+    let name = match service.virtual_network_domain.ends_with("dcos.directory") {
+        true => name.replace('.', "-"),
+        false => name,
+    };
     format!("{name}.{}", service.virtual_network_domain)
 }
 

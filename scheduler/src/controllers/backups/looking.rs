@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::{Buf, Bytes};
 use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Wanted};
+use etcd_launch::PodIndex;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{MutexGuard, mpsc, oneshot};
@@ -105,11 +106,25 @@ impl Backups {
         wanted: &Wanted,
         doing: &Doing,
     ) -> Result<(Database, Source), NoKeys> {
+        self.keys_from(None, wanted, doing).await
+    }
+
+    /// The same from one member, or from the best one.
+    pub(super) async fn keys_from(
+        &self,
+        pod: Option<PodIndex>,
+        wanted: &Wanted,
+        doing: &Doing,
+    ) -> Result<(Database, Source), NoKeys> {
         let _turn = self.turn(doing).await;
-        doing.set("waiting for a follower to begin a snapshot");
+        doing.set("waiting for a follower to start a snapshot");
         let published = self.published.borrow().clone();
-        let begun =
-            snapshots::begin_any(&published, &self.readers, Donors::Healthy).await;
+        let begun = snapshots::begin_any(
+            &published,
+            &self.readers,
+            pod.map_or(Donors::Healthy, Donors::Only),
+        )
+        .await;
         let (source, begun, _reading) = begun.map_err(NoKeys::NoSnapshot)?;
         let rest = stream::try_unfold(begun.stream, async |mut stream| {
             Ok(stream.next().await?.map(|piece| (piece.into(), stream)))

@@ -19,9 +19,11 @@
 //! | how does a snapshot from elsewhere come in? | `importing.rs` |
 //! | where do the settings of the store come from? | `settings.rs` |
 //! | where were backups before `backup.store` was changed? | `stores.rs` |
+//! | do members with large databases have the same keys? | `comparing.rs` |
 //! | what is wrong? | `trouble.rs` |
 
 mod attempts;
+mod comparing;
 mod importing;
 mod keeping;
 mod listing;
@@ -150,6 +152,8 @@ struct State {
     /// The id of the backup that was verified last, if something is wrong with it, and what.
     not_verified: Option<(String, String)>,
     usages: usage::Usages,
+    /// Why the last comparison of large databases has failed.
+    not_compared: Option<String>,
 }
 
 impl State {

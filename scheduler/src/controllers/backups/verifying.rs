@@ -128,6 +128,10 @@ impl Backups {
         Some(self.state().verification.as_ref()?.asked.backup.clone())
     }
 
+    pub(crate) fn verifying_task(&self) -> Option<TaskId> {
+        Some(self.state().verification.as_ref()?.asked.task_id.clone())
+    }
+
     /// The backup whose snapshot an agent may get at this path.
     pub fn served_at(&self, path: &str) -> Option<String> {
         let state = self.state();

@@ -195,4 +195,12 @@ mod tests {
         check(Some("dcos"), false, name);
         check(Some("mesos-bridge"), true, name);
     }
+
+    #[test]
+    fn mesos_dns_keeps_the_dots_of_a_service_name() {
+        let mut options = Options::default();
+        options.service.name = "/team.a/etcd".parse().unwrap();
+        options.service.virtual_network_domain = "mesos".into();
+        assert_eq!(dns_domain(&options), "team.aetcd.mesos");
+    }
 }

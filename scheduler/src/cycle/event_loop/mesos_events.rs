@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use etcd_launch::certificates::{CertificateRequest, SchedulerMessage};
+use etcd_launch::status_labels::{RESTART_REASON, SNAPSHOT_KEY};
 use etcd_planner::Event;
 use etcd_planner::changes::agents::judge_drain;
 use etcd_planner::event::OperationVerdict;
@@ -234,7 +235,27 @@ impl EventLoop {
         if let Ok(state) = v1::TaskState::try_from(status.state) {
             self.wiring.metrics.note_task_status(state.as_str_name());
         }
-        if let Some(translated) = statuses::status(status) {
+        if status.source == Some(v1::task_status::Source::Executor.into()) {
+            let key = statuses::label(status, SNAPSHOT_KEY);
+            self.wiring
+                .files
+                .artifacts
+                .recipients
+                .note(&status.task_id.value, key);
+        }
+        // Health updates are for load balancers. The planner probes members itself.
+        if status.reason() == v1::task_status::Reason::TaskHealthCheckStatusUpdated {
+            let mut seats = self.model.record.seats.iter();
+            let seat = seats.find(|(_, seat)| {
+                seat.running()
+                    .is_some_and(|it| it.task_id.0 == status.task_id.value)
+            });
+            if let Some(((pod, _), why)) =
+                seat.zip(statuses::label(status, RESTART_REASON))
+            {
+                self.wiring.journal.note_restart(pod, why, clock::now());
+            }
+        } else if let Some(translated) = statuses::status(status) {
             let words = &translated.words;
             info!(task = status.task_id.value, %words, "task status");
             self.wiring.backups.note_status(status);

@@ -554,6 +554,7 @@ fn sentence_about(subject: &str, what: &What) -> String {
         }
         What::Launched { host, .. } => format!("{subject} is launched on agent {host}"),
         What::StopAsked { .. } => format!("{subject} is being stopped"),
+        What::EtcdRestarted => format!("the executor of {subject} restarts etcd"),
         What::TaskStatus {
             state,
             reported: Some(reported),

@@ -25,9 +25,9 @@ const STEPS: [(&str, &str); 6] = [
     ),
     (
         "checksums, data gate, guard, acknowledged",
-        "TASK_STARTING: etcd started",
+        "TASK_RUNNING: etcd started",
     ),
-    ("etcd starts, elects, answers", "TASK_RUNNING"),
+    ("etcd starts, elects, answers", "TASK_RUNNING: etcd 3"),
 ];
 
 /// From the answers to a status that says so.

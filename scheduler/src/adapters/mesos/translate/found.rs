@@ -140,12 +140,16 @@ fn task(task: &v1::Task) -> Option<TaskFound> {
         executor_id: ExecutorId(task.executor_id.as_ref()?.value.clone()),
         agent_id: AgentId(task.agent_id.value.clone()),
         since,
-        has_answered: !matches!(
-            task.state(),
-            v1::TaskState::TaskStaging
-                | v1::TaskState::TaskStarting
-                | v1::TaskState::TaskKilling
-        ),
+        has_answered: !task
+            .statuses
+            .last()
+            .is_some_and(super::statuses::is_not_ready)
+            && !matches!(
+                task.state(),
+                v1::TaskState::TaskStaging
+                    | v1::TaskState::TaskStarting
+                    | v1::TaskState::TaskKilling
+            ),
     })
 }
 

@@ -17,11 +17,35 @@ pub fn status(status: &v1::TaskStatus) -> Option<TaskStatus> {
             TaskVerdict::Over(_) if status.reason == Some(of_memory) => {
                 TaskVerdict::Over(TaskEnd::OutOfMemory)
             }
+            TaskVerdict::Alive(TaskState::Running) if is_not_ready(status) => {
+                TaskVerdict::Alive(TaskState::Starting)
+            }
             verdict => verdict,
         },
         words: words(status, state),
         report: report(status),
     })
+}
+
+/// Whether etcd has been started and has not answered yet. Executors before 1.1.0 say `TASK_STARTING` then.
+pub(super) fn is_not_ready(status: &v1::TaskStatus) -> bool {
+    let check = status
+        .check_status
+        .as_ref()
+        .and_then(|it| it.command.as_ref());
+    check.is_some_and(|it| it.exit_code() != 0)
+}
+
+/// The value of a label that the executor has set.
+pub(crate) fn label<'s>(status: &'s v1::TaskStatus, key: &str) -> Option<&'s str> {
+    status
+        .labels
+        .as_ref()?
+        .labels
+        .iter()
+        .find(|it| it.key == key)?
+        .value
+        .as_deref()
 }
 
 pub(super) fn verdict(state: v1::TaskState) -> TaskVerdict {
@@ -105,5 +129,26 @@ mod tests {
             assert_eq!(told.words, expected);
             assert_eq!(told.verdict, TaskVerdict::Over(TaskEnd::OutOfMemory));
         }
+    }
+
+    #[test]
+    fn a_running_task_whose_etcd_has_not_answered_is_starting() {
+        let mut told = v1::TaskStatus {
+            state: v1::TaskState::TaskRunning.into(),
+            ..Default::default()
+        };
+        assert_eq!(
+            status(&told).unwrap().verdict,
+            TaskVerdict::Alive(TaskState::Running)
+        );
+        told.check_status
+            .get_or_insert_default()
+            .command
+            .get_or_insert_default()
+            .exit_code = Some(1);
+        assert_eq!(
+            status(&told).unwrap().verdict,
+            TaskVerdict::Alive(TaskState::Starting)
+        );
     }
 }

@@ -1,0 +1,137 @@
+//! What a status update tells service discovery and load balancers.
+//!
+//! dcos-net and Mesos-DNS publish a name only for `TASK_RUNNING`, and etcd needs the names to reach a quorum.
+//! So a task runs as soon as etcd starts, and its readiness check says whether etcd has got further.
+//! A VIP takes every running task that is not marked unhealthy, so `healthy` is always set.
+
+use std::time::{Duration, Instant};
+
+use etcd_launch::Phase;
+use etcd_launch::status_labels::RESTART_REASON;
+use mesos_v1::v1;
+
+/// A single failed check can come from a leader election, which all members see at once.
+const UNHEALTHY_AFTER_FAILURES: u32 = 2;
+/// A member that still runs this long after a drain was not removed after all.
+const DRAIN_EXPIRES_AFTER: Duration = Duration::from_secs(20);
+
+/// The health of a member's task. Its methods return the status update to send, if any.
+#[derive(Debug, Default)]
+pub struct TaskHealth {
+    /// The last update, while etcd answers.
+    answering: Option<v1::TaskStatus>,
+    failures: u32,
+    drained_until: Option<Instant>,
+}
+
+impl TaskHealth {
+    pub(crate) fn entered(
+        &mut self,
+        phase: &Phase,
+        mut status: v1::TaskStatus,
+    ) -> v1::TaskStatus {
+        status.set_state(match phase {
+            Phase::Preparing | Phase::Restoring => v1::TaskState::TaskStarting,
+            Phase::EtcdStarted
+            | Phase::Answering { .. }
+            | Phase::Crashed { .. }
+            | Phase::Paused
+            | Phase::Holds { .. } => v1::TaskState::TaskRunning,
+            Phase::Stopping => v1::TaskState::TaskKilling,
+            Phase::Stopped { .. } => v1::TaskState::TaskKilled,
+            Phase::Refused(_) => v1::TaskState::TaskFailed,
+        });
+        status.healthy = Some(false);
+        // Unlike `data`, this is repeated in the master's answers to a reconciliation.
+        status.check_status =
+            (*phase == Phase::EtcdStarted).then(|| v1::CheckStatusInfo {
+                r#type: Some(v1::check_info::Type::Command.into()),
+                command: Some(v1::check_status_info::Command { exit_code: Some(1) }),
+                ..Default::default()
+            });
+        self.answering = matches!(phase, Phase::Answering { .. }).then(|| status.clone());
+        status
+    }
+
+    /// Takes the result of a linearizable read, which a learner refuses.
+    pub(crate) fn checked(
+        &mut self,
+        serves: bool,
+        now: Instant,
+    ) -> Option<v1::TaskStatus> {
+        self.failures = if serves {
+            0
+        } else {
+            self.failures.saturating_add(1)
+        };
+        match self.failures {
+            0 => self.set(self.drained_until.is_none_or(|until| now >= until)),
+            1..UNHEALTHY_AFTER_FAILURES => None,
+            _ => self.set(false),
+        }
+    }
+
+    pub(crate) fn drain(&mut self, now: Instant) -> Option<v1::TaskStatus> {
+        self.drained_until = Some(now + DRAIN_EXPIRES_AFTER);
+        self.set(false)
+    }
+
+    pub(crate) fn restarts(&mut self, why: &str) -> Option<v1::TaskStatus> {
+        // The reason is sent even if the task is unhealthy already.
+        self.answering.as_mut()?.healthy = None;
+        let mut status = self.set(false)?;
+        let label = v1::Label {
+            key: RESTART_REASON.to_owned(),
+            value: Some(why.to_owned()),
+        };
+        status.labels.get_or_insert_default().labels.push(label);
+        Some(status)
+    }
+
+    fn set(&mut self, healthy: bool) -> Option<v1::TaskStatus> {
+        let status = self.answering.as_mut()?;
+        status.set_reason(v1::task_status::Reason::TaskHealthCheckStatusUpdated);
+        (status.healthy.replace(healthy) != Some(healthy)).then(|| status.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_launch::{ClusterId, MemberId};
+
+    use super::*;
+
+    #[test]
+    fn only_a_serving_member_that_is_not_drained_is_healthy() {
+        let (mut health, now) = (TaskHealth::default(), Instant::now());
+        let sent = |status: Option<v1::TaskStatus>| status.map(|it| it.healthy.unwrap());
+        let answering = Phase::Answering {
+            cluster_id: ClusterId(1),
+            member_id: MemberId(2),
+            version: String::new(),
+        };
+        for phase in [Phase::Paused, Phase::EtcdStarted, answering] {
+            assert_eq!(sent(health.checked(true, now)), None);
+            let status = health.entered(&phase, v1::TaskStatus::default());
+            assert_eq!(
+                (status.state(), status.healthy),
+                (v1::TaskState::TaskRunning, Some(false))
+            );
+        }
+        let checks = [false, true, true, false, false, true];
+        assert_eq!(
+            checks.map(|serves| sent(health.checked(serves, now))),
+            [None, Some(true), None, None, Some(false), Some(true)]
+        );
+        assert_eq!(sent(health.drain(now)), Some(false));
+        assert_eq!(sent(health.checked(true, now)), None);
+        assert_eq!(
+            health.restarts("memory").unwrap().labels.unwrap().labels[0].value(),
+            "memory"
+        );
+        assert_eq!(
+            sent(health.checked(true, now + DRAIN_EXPIRES_AFTER)),
+            Some(true)
+        );
+    }
+}
