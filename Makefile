@@ -3,6 +3,7 @@
 
 export CARGO ?= cargo
 BIN     := target/x86_64-unknown-linux-gnu/debug
+RELEASE := target/x86_64-unknown-linux-gnu/release
 LOCAL   := $(BIN)/etcd-local
 AGENTS  ?= 3
 OPTIONS ?=
@@ -109,12 +110,12 @@ deny:
 release: protoc
 	$(CARGO) build --release -p etcd-executor -p dcos-etcd -p etcd-universe
 	$(CARGO) rustc --release -p etcd-scheduler --bin etcd-scheduler -- -C opt-level=3
+	packages/licenses etcd-scheduler etcd-executor dcos-etcd >$(RELEASE)/THIRD-PARTY-LICENSES
 
 packages: release
-	packages/build target/x86_64-unknown-linux-gnu/release target/packages
+	packages/build $(RELEASE) target/packages
 
-# The figures are those of the profile of `make up`, and of `make release` if that was run before.
-bench: protoc
-	$(if $(B),,$(CARGO) bench --quiet --workspace --bench offers --profile test)
-	$(call build_and_setup,--bins)
-	$(BIN)/etcd-bench $(B)
+# The harness measures the binaries beside it.
+bench: release build-tests
+	cp $(LOCAL) $(BIN)/etcd-bench $(RELEASE)
+	$(RELEASE)/etcd-bench $(B)

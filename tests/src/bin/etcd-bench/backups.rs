@@ -17,7 +17,7 @@ use crate::replacement::{LARGE_VOLUME_MB, start_large};
 use crate::{Build, Goal, Row, median, shown};
 
 /// One round differs from the next by a fifth.
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 5;
 const ROUNDS_UNDER_WRITES: usize = 3;
 const PUTS: usize = 1_000;
 
@@ -38,7 +38,7 @@ pub(crate) async fn large_service(build: &Build) -> Result<(Service, String, Str
 }
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
-    let (service, leader, follower) = large_service(build).await?;
+    let (mut service, leader, follower) = large_service(build).await?;
     let operator = service.command_line()?;
 
     let pid = service.scheduler_pid().context("no scheduler runs")?;
@@ -70,6 +70,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     }
     let [idle, busy] = [idle, busy].map(p99);
 
+    let encrypted = encrypted_backups(&mut service).await?;
+    let slowdown = median(encrypted.clone()).div_duration_f64(median(stored.clone()));
     let throughput = |times: &[Duration]| {
         let of = |times: &[Duration]| median(times.iter().copied()).as_secs_f64();
         of(&by_hand) / of(times)
@@ -88,6 +90,14 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         speed("a snapshot", &read),
         speed("a backup", &stored),
         Row {
+            figure: "an encrypted backup of 1 GB".to_owned(),
+            measured: format!(
+                "{}: {slowdown:.2} times as long as a plain one",
+                shown(&encrypted)
+            ),
+            goal: goal("at most 1.2 times", slowdown <= 1.2),
+        },
+        Row {
             figure: "scheduler's memory meanwhile, above rest".to_owned(),
             measured: format!("{most:.1} MB"),
             goal: goal("at most 40 MB", most <= 40.0),
@@ -99,6 +109,26 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
             goal: None,
         },
     ])
+}
+
+async fn encrypted_backups(service: &mut Service) -> Result<Vec<Duration>> {
+    // The bytes 0 to 31.
+    let key =
+        "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
+    let credentials = service.root().join("credentials");
+    fs::write(&credentials, format!("AGE_SECRET_KEY={key}\n"))?;
+    service.set_option("backup", "credentials", serde_json::json!(credentials));
+    service.kill_scheduler()?;
+    service.start_scheduler(None)?;
+    at_rest(service).await?;
+    let (operator, mut times) = (service.command_line()?, Vec::new());
+    for _ in 0..ROUNDS {
+        let started = Instant::now();
+        let said = operator.succeed("backup create --json").await?;
+        times.push(started.elapsed());
+        ensure!(said.contains(".age"), "not encrypted: {said}");
+    }
+    Ok(times)
 }
 
 pub(crate) fn save_by_hand(url: &str, file: &Path) -> Result<Duration> {

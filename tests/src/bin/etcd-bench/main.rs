@@ -84,6 +84,17 @@ const GROUPS: [&str; 16] = [
     "make-test",
 ];
 
+/// The groups of `docs/reference/benchmarks.md`, which run if none is named.
+const DOCUMENTED: [&str; 7] = [
+    "start",
+    "memory",
+    "sizes",
+    "replacement-large",
+    "rolling-update",
+    "backups",
+    "restore",
+];
+
 #[tokio::main]
 async fn main() -> Result<()> {
     // A second call in the same process only says that it was done.
@@ -92,7 +103,7 @@ async fn main() -> Result<()> {
     let alone = std::env::args().nth(1);
     let groups = match &alone {
         Some(group) => &[group.as_str()][..],
-        None => &GROUPS,
+        None => &DOCUMENTED,
     };
     println!("| figure | measured | goal | |\n|---|---|---|---|");
     for group in groups {
@@ -109,7 +120,7 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
         "start" => birth::rows(builds).await,
         "memory" => of_each(builds, footprint::memory_at_rest).await,
         "scheduler" => of_each(builds, scheduler::rows).await,
-        "sizes" => footprint::sizes(builds.get(1).context("run make release first")?),
+        "sizes" => footprint::sizes(quickest),
         "package" => package::rows(builds).await,
         "growth" => growth::rows().await,
         "replacement" => replacement::rows().await,
@@ -154,32 +165,20 @@ fn rounds() -> Result<usize> {
     rounds.with_context(|| format!("{given:?} is no number of rounds"))
 }
 
-/// The build that this program belongs to, which `make up` and the tests use,
-/// and the release build if it is complete.
+/// The binaries beside this one.
 fn builds() -> Result<Vec<Build>> {
-    let own = programs::own_directory()?;
-    let release = own
-        .parent()
-        .context("this program does not lie in a target directory")?
-        .join("release");
-    let mut builds = vec![Build {
-        name: "dev",
-        directory: own,
-        core: (0.5, "at most 0.5 %"),
-        memory: (20.0, "under 20 MB"),
-    }];
-    let complete = ["etcd-scheduler", "etcd-executor"]
-        .iter()
-        .all(|program| release.join(program).is_file());
-    if complete {
-        builds.push(Build {
-            name: "release",
-            directory: release,
-            core: (0.2, "at most 0.2 %"),
-            memory: (15.0, "under 15 MB"),
-        });
-    }
-    Ok(builds)
+    let directory = programs::own_directory()?;
+    let name = if directory.ends_with("release") {
+        "release"
+    } else {
+        "dev"
+    };
+    Ok(vec![Build {
+        name,
+        directory,
+        core: (0.2, "at most 0.2 %"),
+        memory: (15.0, "under 15 MB"),
+    }])
 }
 
 fn machine() -> Result<String> {

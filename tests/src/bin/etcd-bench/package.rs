@@ -22,7 +22,7 @@ pub(crate) async fn rows(builds: &[Build]) -> Result<Vec<Row>> {
     for build in builds {
         rows.push(first_byte(build)?);
     }
-    if let Some(release) = builds.get(1) {
+    if let Some(release) = builds.last() {
         rows.push(size(release)?);
     }
     rows.extend(installation().await?);

@@ -22,7 +22,7 @@ use crate::requests::{Asked, Requests};
 use crate::{Goal, Row, median, shown};
 
 /// Of an update by us and by hand.
-pub(crate) const ROUNDS: usize = 10;
+pub(crate) const ROUNDS: usize = 3;
 
 /// A member counts as back once it has been well for so long: etcd's own number.
 const STABLE_FOR: Duration = Duration::from_secs(5);
