@@ -130,7 +130,8 @@ fn what_is_said_of_voters_that_are_down() {
         &format!(
             "not known whether clients are served: the scheduler gets no answer from etcd-0 (connection \
              refused), etcd-1 (connection refused), etcd-2 (connection refused). Ask a member with \
-             `etcdctl endpoint health` before you restore anything. Then check {check_way}"
+             `etcdctl endpoint health` before you restore anything. Then check whether the hosts are up, \
+             and {check_way}"
         ),
     );
     check(

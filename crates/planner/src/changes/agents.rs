@@ -141,7 +141,11 @@ pub fn judge_drain(
     }
     let drained = pods.map(|pod| {
         let judged = replace::judge(model, pod, HOW_TO_DRAIN);
-        if matches!(judged, Ok(_) | Err(ReplaceRefusal::BeingReplaced(_))) {
+        if matches!(
+            judged,
+            Ok(_)
+                | Err(ReplaceRefusal::BeingReplaced(_) | ReplaceRefusal::AlmostReplaced)
+        ) {
             return Ok((pod, Drained::Moves));
         }
         match pause::judge(model, pod) {

@@ -87,7 +87,15 @@ fn without_room(
     let lacking = lacking
         .without(free.unwrap_or(&Bundle::default()))
         .to_string();
+    let replacement = replace::judge(draft.model, index, HowToReplace::default());
     if !draft.model.target.move_on_resize {
+        if let Err(why) = replacement {
+            return Err(waits!(
+                no_room_to_grow,
+                "agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing. \
+                 Free up resources there. The member cannot move now: {why}"
+            ));
+        }
         return Err(WaitingReason::NoRoomToGrow {
             pod: index,
             hostname,
@@ -96,7 +104,7 @@ fn without_room(
         });
     }
     // If the member cannot move at all, the reason is reported when the move begins.
-    if replace::judge(draft.model, index, HowToReplace::default()).is_err() {
+    if replacement.is_err() {
         return Ok(());
     }
     placing::could_move(draft, index, false).map_err(|refusals| {

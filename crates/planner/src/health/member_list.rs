@@ -98,6 +98,12 @@ pub(crate) fn is_changing(model: &Model) -> bool {
     change_in_flight(model) || !last_change_has_shown(model)
 }
 
+pub(crate) fn is_being_removed(model: &Model, index: etcd_launch::PodIndex) -> bool {
+    model.is_in_flight(
+        |it| matches!(it, Effect::RemoveMember { pod, .. } if *pod == index),
+    )
+}
+
 pub(crate) fn change_in_flight(model: &Model) -> bool {
     model.is_in_flight(Effect::changes_members)
 }

@@ -41,6 +41,13 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         draft.wait(*other, WaitingReason::OneAtATime { busy: index });
     }
     if member_list::change_in_flight(draft.model) {
+        if member_list::is_being_removed(draft.model, index)
+            && quorum::is_healthy_voter_seen(draft.model, index)
+        {
+            let why =
+                cause!("the member is removed as soon as load balancers have dropped it");
+            draft.wait(index, WaitingReason::MembershipUnsettled { why });
+        }
         return;
     }
     if !member_list::last_change_has_shown(draft.model) {

@@ -162,6 +162,10 @@ pub(crate) fn looks_for_room(draft: &Draft<'_>, index: PodIndex) -> bool {
         draft.waiting.get(&index),
         Some(
             WaitingReason::NoRoomToGrow { .. }
+                | WaitingReason::Said {
+                    code: "no_room_to_grow",
+                    ..
+                }
                 | WaitingReason::NoPlaceToMove { .. }
                 | WaitingReason::LookingElsewhere { .. }
                 | WaitingReason::NoAgentLeft { .. }

@@ -22,8 +22,13 @@ const FILES_IN_RESERVE: u64 = 5;
 /// Sets a reason for every unhealthy pod that has none yet. Also for the service, if it
 /// has lost quorum.
 pub(crate) fn explain(draft: &mut Draft<'_>) {
-    if draft.service_waiting.is_none() {
-        draft.service_waiting = quorum_loss::reason(draft, sources::advice);
+    // The remedies for a full database and for inconsistent data need a quorum.
+    if matches!(
+        draft.service_waiting,
+        None | Some(WaitingReason::NoSpace { .. } | WaitingReason::DataDiffers { .. })
+    ) {
+        draft.service_waiting =
+            quorum_loss::reason(draft, sources::advice).or(draft.service_waiting.take());
     }
     // The record may have been lost before the cluster had formed.
     if let Some(WaitingReason::NoQuorum { what }) = &mut draft.service_waiting

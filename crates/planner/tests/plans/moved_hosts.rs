@@ -157,7 +157,8 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     assert_eq!(
         said,
         "no quorum: the hosts have other addresses than before, so the members do not find each \
-         other. Re-bootstrap from the remaining data: `reseed etcd-1`"
+         other. Re-bootstrap from the remaining data: `reseed etcd-1`. Last raft entries: \
+         etcd-1 (term 2, index 12), etcd-0 (term 2, index 11)"
     );
     let judge = |model: &Model| restore::judge_member(model, PodIndex(1), &[]);
     assert_eq!(judge(&model), Ok(()));

@@ -5,10 +5,11 @@ use etcd_launch::PodIndex;
 use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::Model;
+use crate::model::overrides::PlanName;
 use crate::model::record::{Duty, HowToReplace, NewPlace, Record, Seat};
 use crate::model::target::Network;
 use crate::places::placing;
-use crate::words::WouldLoseQuorum;
+use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// Why a member cannot be replaced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +35,12 @@ pub enum ReplaceRefusal {
         "the pod is being replaced already. To keep the old member: `pod replace {0} --cancel`"
     )]
     BeingReplaced(PodIndex),
+    /// The same, and it is too late to cancel it.
+    #[error("the pod is being replaced already, and the old member is being removed")]
+    AlmostReplaced,
+    /// Another plan, or a part of a plan, is paused for this pod.
+    #[error("{0}")]
+    PlanPaused(String),
     /// A paused recovery plan begins no replacement.
     #[error("the plan recovery is paused. Resume it first: `plan resume recovery`")]
     RecoveryPaused,
@@ -73,7 +80,10 @@ pub fn judge(
     };
     if seat.is_to_be_replaced() || index.is_leaving() || record.seats.has(index.leaving())
     {
-        return Err(ReplaceRefusal::BeingReplaced(index.successor()));
+        return Err(match judge_cancel(model, index.successor()) {
+            Ok(()) => ReplaceRefusal::BeingReplaced(index.successor()),
+            Err(_) => ReplaceRefusal::AlmostReplaced,
+        });
     }
     if !record.cluster.is_formed() {
         return Err(ReplaceRefusal::NotFormed);
@@ -81,8 +91,15 @@ pub fn judge(
     if seat.wish.paused.is_some() {
         return Err(ReplaceRefusal::Paused(index));
     }
-    if plan_order::obstacle_to_repair(record, index).is_some() {
-        return Err(ReplaceRefusal::RecoveryPaused);
+    if let Some(reason) = plan_order::obstacle_to_repair(record, index) {
+        return Err(match &reason {
+            WaitingReason::Interrupted { part, .. }
+                if part.plan == PlanName::Recovery && part.phase.is_none() =>
+            {
+                ReplaceRefusal::RecoveryPaused
+            }
+            _ => ReplaceRefusal::PlanPaused(reason.to_string()),
+        });
     }
     if !seat.membership.has_vote() {
         return Ok(how.place);
@@ -132,6 +149,9 @@ pub fn judge_cancel(model: &Model, index: PodIndex) -> Result<(), CancelRefusal>
             } else {
                 CancelRefusal::NotReplaced
             })
+        }
+        Some(_) if member_list::is_being_removed(model, index) => {
+            Err(CancelRefusal::TooLate)
         }
         Some(_) => Ok(()),
         None => Err(CancelRefusal::NotReplaced),
