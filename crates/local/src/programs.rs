@@ -74,7 +74,20 @@ impl MesosPrograms {
         }
         // The agent resolves links before it runs the fetcher, so a symbolic one would
         // be called `etcd-local` and not know what is wanted of it.
-        replace(&directory.join("mesos-fetcher"), |aside| {
+        let mut fetcher = directory.join("mesos-fetcher");
+        let is_plain = |c: char| c.is_alphanumeric() || "/._-".contains(c);
+        if !fetcher.to_string_lossy().chars().all(is_plain) {
+            // Mesos passes the resolved path to a shell without quotes.
+            let build = Sha256::digest(helper.path().as_os_str().as_encoded_bytes());
+            let cached = self
+                .directory
+                .join(format!("fetcher-{}", hex::encode(&build[..8])));
+            fs::create_dir_all(&cached).or_cannot("create", &cached)?;
+            let cached = cached.join("mesos-fetcher");
+            replace(&fetcher, |aside| symlink(&cached, aside))?;
+            fetcher = cached;
+        }
+        replace(&fetcher, |aside| {
             fs::hard_link(helper.path(), aside)
                 .or_else(|_| fs::copy(helper.path(), aside).map(drop))
         })?;
@@ -247,6 +260,9 @@ fn build_key() -> String {
 
 /// Makes a file aside and renames it into place: an agent may be using the old one.
 fn replace(path: &Path, make: impl FnOnce(&Path) -> io::Result<()>) -> Result<()> {
+    // Threads share the process id.
+    static ONE_AT_A_TIME: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _held = ONE_AT_A_TIME.lock();
     let aside = path.with_added_extension(std::process::id().to_string());
     // Left over by a process of the same id that died here, if it is there at all.
     let _ = fs::remove_file(&aside);
