@@ -19,6 +19,12 @@ pub trait Reporter {
     fn settled(&self) -> impl Future<Output = ()>;
     /// Notes what etcd does at this moment.
     fn note(&self, _: EtcdSeen) {}
+    /// Marks the task unhealthy for a while. Returns whether load balancers may still have it as a backend.
+    fn drain(&self) -> bool {
+        false
+    }
+    /// Lets the next successful check mark the task healthy again.
+    fn end_drain(&self) {}
     /// Announces that the executor restarts etcd by itself, and why.
     fn restarts(&self, _why: &str) {}
 }
@@ -58,9 +64,10 @@ impl MesosReporter {
             tracing::error!("the session with the agent is over; the report is lost");
         }
     }
+}
 
-    /// Marks the task unhealthy for a while. Returns whether load balancers may still have it as a backend.
-    pub(crate) fn drain(&self) -> bool {
+impl Reporter for MesosReporter {
+    fn drain(&self) -> bool {
         let mut was_healthy = false;
         self.update(|health| {
             let status = health.drain(Instant::now());
@@ -69,9 +76,14 @@ impl MesosReporter {
         });
         was_healthy
     }
-}
 
-impl Reporter for MesosReporter {
+    fn end_drain(&self) {
+        self.update(|health| {
+            health.end_drain();
+            None
+        });
+    }
+
     fn note(&self, seen: EtcdSeen) {
         self.seen.send_if_modified(|before| {
             let changes = *before != seen;

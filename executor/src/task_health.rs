@@ -76,6 +76,10 @@ impl TaskHealth {
         self.set(false)
     }
 
+    pub(crate) fn end_drain(&mut self) {
+        self.drained_until = None;
+    }
+
     pub(crate) fn restarts(&mut self, why: &str) -> Option<v1::TaskStatus> {
         // The reason is sent even if the task is unhealthy already.
         self.answering.as_mut()?.healthy = None;

@@ -25,11 +25,14 @@ impl<R: Reporter> Member<'_, R> {
         let in_turn = async {
             kept.are_too_many(&self.data, self.version, &self.spec.tuning)
                 .await;
-            while !self.may_stop_in_its_turn(client).await {}
+            while !self.may_stop_in_its_turn(client).await {
+                self.reporter.end_drain();
+            }
         };
         let announce = |why| {
             tracing::warn!("{why}");
             self.reporter.restarts(why);
+            self.reporter.end_drain();
         };
         tokio::select! {
             () = in_turn => {
@@ -47,8 +50,12 @@ impl<R: Reporter> Member<'_, R> {
     async fn may_stop_in_its_turn(&self, client: &MemberClient) -> bool {
         let members = client.members().await.unwrap_or_default();
         let before = |it: &&Listed| it.id < self.spec.identity.member_id.0;
+        let all_served = !members.is_empty() && self.all_serve(&members).await.is_ok();
         turn_of(members.iter().filter(before).count(), members.len()).await;
-        !members.is_empty() && self.all_serve(&members).await.is_ok()
+        if all_served && self.reporter.drain() {
+            tokio::time::sleep(etcd_launch::DRAIN_TIME).await;
+        }
+        all_served && self.all_serve(&members).await.is_ok()
     }
 
     async fn all_serve(&self, members: &[Listed]) -> Result<(), EtcdError> {
