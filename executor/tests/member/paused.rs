@@ -4,7 +4,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use etcd_launch::{DATA_DIRECTORY, FORMAT, Guard, Identity, LaunchSpec, MemberId, Phase};
 use etcd_launch::{INITIALIZED_MARKER, Refusal};
@@ -15,14 +14,13 @@ use crate::etcd_program::etcd_directory;
 use crate::executor::{Executor, wait_until};
 use crate::sandbox::{Sandbox, owner_of_log, superseded};
 
-/// A paused executor has nothing to wait for; the machine may be busy.
-const ENDS_PROMPTLY: Duration = Duration::from_secs(5);
-
 /// Runs a paused launch until it says so, and ends it.
 #[track_caller]
 fn pause_and_end(sandbox: &Sandbox, spec: &LaunchSpec) {
     let spec = LaunchSpec {
         paused: true,
+        // The stop below times out if the executor waits for this.
+        stop_grace_ms: 3_600_000,
         ..spec.clone()
     };
     let mut executor = Executor::start(sandbox, &spec);
@@ -31,10 +29,7 @@ fn pause_and_end(sandbox: &Sandbox, spec: &LaunchSpec) {
     });
     assert_eq!(executor.children(), []);
     assert_eq!(executor.phases(), ["preparing", "paused"]);
-    let asked = Instant::now();
     assert_eq!(executor.stop(), "etcd was paused");
-    let took = asked.elapsed();
-    assert!(took < ENDS_PROMPTLY, "{took:?}");
 }
 
 /// Names, sizes and times of all that lies in a directory.

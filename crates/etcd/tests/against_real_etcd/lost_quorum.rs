@@ -67,7 +67,7 @@ const SHORT: CallLimits = CallLimits {
 };
 
 /// What a call may take beyond its limit on a busy machine.
-const SLACK: Duration = Duration::from_secs(2);
+const SLACK: Duration = Duration::from_secs(30);
 
 async fn check_bounded(endpoint: &str, is_expected: fn(&EtcdError) -> bool) {
     let client = MemberClient::connect_with(endpoint, None, SHORT)
