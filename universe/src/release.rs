@@ -211,13 +211,13 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
     for (name, text) in FILES.iter().zip(&texts) {
         write(&own.join(name), text)?;
     }
-write(&directory.join("SHA256SUMS"), &sums)?;
-// `make release` writes it. The builds of `make up` are not distributed.
-let licenses = parts.programs.join("THIRD-PARTY-LICENSES");
-if licenses.exists() {
-let copy = directory.join(format!("THIRD-PARTY-LICENSES-{VERSION}"));
-fs::copy(&licenses, &copy).map_err(file_error(&copy))?;
-}
+    write(&directory.join("SHA256SUMS"), &sums)?;
+    // `make release` writes it. The builds of `make up` are not distributed.
+    let licenses = parts.programs.join("THIRD-PARTY-LICENSES");
+    if licenses.exists() {
+        let copy = directory.join(format!("THIRD-PARTY-LICENSES-{VERSION}"));
+        fs::copy(&licenses, &copy).map_err(file_error(&copy))?;
+    }
     write_repositories(directory)?;
     package_in(&own, number)
 }

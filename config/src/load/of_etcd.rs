@@ -103,7 +103,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "enable-log-rotation",
             "warning-*",
         ],
-        here: "members log as etcd does by default. See `dcos-etcd logs`",
+        here: "members log as etcd does by default. See `dcos-etcd logs etcd-0`",
     },
     OfEtcd {
         flags: &["auto-tls", "peer-auto-tls", "self-signed-cert-validity"],

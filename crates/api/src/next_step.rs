@@ -46,7 +46,8 @@ const OF_PODS: [(&str, &str); 24] = [
     ("data_behind", BAD_DATA),
     (
         "update_failed",
-        "Read `logs POD`, and correct the options. To roll them back, run `update cancel`",
+        "Read `logs POD`, and correct the options. To roll them back, run `update cancel`; after a change of binaries, \
+         go back to the previous package version or etcd.uri instead",
     ),
     (
         "back_off",

@@ -52,6 +52,9 @@ pub struct Manifest {
     /// The URL of the earlier store that has it. `None` if the present one has it.
     #[serde(skip)]
     pub earlier_store: Option<String>,
+    /// `verified` comes from the listing of the store, and no restore or verification has failed yet.
+    #[serde(skip)]
+    pub is_archive_incomplete: bool,
 }
 
 /// How a backup was verified.

@@ -201,7 +201,7 @@ impl fmt::Display for Phase {
                 ..
             } => write!(
                 f,
-                "etcd exited ({exit}), crash {crashes} in a row, starts again in {:.1} s",
+                "etcd ended ({exit}), crash {crashes} in a row, starts again in {:.1} s",
                 std::time::Duration::from_millis(*restart_in_ms).as_secs_f64()
             ),
             Phase::Refused(refusal) => write!(f, "not started: {refusal}"),

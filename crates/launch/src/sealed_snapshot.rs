@@ -65,14 +65,14 @@ impl SchedulerKey {
         Ok(SchedulerKey { public, secret })
     }
 
-    /// Puts the key into a URL, unless that has a user.
+    /// Puts the key into a URL, before its user if it has one.
     #[must_use]
     pub fn add_to(&self, url: &str) -> String {
         match url.split_once("://") {
-            Some((scheme, rest)) if !rest.contains('@') => {
+            Some((scheme, rest)) => {
                 format!("{scheme}://{}@{rest}", self.public)
             }
-            _ => url.to_owned(),
+            None => url.to_owned(),
         }
     }
 
@@ -361,7 +361,10 @@ mod tests {
             assert!(Opening::ask(url).unwrap().is_none());
             assert_eq!(key.remove_from(url), url);
         }
-        assert_eq!(key.add_to("http://me@x:1"), "http://me@x:1");
+        let (url, _) = Opening::ask(&key.add_to("http://me@x:1/artifacts/a/b"))
+            .unwrap()
+            .unwrap();
+        assert!(url.starts_with("http://me@x:1/artifacts/"), "{url}");
     }
 
     #[test]

@@ -387,7 +387,9 @@ async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
     let ended = "1 left out, because their lease has expired (--drop-ended-leases writes them): \
                  /app/lease/ends";
     assert!(
-        words.contains("2 added 1 overwritten 0 deleted") && words.contains(ended),
+        words.contains(
+            "2 added /app/deleted /app/lease/lives 1 overwritten /app/changed 0 deleted"
+        ) && words.contains(ended),
         "{preview}"
     );
     refused(operator, "restore latest --prefix /app/", "--yes").await;
@@ -413,7 +415,8 @@ async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
     );
 
     let saved = restore.saved_as.unwrap();
-    let back = format!("restore {saved} --prefix /app/ --delete-new --yes");
+    let back =
+        format!("restore {saved} --prefix /app/ --delete-new --overwrite-leased --yes");
     operator.succeed(&back).await.unwrap();
     assert_eq!(values().await, before);
     let again = operator.succeed(&back).await.unwrap();

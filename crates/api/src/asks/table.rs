@@ -162,7 +162,7 @@ pub static ASKS: &[Ask] = {
     ask("tls status", "Show the members' certificates, and when they expire.")
         .reads("/v1/tls", &[gives::<TlsStatus>("200", "The certificates.")]),
     ask("tls authority", "Print the certificates of the CAs that sign the members' certificates.\n\n\
-            Clients need them to trust the members: `etcdctl --cacert=FILE`.")
+            Clients need them to trust the members. etcdctl reads the file that `ETCDCTL_CACERT` names.")
         .reads("/v1/tls/authority", &[says("200", "The certificates, as PEM."), NO_TLS, CERTIFICATE_REFUSED]),
     ask("tls issue", "Issue a client certificate.\n\nIts key is generated on the client's side, and stays there.")
         .at(Post, "/v1/tls/certificate", Writers).takes(json::<ClientRequest>())

@@ -98,6 +98,18 @@ fn archive_fault(manifest: &Manifest, stored_bytes: Option<u64>) -> Option<Verif
     })
 }
 
+fn with_fault(manifest: Manifest, fault: Option<Verified>) -> Manifest {
+    let has_failed = manifest
+        .verified
+        .as_ref()
+        .is_some_and(|it| it.error.is_some());
+    Manifest {
+        is_archive_incomplete: fault.is_some() && !has_failed,
+        verified: fault.or(manifest.verified),
+        ..manifest
+    }
+}
+
 impl Known {
     /// What [`Known::changed`] gave. Another text counts as nothing: then all is read again.
     #[must_use]
@@ -172,9 +184,7 @@ impl Known {
         let read = self.lock();
         let files = read.stores.get(url).into_iter().flat_map(BTreeMap::values);
         let manifests = files.filter_map(|it| {
-            let mut manifest = it.manifest.clone()?;
-            manifest.verified = it.archive_fault.clone().or(manifest.verified);
-            Some(manifest)
+            Some(with_fault(it.manifest.clone()?, it.archive_fault.clone()))
         });
         let mut manifests: Vec<Manifest> = manifests.collect();
         let ids: HashSet<String> = manifests.iter().map(|it| it.id.clone()).collect();
@@ -350,10 +360,9 @@ impl Store {
         };
         let size = self.of(known).answer(SILENT_FOR, size).await?;
         Ok(read.flatten().map(|it| Manifest {
-            verified: archive_fault(&it, size).or_else(|| it.verified.clone()),
             doubt: known.doubt.clone(),
             earlier_store: known.earlier_store.clone(),
-            ..it
+            ..with_fault(it.clone(), archive_fault(&it, size))
         }))
     }
 }

@@ -158,7 +158,7 @@ async fn what_cannot_be_deleted_can_still_be_restored() {
     std::fs::remove_file(&archive).unwrap();
     std::fs::create_dir(&archive).unwrap();
     assert!(store.delete(&written).await.is_err());
-    assert_eq!(store.list().await.unwrap(), std::slice::from_ref(&written));
+    assert_eq!(store.list().await.unwrap()[0].id, written.id);
     std::fs::remove_dir(&archive).unwrap();
     store.delete(&written).await.unwrap();
     assert_eq!(store.list().await.unwrap(), []);

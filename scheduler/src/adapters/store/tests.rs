@@ -305,7 +305,7 @@ fn a_newer_record_is_refused() {
     );
     let error = Store::open(directory.path()).err().unwrap();
     assert!(
-        matches!(error, StoreError::Newer { found: 3, .. }),
+        matches!(error, StoreError::Newer { found: 4, .. }),
         "{error}"
     );
     assert!(error.to_string().contains("newer release"), "{error}");

@@ -198,12 +198,22 @@ pub(crate) async fn options_before(
     state: &ApiState,
     present: &TargetId,
 ) -> Result<Option<serde_json::Value>, Refused> {
+    let published = state.published();
+    if published
+        .plans
+        .iter()
+        .any(|it| it.name == "deploy" && !it.errors.is_empty())
+    {
+        // The last change was refused at the start. The stored one is an earlier change.
+        return Ok(None);
+    }
     let id = present.clone();
     Ok(from_store(state, move |store| store.options_before(&id)).await?)
 }
 
 const NOTHING_BEFORE: &str = "There are no previous options: nothing was changed yet, or the last \
-                              change was already rolled back.";
+                              change was already rolled back, was refused, or brought other binaries. \
+                              Use `update start` with the options or the package version that you want.";
 
 fn nothing_before() -> Refused {
     refused(

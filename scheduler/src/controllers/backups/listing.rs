@@ -244,7 +244,9 @@ pub(super) fn choose(manifests: &[Manifest], id: &str) -> Result<Manifest, NoBac
     let found = match id {
         LATEST => {
             // Whoever goes back to a backup does not want the data that was replaced, or a bad one.
-            let mut good = all.filter(|it| is_usual(it) && !is_bad(it));
+            // A store may still be being copied, so an incomplete archive is not skipped silently.
+            let mut good = all
+                .filter(|it| is_usual(it) && (!is_bad(it) || it.is_archive_incomplete));
             // After a loss, the schedule has perhaps taken one of what was left.
             let best = good.clone().rfind(|it| it.doubt.is_none());
             best.or(good.next_back())

@@ -69,6 +69,9 @@ impl Backups {
                 Err(why) => return Err(why),
             }
         }
-        Ok(NewestBackup::None)
+        Ok(match self.state().unread.first() {
+            Some((url, why)) => NewestBackup::Unreadable(format!("{url}: {why}")),
+            None => NewestBackup::None,
+        })
     }
 }

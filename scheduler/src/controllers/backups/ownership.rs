@@ -13,7 +13,7 @@ impl Backups {
             || self.taken_over.iter().any(|it| it == cluster_id)
     }
 
-    /// The backups that `latest` and the data loss check consider: our own as soon as there is a good one.
+    /// The backups that `latest` and the data loss check consider: our own once this cluster has a good one.
     /// Until then, this installation may be the successor of the one that took the others.
     pub(super) fn preferred(&self, all: &[Manifest]) -> Vec<Manifest> {
         let own: Vec<_> = all
@@ -21,10 +21,12 @@ impl Backups {
             .filter(|it| self.owns(&it.cluster_id))
             .cloned()
             .collect();
-        match own
-            .iter()
-            .any(|it| is_usual(it) && !is_bad(it) && it.doubt.is_none())
-        {
+        match own.iter().any(|it| {
+            it.cluster_id == self.cluster_id()
+                && is_usual(it)
+                && !is_bad(it)
+                && it.doubt.is_none()
+        }) {
             true => own,
             false => all.to_vec(),
         }

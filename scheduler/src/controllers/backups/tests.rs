@@ -134,21 +134,23 @@ async fn a_refused_delete_does_not_stop_the_others() {
     let oldest = store.location(&store.list().await.unwrap()[0]);
     std::fs::remove_file(&oldest).unwrap();
     std::fs::create_dir(&oldest).unwrap();
+    // Without its archive it is a bad backup, which only a newer bad one displaces.
+    std::fs::remove_file(store.location(&store.list().await.unwrap()[1])).unwrap();
     let keep = Keep {
         last: 1,
         ..Keep::default()
     };
     backups.delete_old(keep).await;
-    assert_eq!(store.list().await.unwrap().len(), 2);
+    assert_eq!(store.list().await.unwrap().len(), 3);
     let warnings = backups.warnings();
     assert!(warnings[0].starts_with("Old backups cannot be deleted (1): "));
     assert_eq!(troubles(&backups), "{kind=\"not_deleted\"} 1");
     let events = backups.events.after(None, 10).events;
-    assert_eq!(events[1].why.as_ref(), warnings.first());
+    assert_eq!(events.last().unwrap().why.as_ref(), warnings.first());
     // The store takes it now.
     std::fs::remove_dir(&oldest).unwrap();
     backups.delete_old(keep).await;
-    assert_eq!(store.list().await.unwrap().len(), 1);
+    assert_eq!(store.list().await.unwrap().len(), 2);
     assert_eq!(
         (backups.warnings(), troubles(&backups)),
         (vec![], String::new())
@@ -462,6 +464,18 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
 }
 
 #[tokio::test]
+async fn taking_over_an_old_cluster_does_not_hide_newer_backups() {
+    let state = tempfile::tempdir().unwrap();
+    let mut backups =
+        backups(state.path(), samples::published(&samples::healthy_model()));
+    put_backup(&backups, "aa", 9).await;
+    let newest = put_backup(&backups, "bb", 1).await;
+    let settings = Arc::get_mut(&mut backups).unwrap();
+    (settings.is_own_disk, settings.taken_over) = (false, vec!["aa".into()]);
+    assert_eq!(backups.show(LATEST).await.unwrap().id, newest.id);
+}
+
+#[tokio::test]
 async fn list_and_status_follow_the_store() {
     let state = tempfile::tempdir().unwrap();
     let backups = backups(state.path(), samples::published(&samples::healthy_model()));
@@ -474,12 +488,17 @@ async fn list_and_status_follow_the_store() {
         assert!(backup.verified.unwrap().error.unwrap().contains("missing"));
     }
     assert!(backups.warnings()[0].contains("missing"));
-    assert_eq!(backups.show(LATEST).await.unwrap().id, older.id);
+    assert_eq!(
+        backups.show(LATEST).await.unwrap().id,
+        newest.id,
+        "a restore must fail, and not take older data silently"
+    );
 
     backups
         .note_verified(newest.clone(), Some("damaged".into()))
         .await
         .unwrap();
+    assert_eq!(backups.show(LATEST).await.unwrap().id, older.id);
     backups.delete(&newest.id).await.unwrap();
     assert_eq!(backups.warnings(), [""; 0]);
 }

@@ -53,9 +53,9 @@ async fn endpoints() {
     assert_eq!(
         endpoint["dns"],
         json!([
-            "etcd-0-node.team-aetcd.example.org:2379",
+            "etcd-0-node.team.aetcd.example.org:2379",
             "etcd-1-node.etcd.example.net:2379",
-            "etcd-2-node.team-aetcd.example.org:2379",
+            "etcd-2-node.team.aetcd.example.org:2379",
         ])
     );
 }

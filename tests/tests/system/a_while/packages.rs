@@ -217,8 +217,14 @@ async fn installed_started_upgraded_and_removed() {
 
     installed.scheduler.take().unwrap().stop();
     let debian = &installed.debian;
+    let licenses = std::fs::read_to_string(
+        debian
+            .0
+            .join("usr/share/doc/etcd-mesos/THIRD-PARTY-LICENSES"),
+    );
+    assert!(licenses.unwrap().contains("Tokio Contributors"));
     let told = debian.succeed(&["apt-get", "purge", "-y", "etcd-mesos"]);
-    assert!(told.contains("The members of etcd run on"), "{told}");
+    assert!(told.contains("The etcd members keep running"), "{told}");
     let kept = etcd::get(&installed.status, "key").await.unwrap();
     assert_eq!(kept.as_deref(), Some("value"));
     assert!(debian.0.join("var/lib/etcd-mesos/scheduler.redb").exists());
