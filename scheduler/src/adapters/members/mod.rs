@@ -1,5 +1,6 @@
 //! What is asked of the members' etcd beside the planner's steps.
 
+pub(crate) mod growth;
 pub mod hashing;
 pub mod maintenance;
 pub(crate) mod metrics_page;
