@@ -171,7 +171,13 @@ fn install(packages: &Packages, environment: &Path) -> Result<()> {
         run(command, "run Python", INSTALL_LIMIT, &log)
     };
     let directory = python("import site; print(site.getsitepackages()[0])")?;
-    let file = Path::new(directory.trim()).join("sitecustomize.py");
-    fs::write(&file, packages.runs_first).or_cannot("write", &file)?;
+    // Debian's Python has its own `sitecustomize`, which would hide ours.
+    for (name, text) in [
+        ("runs_first.py", packages.runs_first),
+        ("runs_first.pth", "import runs_first\n"),
+    ] {
+        let file = Path::new(directory.trim()).join(name);
+        fs::write(&file, text).or_cannot("write", &file)?;
+    }
     python(packages.check).map(drop)
 }
