@@ -5,7 +5,7 @@
 use etcd_launch::PodIndex;
 
 use crate::members::{giving_up, removal};
-use crate::model::record::{Fate, Membership, Record, RestoreSource, Seats};
+use crate::model::record::{Fate, Membership, Record, Seats};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -27,9 +27,7 @@ pub(crate) fn surplus(record: &Record, target: &Target) -> Vec<PodIndex> {
 /// decides about the volume.
 pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
     for index in surplus(&draft.record, &draft.model.target) {
-        let source = draft.record.restore_source();
-        let is_source =
-            matches!(source, Some(RestoreSource::Member { pod, .. }) if *pod == index);
+        let is_source = draft.record.is_reseed_source(index);
         let seat = draft.seat(index);
         let has_left =
             seat.membership == Membership::Absent && !draft.has_task_to_stop(index);

@@ -199,6 +199,7 @@ fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
 fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
     let successor = index.successor();
     match draft.seat(index).membership {
+        _ if draft.record.is_reseed_source(index) => return,
         Membership::Absent if !draft.has_task_to_stop(index) => {
             // The member has left the cluster. Its place is kept as an old place.
             let why = why_replaced(draft.seat(index));

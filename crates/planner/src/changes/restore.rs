@@ -108,6 +108,9 @@ pub(crate) fn ask_member(
     now: Timestamp,
 ) {
     if let Some(identity) = record.ids_of(pod) {
+        if pod.is_leaving() {
+            super::replace::cancel(record, pod.successor());
+        }
         let stage = RestoreStage::Restoring {
             replaces: Some(identity.cluster_id),
             from: RestoreSource::Member { pod, identity },

@@ -220,6 +220,11 @@ impl Record {
         self.restore.as_ref().is_some_and(Restore::is_undecided)
     }
 
+    /// Whether the cluster is being re-bootstrapped from the data in this member slot.
+    pub(crate) fn is_reseed_source(&self, slot: PodIndex) -> bool {
+        matches!(self.restore_source(), Some(RestoreSource::Member { pod, .. }) if *pod == slot)
+    }
+
     /// What a cluster that is being restored begins with.
     pub(crate) fn restore_source(&self) -> Option<&RestoreSource> {
         self.restore.as_ref()?.source()

@@ -87,8 +87,9 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None;
     }
     assert_eq!(judge(&model), Ok(()));
+    // A member that is being decommissioned may have the only data.
     model.target.members = 0;
-    assert_eq!(judge(&model), Err(RestoreRefusal::NotRunning(PodIndex(0))));
+    assert_eq!(judge(&model), Ok(()));
 }
 
 /// Mesos repeats what tasks do, and not what executors have reported.

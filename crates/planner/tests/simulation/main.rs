@@ -306,6 +306,11 @@ suites! {
         service(3, by_seed(seed, &[0, 1])),
         Faults { deaths: 2, reseeds: true, replacements: 60, ..faults(200, 60, 60) };
 
+    /// The last member with data may be one that is being replaced or decommissioned.
+    hosts_die_while_members_leave [60]: |seed|
+        service(3, 1),
+        Faults { deaths: 2, reseeds: true, replacements: 15, changes: by_seed(seed, &[0, 20]), ..faults(200, 60, 60) };
+
     /// By a firewall, or by etcd's users, while members crash and hosts die. The operator types what the
     /// status says, or restores a backup as soon as that is allowed.
     the_scheduler_is_shut_out: |seed|

@@ -7,7 +7,8 @@ use crate::health::quorum;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::record::{
-    AbandonedPlacement, Duty, Exchange, Fate, Membership, Record, Replace, Seat,
+    AbandonedPlacement, Duty, Exchange, Fate, Membership, Record, Replace, RestoreSource,
+    RestoreStage, Seat,
 };
 use crate::words::Cause;
 
@@ -59,7 +60,7 @@ fn goes_back(model: &Model, old: &Seat) -> bool {
         }
         _ => true,
     };
-    old.votes() && has_nothing && is_over
+    old.votes() && has_nothing && is_over && !model.record.is_reseed_source(old.pod)
 }
 
 fn go_back(model: &mut Model, pod: PodIndex) {
@@ -86,6 +87,15 @@ fn go_back(model: &mut Model, pod: PodIndex) {
     // etcd must never reuse the member ids of the successor.
     old.superseded.extend(new.superseded);
     seats.insert(pod, old);
+    if let Some(restore) = &mut model.record.restore
+        && let RestoreStage::Restoring {
+            from: RestoreSource::Member { pod: source, .. },
+            ..
+        } = &mut restore.stage
+        && *source == pod.leaving()
+    {
+        *source = pod;
+    }
 }
 
 fn may_begin(model: &Model, index: PodIndex) -> bool {

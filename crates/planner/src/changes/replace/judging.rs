@@ -135,7 +135,7 @@ pub fn judge_cancel(model: &Model, index: PodIndex) -> Result<(), CancelRefusal>
         let has_joined = seat.is_some_and(Seat::votes);
         let can_leave = quorum::may_stop(model, &model.record, index).is_ok()
             && !member_list::is_changing(model);
-        return match old.votes() && (!has_joined || can_leave) {
+        return match old.votes() && seat.is_some() && (!has_joined || can_leave) {
             true => Ok(()),
             false => Err(CancelRefusal::TooLate),
         };

@@ -225,7 +225,7 @@ pub fn judge_member(
     if fenced.contains(&index) {
         return Err(RestoreRefusal::SourceFenced(index));
     }
-    match is_known_to_run(model, index) && votes && model.target.wants(index) {
+    match is_known_to_run(model, index) && votes {
         true => Ok(()),
         false => Err(RestoreRefusal::NotRunning(index)),
     }

@@ -52,7 +52,12 @@ pub(super) fn commands(
 
 fn parse(line: &str, about: Option<PodIndex>) -> Option<Command> {
     let words: Vec<&str> = line.split(' ').collect();
-    let named = words.iter().find_map(|word| word.parse::<PodIndex>().ok());
+    let named = words
+        .iter()
+        .find_map(|word| match word.strip_suffix("-leaving") {
+            Some(pod) => pod.parse().map(PodIndex::leaving).ok(),
+            None => word.parse().ok(),
+        });
     let (pod, fenced) = (named.or(about), Vec::new());
     Some(match words[..] {
         ["pod", "replace", _, "--cancel"] => Command::CancelReplace { pod: pod? },
