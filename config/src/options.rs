@@ -427,7 +427,8 @@ section! {
         credentials: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), PROCESS;
 
         /// When backups are taken: a number of seconds between two of them, or a cron pattern
-        /// such as `0 3 * * *` for 3:00 UTC every day. Empty for never.
+        /// such as `0 3 * * *` for 3:00 UTC every day. `@midnight`, `@every 6h` and a prefix such as
+        /// `CRON_TZ=Europe/Berlin` work too. Empty for never.
         schedule: String = String::new(), Kind::Text(text::SCHEDULE), PROCESS;
 
         /// How many of the newest backups are kept. A backup is kept if any of the options

@@ -1,10 +1,12 @@
 //! When something is done again and again.
 
 use std::ops::RangeInclusive;
-use std::str::FromStr;
 
 use chrono::{DateTime, Utc};
 use croner::Cron;
+use croner::errors::CronError;
+use croner::parser::CronParser;
+use jiff::tz::TimeZone;
 
 use crate::load::seconds_in;
 
@@ -21,6 +23,8 @@ pub enum Schedule {
     Every(u64),
     /// At the times of a cron pattern, in UTC.
     At(Box<Cron>),
+    /// At the times of a cron pattern, in the time zone of its `CRON_TZ=` prefix.
+    InZone(Box<Cron>, TimeZone),
 }
 
 impl Schedule {
@@ -30,9 +34,21 @@ impl Schedule {
     ///
     /// What is wrong with it, and what was probably meant.
     pub fn new(text: &str) -> Result<Self, String> {
-        understood(text).map_err(|why| match likely(text) {
-            Some(meant) => format!("{why}; did you mean {meant}?"),
+        let text = text.trim();
+        let has_zone = text.starts_with("CRON_TZ=") || text.starts_with("TZ=");
+        let pattern_at = text.find(' ').filter(|_| has_zone).map_or(0, |at| at + 1);
+        let (prefix, text) = text.split_at(pattern_at);
+        let zone = prefix.trim().split_once('=').map(|(_, name)| {
+            TimeZone::get(name)
+                .map_err(|_| format!("{name} is not a time zone such as Europe/Berlin"))
+        });
+        let schedule = understood(text.trim()).map_err(|why| match likely(text) {
+            Some(meant) => format!("{why}; did you mean {prefix}{meant}?"),
             None => why,
+        })?;
+        Ok(match (schedule, zone.transpose()?) {
+            (Schedule::At(cron), Some(zone)) => Schedule::InZone(cron, zone),
+            (schedule, _) => schedule,
         })
     }
 
@@ -41,6 +57,14 @@ impl Schedule {
     pub fn next_after(&self, at_ms: u64) -> Option<u64> {
         match self {
             Schedule::Every(seconds) => Some(at_ms + seconds * 1000),
+            Schedule::InZone(cron, zone) => {
+                let at =
+                    jiff::Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?;
+                let next = cron
+                    .find_next_occurrence(&at.to_zoned_datetime(zone.clone()), false)
+                    .ok()?;
+                next.timestamp().as_millisecond().try_into().ok()
+            }
             Schedule::At(cron) => {
                 let at = DateTime::<Utc>::from_timestamp_millis(at_ms.try_into().ok()?)?;
                 let next = cron.find_next_occurrence(&at, false).ok()?;
@@ -66,6 +90,12 @@ impl Schedule {
 }
 
 fn understood(text: &str) -> Result<Schedule, String> {
+    if let Some(interval) = text.strip_prefix("@every ") {
+        let interval = humantime::parse_duration(interval.trim());
+        let interval =
+            interval.map_err(|_| "@every needs a duration such as 6h or 1h30m")?;
+        return understood(&interval.as_secs().to_string());
+    }
     let (least, most) = SECONDS.into_inner();
     if let Ok(seconds) = text.trim().parse::<i64>() {
         return match u64::try_from(seconds) {
@@ -83,7 +113,7 @@ fn understood(text: &str) -> Result<Schedule, String> {
              month and weekday, such as 0 3 * * *. This one has {fields}"
         ));
     }
-    let cron = Cron::from_str(text).map_err(|why| {
+    let cron = parse_cron(text).map_err(|why| {
         wrong_field(text).unwrap_or_else(|| {
             let why = why.to_string();
             format!("the cron pattern is wrong: {}", why.trim_end_matches('.'))
@@ -94,6 +124,15 @@ fn understood(text: &str) -> Result<Schedule, String> {
         Some(_) => Ok(schedule),
         None => Err("the cron pattern has no such day".to_owned()),
     }
+}
+
+/// Also accepts `0/30` and `@midnight`, as Go's cron libraries do.
+fn parse_cron(text: &str) -> Result<Cron, CronError> {
+    let text = if text == "@midnight" { "@daily" } else { text };
+    CronParser::builder()
+        .sloppy_ranges(true)
+        .build()
+        .parse(text)
 }
 
 /// The field that is wrong by itself.
@@ -109,7 +148,7 @@ fn wrong_field(text: &str) -> Option<String> {
     fields.find_map(|(place, (field, (name, range)))| {
         let mut alone = ["*"; FIELDS.len()];
         alone[place] = field;
-        let is_wrong = Cron::from_str(&alone.join(" ")).is_err();
+        let is_wrong = parse_cron(&alone.join(" ")).is_err();
         is_wrong.then(|| format!("the {name} {field} is wrong; allowed: {range}"))
     })
 }
@@ -125,7 +164,7 @@ fn likely(text: &str) -> Option<String> {
     let fields: Vec<&str> = text.split_whitespace().collect();
     let pattern = match fields.len() {
         // Some programs have seconds before them, or a year behind them.
-        6 | 7 => Some(fields[1..6].join(" ")),
+        6 | 7 if !fields[0].contains('=') => Some(fields[1..6].join(" ")),
         4 => Some(format!("{} *", fields.join(" "))),
         _ => None,
     };
@@ -156,6 +195,22 @@ mod tests {
             "2026-12-18T03:01:00Z",
             "2026-12-18T03:30:00Z",
         );
+        for (text, next) in [
+            ("0/30 * * * *", "2026-12-18T03:30:00Z"),
+            ("1 2/2 * * *", "2026-12-18T04:01:00Z"),
+            ("@midnight", "2026-12-19T00:00:00Z"),
+            ("@every 1h30m", "2026-12-18T04:31:00Z"),
+            ("CRON_TZ=Europe/Berlin 0 3 * * *", "2026-12-19T02:00:00Z"),
+            ("TZ=Europe/Berlin 0 3 1 7 *", "2027-07-01T01:00:00Z"),
+        ] {
+            check(text, "2026-12-18T03:01:00Z", next);
+        }
+        // The clocks skip 2:30 that night.
+        check(
+            "CRON_TZ=Europe/Berlin 30 2 * * *",
+            "2027-03-27T12:00:00Z",
+            "2027-03-28T01:00:00Z",
+        );
         check("@weekly", "2026-12-18T03:01:00Z", "2026-12-20T00:00:00Z");
         check("3600", "2026-12-18T03:01:00Z", "2026-12-18T04:01:00Z");
     }
@@ -174,6 +229,12 @@ mod tests {
             ("59", "from 60 to 31536000 seconds"),
             ("-1", "from 60 to 31536000 seconds"),
             ("31536001", "from 60 to 31536000 seconds"),
+            ("CRON_TZ=Berlin 0 3 * * *", "Berlin is not a time zone"),
+            (
+                "CRON_TZ=Asia/Tokyo 3:00",
+                "did you mean CRON_TZ=Asia/Tokyo 0 3 * * *?",
+            ),
+            ("@every 5s", "from 60 to"),
             ("daily", "did you mean @daily?"),
             ("03:30", "did you mean 30 3 * * *?"),
             ("12h", "did you mean 43200?"),

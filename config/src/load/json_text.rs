@@ -33,28 +33,35 @@ const INVISIBLE: &str = "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}"
 ///
 /// Where it is wrong, and what would be right.
 pub fn parse(text: &str) -> Result<Json, BrokenJson> {
-    serde_json::from_str(text).map_err(|error| match is_yaml(text) {
-        true => BrokenJson {
+    serde_json::from_str(text).map_err(|error| match other_format(text) {
+        Some(format) => BrokenJson {
             line: 1,
             column: 1,
-            reason:
-                "this is YAML, and an options file is JSON: {\"node\": {\"count\": 3}}. \
-                     `docs/reference/options.md` has the options for the settings of etcd"
-                    .to_owned(),
+            reason: format!(
+                "this is {format}, and an options file is JSON: {{\"node\": {{\"count\": 3}}}}. \
+                 `docs/reference/options.md` has the options for the settings of etcd"
+            ),
         },
-        false => explained(text, &error),
+        None => explained(text, &error),
     })
 }
 
-/// Whether the first line that says something is `name: value`.
-fn is_yaml(text: &str) -> bool {
+/// Recognises YAML and TOML by their first line: `name: value`, or `[table]` and `name = value`.
+fn other_format(text: &str) -> Option<&'static str> {
     let mut lines = text.lines().map(str::trim);
-    let first = lines.find(|it| !it.is_empty() && !it.starts_with(['#', '-']));
-    let name = first.and_then(|line| line.split_once(':')).map(|it| it.0);
-    name.is_some_and(|name| {
-        let is_part = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
-        !name.is_empty() && name.chars().all(is_part)
-    })
+    let first = lines.find(|it| !it.is_empty() && !it.starts_with(['#', '-']))?;
+    let is_name = |name: &str| {
+        !name.is_empty()
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+    };
+    let begins = |line: &str, end| line.split_once(end).is_some_and(|it| is_name(it.0));
+    if begins(first, ":") {
+        return Some("YAML");
+    }
+    (begins(first, " =") || first.strip_prefix('[').is_some_and(|it| begins(it, "]")))
+        .then_some("TOML")
 }
 
 /// The texts that a JSON object has under these names, all of which are needed.
@@ -219,6 +226,8 @@ mod tests {
         check("{\"a\": {\"b\": 1}", "Is a '}' missing?");
         check("{\"a\": \"b}", "column 7: unterminated string");
         check("node:\n  count: 3\n", "line 1, column 1: this is YAML");
+        check("[node]\ncount = 3\n", "this is TOML");
+        check("# three\nnode.count = 3\n", "this is TOML");
         check("# of etcd\nquota-backend-bytes: 8\n", "this is YAML");
         check("{\"a\": 1 \"b\": 2}", "expected `,` or `}`");
     }

@@ -1,6 +1,7 @@
 //! Reads the layers: each value becomes a [`Given`], or an error.
 
-use std::fs;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use figment::Figment;
@@ -12,7 +13,7 @@ use super::given_twice::given_twice;
 use super::suggest::{in_unit, nearest_option, nearest_word};
 use super::{
     CLI_VARIABLES, ENVIRONMENT_PREFIX, OPTIONS_FILE_VARIABLE, Override, json_text,
-    of_etcd, variable_of,
+    of_etcd, variable_of, zookeeper,
 };
 use crate::{
     Kind, MilliCpus, OptionRow, Options, PlacementConstraints, Schedule, Value,
@@ -58,17 +59,65 @@ enum Spelling {
     Text,
 }
 
+/// The largest options document, in bytes.
+pub const DOCUMENT_LIMIT_BYTES: usize = 1 << 20;
+/// Several times the number of options. Each unknown key costs a search for a similar one.
+const KEY_LIMIT: usize = 300;
+
+/// Reads just enough for [`read_document`] to accept or refuse it.
+///
+/// # Errors
+///
+/// Those of the reader.
+pub fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source
+        .take(DOCUMENT_LIMIT_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn count_keys(json: &Json) -> usize {
+    json.as_object().map_or(0, |it| {
+        it.len() + it.values().map(count_keys).sum::<usize>()
+    })
+}
+
+/// What `--set OPTION=` means: empty if the option can be empty, and otherwise its default.
+#[must_use]
+pub fn cleared(option: &str) -> Json {
+    let empty = json!("");
+    let needs_value = |row: &&OptionRow| {
+        !read_value(&row.kind, &empty, Spelling::Json)
+            .is_some_and(|it| row.kind.accepts(&it))
+    };
+    match find_option(option).filter(needs_value) {
+        Some(row) => (row.value)(&Options::default()).to_json(),
+        None => empty,
+    }
+}
+
 /// The text of a JSON document that people wrote, and what it says.
 ///
 /// # Errors
 ///
 /// If it is no text, or no JSON.
 pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), LoadError> {
+    let too_large = |limit: String| LoadError::Unreadable {
+        origin: origin.clone(),
+        reason: format!("options may have at most {limit}"),
+    };
+    if bytes.len() > DOCUMENT_LIMIT_BYTES {
+        return Err(too_large(format!("{} MB", DOCUMENT_LIMIT_BYTES >> 20)));
+    }
     let text = text_file::decode(bytes).map_err(|why| LoadError::Unreadable {
         origin: origin.clone(),
         reason: why.to_string(),
     })?;
     match json_text::parse(&text) {
+        Ok(json) if count_keys(&json) > KEY_LIMIT => {
+            Err(too_large(format!("{KEY_LIMIT} keys")))
+        }
         Ok(json) => Ok((text, json)),
         Err(why) => Err(LoadError::BrokenJson {
             place: match origin {
@@ -91,7 +140,7 @@ impl Reading {
     /// Reads the options file.
     pub(super) fn file(&mut self, path: &Path) {
         let origin = Origin::File(path.to_owned());
-        match fs::read(path) {
+        match File::open(path).and_then(read_limited) {
             Ok(text) => self.json(&text, &origin),
             Err(error) => {
                 let reason = error.to_string();
@@ -165,7 +214,11 @@ impl Reading {
     pub(super) fn overrides(&mut self, overrides: &[Override]) {
         for given in overrides {
             let origin = Origin::Flag(given.flag.clone());
-            self.take(&given.option, &given.value, origin, Spelling::Text);
+            let value = match given.value.as_str() {
+                Some("") => &cleared(&given.option),
+                _ => &given.value,
+            };
+            self.take(&given.option, value, origin, Spelling::Text);
         }
     }
 
@@ -181,8 +234,13 @@ impl Reading {
                 origin,
             });
         };
+        let (url, mistake) = (
+            zookeeper::normalized(name, json),
+            zookeeper::mistake(name, json),
+        );
         let read = |spelling| {
-            read_value(&row.kind, json, spelling).filter(|value| row.kind.accepts(value))
+            read_value(&row.kind, url.as_ref().unwrap_or(json), spelling)
+                .filter(|value| mistake.is_none() && row.kind.accepts(value))
         };
         if let Some(value) = read(spelling) {
             return self.given.push(Given { row, value, origin });
@@ -197,7 +255,10 @@ impl Reading {
             option: row.name,
             value: shown(json),
             origin,
-            reason: why_not(row.name, json).unwrap_or_else(allowed),
+            reason: mistake
+                .map(str::to_owned)
+                .or_else(|| why_not(row.name, json))
+                .unwrap_or_else(allowed),
         });
     }
 }

@@ -10,13 +10,14 @@ pub mod json_text;
 pub(crate) mod layers;
 mod of_etcd;
 mod suggest;
+mod zookeeper;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 pub use errors::{LoadError, LoadErrors, Origin};
 use layers::Reading;
-pub use layers::read_document;
+pub use layers::{DOCUMENT_LIMIT_BYTES, cleared, read_document, read_limited};
 pub use of_etcd::{OF_ETCD, OfEtcd};
 pub use suggest::nearest_word;
 pub(crate) use suggest::seconds_in;

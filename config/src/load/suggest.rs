@@ -82,6 +82,9 @@ pub fn nearest_word(given: &str, words: &[&'static str]) -> Option<&'static str>
 /// How many edits lead from `given` to `wanted`, if that is few: a third of the
 /// letters may be wrong. With more, the guess would be no help.
 fn near(given: &str, wanted: &str) -> Option<usize> {
+    if given.len() > 4 * wanted.len() {
+        return None;
+    }
     let given = letters(given);
     let most = (given.chars().count() / 3).max(1);
     let edits = strsim::levenshtein(&given, &letters(wanted));

@@ -4,6 +4,7 @@
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::response::Response;
 use axum::routing::put;
+use etcd_config::load::DOCUMENT_LIMIT_BYTES;
 
 use etcd_api::ServiceSpec;
 use etcd_api::routes::Method;
@@ -17,9 +18,6 @@ use spec::service_spec;
 pub(crate) mod changing;
 mod spec;
 
-/// More than all options together need. The limit stops a wrong file early.
-const OPTIONS_LIMIT_BYTES: usize = 1024 * 1024;
-
 pub(crate) fn routes() -> Routes {
     Routes::new()
         .get("/v1/configurations", list)
@@ -27,7 +25,7 @@ pub(crate) fn routes() -> Routes {
         .on(
             Method::Put,
             "/v1/configurations/target",
-            put(changing::put).layer(DefaultBodyLimit::max(OPTIONS_LIMIT_BYTES)),
+            put(changing::put).layer(DefaultBodyLimit::max(DOCUMENT_LIMIT_BYTES)),
         )
         .get("/v1/configurations/target/options", changing::options)
         .get("/v1/configurations/{id}/diff/{other}", changing::diff)

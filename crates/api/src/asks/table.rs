@@ -318,7 +318,7 @@ pub static ASKS: &[Ask] = {
         .with(&[
             option("options", "FILE", "JSON file with the options to change. Use `stdin` or `-` for the \
                 standard input.").of(File).local(),
-            option("set", "OPTION=VALUE", "An option to change. Repeat it for several options.")
+            option("set", "OPTION=VALUE", "An option to change. Repeat it for several options. `OPTION=` clears it.")
                 .of(Pair).repeated().local(),
             flag("replace", "Replace all options that were set before. Without it, new options are merged \
                 into them."),

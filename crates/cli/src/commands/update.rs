@@ -1,12 +1,11 @@
 //! `update start` and `update cancel`: other options, and what changes with them.
 
 use std::fs;
-use std::io::Read;
 use std::path::Path;
 
 use etcd_api::asks::Given;
 use etcd_api::configurations::{OptionChange, TargetChange};
-use etcd_config::load::{Origin, read_document};
+use etcd_config::load::{Origin, cleared, read_document, read_limited};
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -103,7 +102,10 @@ pub(crate) fn options(given: &Given) -> Result<Option<(String, Value)>, Failure>
             return Err(Failure::Usage(why));
         };
         // Numbers and switches are JSON. All else is a text.
-        let value = serde_json::from_str(text).unwrap_or_else(|_| json!(text));
+        let value = match text {
+            "" => cleared(name),
+            _ => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
+        };
         let all = options.as_object_mut();
         let place = all.map(|all| all.entry(section).or_insert_with(|| json!({})));
         let Some(Value::Object(section)) = place else {
@@ -123,10 +125,9 @@ pub(crate) fn options(given: &Given) -> Result<Option<(String, Value)>, Failure>
 pub(crate) fn read(path: &Path) -> Result<(String, Value), Failure> {
     let named = path.to_str().unwrap_or_default();
     let bytes = if STANDARD_INPUT.contains(&named) {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
+        read_limited(std::io::stdin())
     } else {
-        fs::read(path)
+        fs::File::open(path).and_then(read_limited)
     };
     let bytes = bytes.map_err(|error| {
         Failure::Usage(format!(
