@@ -38,7 +38,8 @@ fn against(words: &str, answer: &str) -> (Ended, String) {
 
 #[test]
 fn changes_of_options() {
-    let directory = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let scratch = tempfile::tempdir().unwrap();
+    let directory = scratch.path();
     let options = directory.join("options-of-an-update.json");
     std::fs::write(&options, r#"{"node": {"count": 5}}"#).unwrap();
     let words = format!(
@@ -215,7 +216,8 @@ fn bodies_are_sent_as_the_sdk_sent_them() {
 /// Without the flag, a file that lacks its checksum is refused.
 #[test]
 fn the_scheduler_is_told_what_a_file_is() {
-    let directory = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let scratch = tempfile::tempdir().unwrap();
+    let directory = scratch.path();
     let file = directory.join("copy-of-a-database");
     std::fs::write(&file, "data").unwrap();
     let words = format!("backup import {} --plain-copy", file.display());
