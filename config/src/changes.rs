@@ -21,8 +21,7 @@ pub enum ChangeClass {
     RollingReplace,
     /// Members are added or removed.
     Scale,
-    /// It is about the scheduler's process, not about members: it holds from the
-    /// scheduler's start on.
+    /// It is about the scheduler's process, not about members.
     Scheduler,
     /// The change is refused.
     Refused {
@@ -114,6 +113,7 @@ pub(crate) const PROCESS: ChangeRule = at_start(ChangeClass::Scheduler);
 pub(crate) const SIGNER: ChangeRule = at_start(ChangeClass::Free);
 /// What members run, served by the scheduler.
 pub(crate) const PROGRAM: ChangeRule = at_start(ChangeClass::RollingRestart);
+pub(crate) const BACKUP: ChangeRule = rule(ChangeClass::Scheduler);
 pub(crate) const NAME: ChangeRule = refused(
     "reservations, volumes and DNS names contain the service name. Install a second \
      service with the new name and move the data",
@@ -325,6 +325,29 @@ fn why_no_successor(old: &Options, new: &Options) -> Option<String> {
          Install a second service and move the data"
             .to_owned()
     })
+}
+
+impl OptionRow {
+    /// Whether it is one of the options that together say which etcd members run.
+    #[must_use]
+    pub fn is_etcd_source(&self) -> bool {
+        matches!(
+            self.name,
+            "etcd.uri" | "etcd.sha256" | "etcd.version" | "scheduler.etcd_dir"
+        )
+    }
+
+    /// Whether it says where etcd or the executor comes from.
+    #[must_use]
+    pub fn names_a_binary(&self) -> bool {
+        self.is_etcd_source() || self.change == PROGRAM
+    }
+
+    /// Whether it says how backups are taken and kept.
+    #[must_use]
+    pub fn configures_backups(&self) -> bool {
+        self.change == BACKUP
+    }
 }
 
 fn is_only_at_start(option: &str) -> bool {

@@ -96,6 +96,10 @@ impl GivenOptions {
             was_given != later.names.contains(row.name)
                 || (row.value)(&earlier.options) != (row.value)(&later.options)
         };
+        let has_other_etcd =
+            option_table().any(|row| row.is_etcd_source() && differs(row));
+        let differs =
+            |row: &OptionRow| differs(row) || has_other_etcd && row.is_etcd_source();
         later.only(differs).onto(&self.only(|row| !differs(row)))
     }
 

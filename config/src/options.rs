@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::changes::{
-    FREE, NAME, PRINCIPAL, PROCESS, PROGRAM, REPLACE, RESIZE, RESTART, SCALE, SIGNER,
-    TOKEN,
+    BACKUP, FREE, NAME, PRINCIPAL, PROCESS, PROGRAM, REPLACE, RESIZE, RESTART, SCALE,
+    SIGNER, TOKEN,
 };
 use crate::table::{Kind, section};
 use crate::text_rules as text;
@@ -267,6 +267,10 @@ section! {
         /// `etcd.use_auto_tls` is on. It can change only while TLS is off.
         tls_ca: TlsCa = TlsCa::Auto, Kind::Word(TlsCa::WORDS), SIGNER;
 
+        /// Further DNS names and IP addresses for the members' server certificates, such as those of a
+        /// load balancer or of Consul. Give a list, or a comma-separated string.
+        tls_extra_names: Vec<String> = Vec::new(), Kind::List(text::SERVER_NAME), RESTART;
+
         /// Whether client certificates are required (mTLS). `tls issue` makes one. It needs
         /// `etcd.tls_enabled`.
         client_cert_auth: bool = false, Kind::Switch, RESTART;
@@ -383,16 +387,16 @@ section! {
         /// URL must end in a name such as `etcd-v3.5.30-linux-amd64.tar.gz`. The archive
         /// must contain a directory of that name without the extension. Needs `etcd.sha256`
         /// and `etcd.version`.
-        uri: Option<String> = None, Kind::OptionalText(text::URL), PROGRAM;
+        uri: Option<String> = None, Kind::OptionalText(text::URL), RESTART;
 
         /// The SHA-256 sum of the archive at `etcd.uri`.
-        sha256: Option<String> = None, Kind::OptionalText(text::SHA256), PROGRAM;
+        sha256: Option<String> = None, Kind::OptionalText(text::SHA256), RESTART;
 
         /// The etcd version, such as `3.5.30`. Required with `etcd.uri`. With
         /// `scheduler.etcd_dir`, leave it empty, or set it to refuse every other version.
         /// An update may change the minor version by one step, where etcd supports it.
         /// Versions that can easily lose or corrupt data are refused.
-        version: Option<String> = None, Kind::OptionalText(text::VERSION), PROGRAM;
+        version: Option<String> = None, Kind::OptionalText(text::VERSION), RESTART;
 
         /// How long etcd may take to stop before it is killed, in seconds. etcd usually
         /// needs less than one second.
@@ -414,43 +418,43 @@ section! {
         /// `az://CONTAINER/FOLDER` or `file:///DIRECTORY`. For WebDAV, SFTP and all others,
         /// `rclone://REMOTE:FOLDER` uses the `rclone` binary on the scheduler's host. Without
         /// this option, backups are in `scheduler.state_dir`, and only the newest three are kept.
-        store: Option<String> = None, Kind::OptionalText(text::BACKUP_STORE), PROCESS;
+        store: Option<String> = None, Kind::OptionalText(text::BACKUP_STORE), BACKUP;
 
         /// Whether each new backup is restored into a temporary etcd, to see whether that is
         /// possible. This takes as many resources of an agent as a member for some seconds. They
         /// are not reserved.
-        verify: bool = true, Kind::Switch, PROCESS;
+        verify: bool = true, Kind::Switch, BACKUP;
 
         /// The settings of `backup.store`, such as its credentials: a file with lines like
         /// `AWS_ACCESS_KEY_ID=...` or `RCLONE_CONFIG_REMOTE_TYPE=webdav`, the URL of such a file, or `secret:PATH` for the secret
         /// store of DC/OS Enterprise. It is read for each backup.
-        credentials: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), PROCESS;
+        credentials: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), BACKUP;
 
         /// When backups are taken: a number of seconds between two of them, or a cron pattern
         /// such as `0 3 * * *` for 3:00 UTC every day. `@midnight`, `@every 6h` and a prefix such as
         /// `CRON_TZ=Europe/Berlin` work too. Empty for never.
-        schedule: String = String::new(), Kind::Text(text::SCHEDULE), PROCESS;
+        schedule: String = String::new(), Kind::Text(text::SCHEDULE), BACKUP;
 
         /// How many of the newest backups are kept. A backup is kept if any of the options
         /// `backup.keep_*` keeps it. If all of them are 0, all backups are kept.
-        keep_last: u64 = 7, KEEP, PROCESS;
+        keep_last: u64 = 7, KEEP, BACKUP;
 
         /// For how many hours the newest backup of each hour is kept.
-        keep_hourly: u64 = 0, KEEP, PROCESS;
+        keep_hourly: u64 = 0, KEEP, BACKUP;
 
         /// For how many days the newest backup of each day is kept.
-        keep_daily: u64 = 7, KEEP, PROCESS;
+        keep_daily: u64 = 7, KEEP, BACKUP;
 
         /// For how many weeks the newest backup of each week is kept.
-        keep_weekly: u64 = 4, KEEP, PROCESS;
+        keep_weekly: u64 = 4, KEEP, BACKUP;
 
         /// For how many months the newest backup of each month is kept.
-        keep_monthly: u64 = 6, KEEP, PROCESS;
+        keep_monthly: u64 = 6, KEEP, BACKUP;
 
         /// Cluster IDs, as `backup show` prints them, whose backups the retention may
         /// delete besides those of the current cluster; `import` stands for imported
         /// backups. Never name the cluster of another installation that still runs.
-        take_over: Vec<String> = Vec::new(), Kind::List(text::ONE_LINE), PROCESS;
+        take_over: Vec<String> = Vec::new(), Kind::List(text::ONE_LINE), BACKUP;
     }
 }
 
@@ -524,6 +528,10 @@ section! {
         /// start on any host. Empty for a file in `scheduler.state_dir`.
         zookeeper: Option<String> = None, Kind::OptionalText(text::ZOOKEEPER), PROCESS;
 
+        /// Whether the scheduler waits for the lock in ZooKeeper for as long as another scheduler holds
+        /// it, and then takes over. Set it on all of them. Needs `scheduler.zookeeper`.
+        standby: bool = false, Kind::Switch, PROCESS;
+
         /// A file with `user:password` for ZooKeeper. Only this user can then read and
         /// write the state store.
         zookeeper_credentials: Option<PathBuf> = None,
@@ -548,7 +556,7 @@ section! {
         /// The directory with the binaries `etcd` and `etcdctl` that agents fetch from
         /// the scheduler. If the directory has `etcdutl`, agents fetch that too. Set
         /// either this option or `etcd.uri`.
-        etcd_dir: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROGRAM;
+        etcd_dir: Option<PathBuf> = None, Kind::OptionalText(text::PATH), RESTART;
 
         /// The format of log lines: `text` for people, `json` for machines.
         log_format: LogFormat = LogFormat::Text, Kind::Word(LogFormat::WORDS), PROCESS;

@@ -1,6 +1,6 @@
 //! Which texts the options take, beyond those with a type of their own.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::table::TextRule;
 use crate::{PlacementConstraints, PluginLabels, ServiceName};
@@ -66,6 +66,14 @@ pub(crate) const DOMAIN: TextRule = string(
                     .bytes()
                     .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         })
+    },
+);
+
+pub(crate) const SERVER_NAME: TextRule = string(
+    "an IP address, or a DNS name such as etcd.service.consul or *.example.org",
+    |text| {
+        text.parse::<IpAddr>().is_ok()
+            || (DOMAIN.accepts)(text.strip_prefix("*.").unwrap_or(text))
     },
 );
 

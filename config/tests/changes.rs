@@ -88,6 +88,12 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("etcd.tls_ca", "\"managed\"", "free"),
     ("etcd.client_cert_auth", "true", "refused: it needs"),
     ("etcd.auth_enabled", "true", "refused: it needs"),
+    (
+        "etcd.tls_extra_names",
+        "[\"lb.example.org\"]",
+        "rolling_restart",
+    ),
+    ("scheduler.standby", "true", "refused: it needs"),
     ("etcd.root_password", "\"/x\"", "free"),
     ("etcd.tls_ca_key_uri", "\"http://x/y\"", "scheduler"),
     ("etcd.tls_ca_key_secret", "\"a/b\"", "scheduler"),

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 /// Options that the Marathon app sets: an operator cannot know them before the scheduler
 /// runs.
-const SET_BY_THE_APP: [&str; 15] = [
+const SET_BY_THE_APP: [&str; 16] = [
     "scheduler.client_ca",
     // Files of the operator do not follow the scheduler to another host.
     "scheduler.ca_key_file",
@@ -23,6 +23,8 @@ const SET_BY_THE_APP: [&str; 15] = [
     "scheduler.advertise_url",
     "scheduler.state_dir",
     "scheduler.token_file",
+    // Marathon starts another scheduler by itself.
+    "scheduler.standby",
     "scheduler.zookeeper_credentials",
     "scheduler.mesos_credential",
     "scheduler.executor",

@@ -182,6 +182,13 @@ impl Findings<'_> {
                 "allowed: at least one Mesos master as host:port",
             );
         }
+        if scheduler.standby && scheduler.zookeeper.is_none() {
+            self.refuse(
+                "scheduler.standby",
+                &["scheduler.zookeeper"],
+                "it needs scheduler.zookeeper",
+            );
+        }
         let listens_at = scheduler.listen.ip();
         if listens_at.is_unspecified() && scheduler.advertise_url.is_none() {
             self.refuse(

@@ -110,3 +110,7 @@ pub struct BackupContent {
     /// The SHA-256 checksum of the archive.
     pub archive_sha256: String,
 }
+
+/// What clients notice of a restore or reseed.
+pub const RESTORE_IMPACT: &str = "Clients are disconnected, and their watches fail as compacted. Restart clients that \
+    cache data, such as kube-apiserver.";

@@ -245,6 +245,9 @@ pub struct TargetChange {
     pub order: Vec<String>,
     /// What the operator should know of the new options.
     pub warnings: Vec<String>,
+    /// What clients will notice, and what they need first.
+    #[serde(default)]
+    pub client_impact: Vec<String>,
 }
 
 impl TargetChange {

@@ -13,6 +13,9 @@ pub struct Endpoint {
     pub address: Vec<String>,
     /// The same by the names that DC/OS' DNS gives to tasks.
     pub dns: Vec<String>,
+    /// The same by the names that Mesos-DNS gives to tasks. They stay when members move.
+    #[serde(default)]
+    pub mesos_dns: Vec<String>,
     /// One name for all of them, by DC/OS' layer-4 load balancer.
     pub vip: String,
 }

@@ -19,6 +19,7 @@ pub mod backups;
 pub mod configurations;
 pub mod debug;
 pub mod diagnostic;
+pub mod doctor;
 pub mod endpoints;
 pub mod events;
 pub mod health;

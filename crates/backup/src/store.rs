@@ -88,6 +88,8 @@ pub struct Store {
     known: Arc<Known>,
     /// Where the backups were before. Nothing new is written there.
     earlier: Vec<Store>,
+    /// Holds snapshots that were built from backups. It is never listed.
+    cache: Option<Box<Store>>,
     /// Their URLs, and why.
     not_opened: Vec<(String, String)>,
 }
@@ -117,6 +119,7 @@ impl Store {
             key,
             known: Arc::default(),
             earlier: Vec::new(),
+            cache: None,
             not_opened: Vec::new(),
         })
     }
@@ -136,6 +139,15 @@ impl Store {
             Err(why) => self.not_opened.push((url.to_owned(), why.to_string())),
         }
         self
+    }
+
+    /// The same store, which reads manifests with the URL of `cache` from there.
+    #[must_use]
+    pub fn with_cache(self, cache: Store) -> Self {
+        Store {
+            cache: Some(Box::new(cache)),
+            ..self
+        }
     }
 
     /// Looks whether the directory is there, if the store is on a disk. A disk that is not mounted
@@ -165,7 +177,7 @@ impl Store {
     /// The store that has this backup.
     fn of(&self, manifest: &Manifest) -> &Store {
         let url = manifest.earlier_store.as_ref();
-        let mut earlier = self.earlier.iter();
+        let mut earlier = self.earlier.iter().chain(self.cache.as_deref());
         earlier
             .find(|it| Some(&it.place.url) == url)
             .unwrap_or(self)
@@ -213,10 +225,36 @@ impl Store {
         begun_at_ms: u64,
         length: u64,
     ) -> Result<Writing, BackupError> {
+        self.begin_in(
+            self.folder(cluster_id, &id(begun_at_ms)),
+            begun_at_ms,
+            length,
+        )
+    }
+
+    /// Begins the archive that a manifest describes, in the store that it names.
+    ///
+    /// # Errors
+    ///
+    /// If the key for it is wrong.
+    pub fn begin_for(&self, manifest: &Manifest) -> Result<Writing, BackupError> {
+        self.of(manifest).begin_in(
+            self.folder_of(manifest),
+            manifest.begun_at_ms,
+            manifest.database_bytes,
+        )
+    }
+
+    fn begin_in(
+        &self,
+        folder: Path,
+        begun_at_ms: u64,
+        length: u64,
+    ) -> Result<Writing, BackupError> {
         Ok(Writing::new(
             Arc::clone(&self.store),
             Arc::clone(&self.place),
-            self.folder(cluster_id, &id(begun_at_ms)),
+            folder,
             Packer::new(length, begun_at_ms / 1000)?,
             self.key.as_ref().map(Encrypting::new).transpose()?,
         ))

@@ -23,7 +23,7 @@ Through the dcos command line, every error exits with 1.";
 /// Options of all commands.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Common {
-    /// The scheduler's API, for example http://10.0.0.1:8080.
+    /// The scheduler's API, for example http://10.0.0.1:8080. Separate those of standbys with commas.
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,
     /// Token for the API. Other users of this machine can see it, so prefer --token-file.

@@ -51,6 +51,7 @@ pub(crate) const NOTHING_TO_DO: u16 = 208;
 pub(crate) struct Client {
     http: reqwest::Client,
     base: Url,
+    standbys: Vec<Url>,
     authorization: Option<Secret>,
     through: Through,
     proxy: Option<Proxy>,
@@ -118,7 +119,14 @@ impl Client {
             .user_agent(concat!("dcos-etcd/", env!("CARGO_PKG_VERSION")));
         let builder = match &address.trust {
             // Without TLS no certificates are needed.
-            _ if address.base.scheme() == "http" => builder.tls_certs_only([]),
+            _ if address
+                .standbys
+                .iter()
+                .chain([&address.base])
+                .all(|it| it.scheme() == "http") =>
+            {
+                builder.tls_certs_only([])
+            }
             Trust::System => builder,
             Trust::File(file) => builder.tls_certs_only(in_pem(
                 "certificates",
@@ -140,6 +148,7 @@ impl Client {
             http,
             proxy: Proxy::before(&address.base),
             base: address.base,
+            standbys: address.standbys,
             authorization: address.authorization,
             through: address.through,
             answer_within: common.timeout.unwrap_or(ANSWER_WITHIN),
@@ -276,12 +285,33 @@ impl Client {
         }
     }
 
+    /// The scheduler that passes its liveness check, or else the first one. A command is only ever sent to one.
+    async fn active(&self) -> Url {
+        let mut checks = tokio::task::JoinSet::new();
+        let all = self.standbys.iter().chain([&self.base]);
+        for base in all.filter(|_| !self.standbys.is_empty()).cloned() {
+            let check = self
+                .http
+                .get(Request::get(&["v1", "livez"]).url(&base))
+                .timeout(CONNECT_WITHIN);
+            checks.spawn(
+                async move { check.send().await?.error_for_status().map(|_| base) },
+            );
+        }
+        while let Some(checked) = checks.join_next().await {
+            if let Ok(Ok(base)) = checked {
+                return base;
+            }
+        }
+        self.base.clone()
+    }
+
     async fn send(
         &self,
         request: &Request,
         data: Option<reqwest::Body>,
     ) -> Result<Response, Failure> {
-        let url = request.url(&self.base);
+        let url = request.url(&self.active().await);
         let mut sending = self.http.request(request.method.clone(), url.clone());
         if let Some(Secret(authorization)) = &self.authorization {
             let mut value = HeaderValue::from_str(authorization).map_err(|_| {

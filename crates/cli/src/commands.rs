@@ -4,6 +4,8 @@ mod agents;
 mod backup;
 mod cosmos;
 mod diagnostic;
+mod doctor;
+mod endpoints;
 mod events;
 mod health;
 mod key_lines;
@@ -76,6 +78,10 @@ pub(crate) async fn carry_out(
             let status = client()?.read(&status_request()).await?;
             let drawn = |_: &_| overview::members(&status, output.paint);
             output.data(&overview::member_list(&status), drawn)
+        }
+        "doctor" => doctor::run(&client()?, given, &call.typed(), common, output).await,
+        "endpoints <name>" if given.is("watch") => {
+            endpoints::watch(&client()?, given, output).await
         }
         "plan watch" => watch::plan(&client()?, given, output).await,
         "agent gone" => agents::gone(&client()?, given, output).await,

@@ -69,6 +69,34 @@ impl MemberClient {
         self.change("auth enable", auth.auth_enable()).await
     }
 
+    /// All users but `root`, each with whether one of its roles permits anything.
+    ///
+    /// # Errors
+    ///
+    /// Any refusal of etcd.
+    pub async fn users(&self) -> Result<Vec<(String, bool)>, EtcdError> {
+        let mut auth = self.client.auth_client();
+        let all = async {
+            let mut users = Vec::new();
+            for name in auth
+                .user_list()
+                .await?
+                .users()
+                .iter()
+                .filter(|it| *it != ROOT)
+            {
+                let mut has_access = false;
+                for role in auth.user_get(name).await?.roles() {
+                    has_access |= role == ROOT
+                        || !auth.role_get(role).await?.permissions().is_empty();
+                }
+                users.push((name.clone(), has_access));
+            }
+            Ok(users)
+        };
+        self.bounded("user list", self.limits.quorum, all).await
+    }
+
     /// Logs in as `root`, which changes nothing.
     async fn log_in(&self, password: &str) -> Result<Login, EtcdError> {
         let mut auth = self.client.auth_client();

@@ -10,6 +10,7 @@
 //! | what do `backup keys`, `get` and `diff` answer? | `looks.rs`, in the forms of `report.rs` |
 //! | which prefix fills the database? | `usage.rs` |
 //! | what does the restore of a prefix do with each key? | `restoring.rs` |
+//! | how is a changed copy of a database written? | `rewriting.rs`, `pages/bulk.rs` |
 //! | how are keys and values written as text? | `text.rs` |
 //!
 //! This crate knows no network. It is small, so that it can be optimised in every profile.
@@ -21,6 +22,7 @@ pub mod pages;
 mod reading;
 pub mod report;
 pub mod restoring;
+pub mod rewriting;
 mod scratch;
 mod sorting;
 pub mod text;

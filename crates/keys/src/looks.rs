@@ -27,14 +27,20 @@ fn shown(database: &Database, name: &[u8], it: &Version) -> io::Result<ShownKey>
 ///
 /// Those of `tell`, and if a temporary file cannot be read.
 pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<()> {
-    let mut keys = 0;
-    database.keys(0, &mut |_, key| {
+    let (mut keys, mut leased_keys, mut first_leased) = (0, 0, Vec::new());
+    database.keys(0, &mut |name, key| {
+        if key.now.is_some_and(|it| it.lease != 0) {
+            leased_keys += 1;
+            first_leased.extend((leased_keys <= 10).then(|| text::written(name)));
+        }
         keys += u64::from(key.now.is_some());
         Ok(())
     })?;
     tell(KeyLine::Contents(KeyCounts {
         revision: database.revision,
         keys,
+        leased_keys,
+        first_leased,
         leases: database.leases.len(),
         users: database.users.clone(),
     }))?;

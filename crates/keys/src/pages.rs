@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use crate::KeysError;
 
+pub(crate) mod bulk;
 #[doc(hidden)]
 pub mod sample;
 

@@ -88,7 +88,7 @@ struct StoredUser {
 }
 
 /// A revision, the place in its transaction, and whether it deletes the key.
-fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
+pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
     let (main, rest) = name.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
     // The name of a user can have the same shape, but begins with a letter.

@@ -41,6 +41,12 @@ pub struct KeyCounts {
     pub keys: u64,
     /// The number of all leases.
     pub leases: usize,
+    /// How many of the keys are attached to a lease.
+    #[serde(default)]
+    pub leased_keys: u64,
+    /// The first ten of them.
+    #[serde(default)]
+    pub first_leased: Vec<String>,
     /// etcd's users.
     pub users: Vec<User>,
 }

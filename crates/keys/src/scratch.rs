@@ -17,6 +17,17 @@ pub struct Scratch {
     pub stays_free: u64,
 }
 
+impl Scratch {
+    /// A new temporary file.
+    ///
+    /// # Errors
+    ///
+    /// If the directory is not writable.
+    pub fn file(&self) -> io::Result<File> {
+        tempfile::tempfile_in(&self.directory)
+    }
+}
+
 /// Bytes that are written once, and then read at any place. Few bytes need no disk.
 pub(crate) struct Tape {
     scratch: Scratch,
@@ -55,7 +66,7 @@ impl Tape {
     fn write_out(&mut self) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(tempfile::tempfile_in(&self.scratch.directory)?),
+            none => none.insert(self.scratch.file()?),
         };
         let disk = rustix::fs::fstatvfs(&*file)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < self.scratch.stays_free {

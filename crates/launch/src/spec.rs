@@ -345,6 +345,9 @@ pub struct Tuning {
     /// key. `None` for a certificate that the scheduler signs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<[String; 2]>,
+    /// Further names and addresses in the server certificate that the scheduler issues.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub extra_names: Vec<String>,
 }
 
 impl Default for Tuning {
@@ -361,6 +364,7 @@ impl Default for Tuning {
             enable_v2: false,
             client_cert_auth: false,
             certificate: None,
+            extra_names: Vec::new(),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! [`own_programs`] the scheduler if `etcd-local` was installed alone, [`browser`], [`python`] and
 //! [`zookeeper`] bring other programs for tests, and [`debian`] makes a Debian to test packages in.
 
+pub mod applications;
 pub mod browser;
 pub mod debian;
 pub mod etcd;

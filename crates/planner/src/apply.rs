@@ -5,6 +5,7 @@ use etcd_launch::PodIndex;
 use crate::changes::{
     agents, defragment, pause, replace, restore, stuck_learner, uninstall, verification,
 };
+use crate::commands::client_impact;
 use crate::commands::plan_commands;
 use crate::health::quorum;
 use crate::members::{adoption, reached};
@@ -146,6 +147,7 @@ impl Model {
             }
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }
+        client_impact::note_addresses(&mut self.record);
         self.give_up_fenced(now);
         stuck_learner::note_progress(self, now);
         replace::hand_over(self);

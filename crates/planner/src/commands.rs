@@ -1,5 +1,6 @@
 //! The commands that operators give to plans.
 
+pub(crate) mod client_impact;
 pub(crate) mod finished;
 pub mod judging;
 pub mod plan_commands;

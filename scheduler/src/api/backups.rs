@@ -98,11 +98,11 @@ const DB_ZST: &str = "db.zst";
 
 /// How an archive is sent.
 #[derive(Deserialize)]
-struct Form {
+pub(crate) struct Form {
     format: Option<String>,
 }
 
-async fn archive(
+pub(crate) async fn archive(
     State(state): State<ApiState>,
     Path(id): Path<String>,
     Query(form): Query<Form>,

@@ -11,7 +11,7 @@ use etcd_planner::target::Network;
 
 use super::refusal::{Answer, Refused};
 use super::{ApiState, answer};
-use crate::adapters::mesos::framework::dns_domain;
+use crate::adapters::mesos::framework::{dns_domain, mesos_dns_name};
 use crate::state::published::Published;
 
 /// The one endpoint.
@@ -70,11 +70,12 @@ fn votes(pod: &Seat) -> bool {
 
 /// Every voter, whether it answers just now or not: clients try one after the
 /// other, and a list that changed with each restart would be useless in files.
-fn endpoint(published: &Published, options: &Options) -> Endpoint {
+pub(crate) fn endpoint(published: &Published, options: &Options) -> Endpoint {
     let domain_of_hosts = dns_domain(options);
     let mut endpoint = Endpoint {
         address: Vec::new(),
         dns: Vec::new(),
+        mesos_dns: Vec::new(),
         vip: format!(
             "{}:{}",
             options.vip_dns_name(),
@@ -94,6 +95,13 @@ fn endpoint(published: &Published, options: &Options) -> Endpoint {
             endpoint
                 .dns
                 .push(format!("{}.{domain}:{port}", index.task_name()));
+            let name = format!(
+                "{}:{port}",
+                mesos_dns_name(&published.target.service, index)
+            );
+            if !endpoint.mesos_dns.contains(&name) {
+                endpoint.mesos_dns.push(name);
+            }
         }
     }
     endpoint

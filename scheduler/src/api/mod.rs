@@ -28,7 +28,8 @@ mod certificates;
 pub(crate) mod configurations;
 mod debug;
 mod diagnostic;
-mod endpoints;
+pub(crate) mod doctor;
+pub(crate) mod endpoints;
 pub(crate) mod events;
 mod health;
 mod keys;
@@ -137,6 +138,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .get("/v1/state/frameworkId", state::framework_id)
         .get("/v1/state/properties", state::properties)
         .get("/v1/state/properties/{key}", state::property)
+        .get("/v1/doctor", doctor::show)
         .get("/v1/health", health::health)
         .get("/v1/livez", health::livez)
         .get("/v1/status", status::status)

@@ -17,6 +17,7 @@ use super::pods::known_pod;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer, asking};
+use crate::controllers::backups::derived::UNLEASED;
 use crate::state::commands::{Actor, Command, CommandRefusal};
 
 /// The command for a request, or which of its values is wrong.
@@ -55,7 +56,12 @@ pub(crate) fn command(given: &Given) -> Result<Command, String> {
             },
         },
         "restore" => Command::Restore {
-            backup: given.text("backup").to_owned(),
+            backup: given.text("backup").to_owned()
+                + if given.is("drop-leased-keys") {
+                    UNLEASED
+                } else {
+                    ""
+                },
             deletes_old: given.is("delete-old-data"),
             without_saving: given.is("without-saving-present-data"),
             fenced,

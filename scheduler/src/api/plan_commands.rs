@@ -19,6 +19,7 @@ use super::access::judge_scope;
 use super::plans::{DEPLOY, plan_info};
 use super::refusal::{Answer, Refusal, Refused};
 use super::{ApiState, answer, orders};
+use crate::controllers::backups::derived::UNLEASED;
 use crate::state::commands::{Actor, Command};
 use crate::state::published::Published;
 
@@ -56,8 +57,9 @@ pub(crate) async fn command(
         && backup.contains("://")
     {
         // The URL may have a password, and all can see what is restored.
-        let begun = state.backups.fetch(backup, &by.to_string())?;
-        *backup = fetched.insert(begun.id).clone();
+        let url = backup.strip_suffix(UNLEASED).unwrap_or(backup);
+        let begun = state.backups.fetch(url, &by.to_string())?;
+        backup.replace_range(..url.len(), fetched.insert(begun.id));
     }
     let answer = orders::carry_out(&state, by, command).await;
     if let Some(id) = fetched.filter(|_| answer.is_err()) {

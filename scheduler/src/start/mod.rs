@@ -6,29 +6,28 @@ mod error;
 pub mod logging;
 pub mod masters;
 pub mod plan_update;
+mod store;
 mod subscribing;
 mod teardown;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_config::{Options, Signer};
-use etcd_launch::Sha256;
 use etcd_planner::observed::NewestBackup;
-use etcd_planner::programs::{Archive, Programs};
+use etcd_planner::programs::Programs;
 use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
 
-use crate::adapters::artifacts::{Artifacts, EXECUTOR_FILE, EtcdSource, ExecutorSource};
+use crate::adapters::artifacts::Artifacts;
 use crate::adapters::members::hashing;
 use crate::adapters::members::probing;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::members::users;
 use crate::adapters::mesos::framework;
-use crate::adapters::secrets::{self, Unusable};
+use crate::adapters::secrets;
 use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
-use crate::adapters::store::{Store, StoreError, ZooKeeperPlace};
+use crate::adapters::store::Store;
 use crate::controllers::backups::Backups;
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::options::brought;
@@ -50,7 +49,9 @@ use crate::told::metrics::Metrics;
 use crate::told::past::{Keeper, Past};
 use crate::told::statsd;
 
+pub use crate::controllers::options::binaries::sources;
 pub use error::{EXIT_MESOS, EXIT_OPTIONS, EXIT_STORE, EXIT_SYSTEM, StartError};
+pub use store::open_store;
 
 /// A disk that hangs keeps no scheduler from ending.
 const PAST_WRITTEN_WITHIN: Duration = Duration::from_secs(3);
@@ -63,7 +64,12 @@ pub async fn run(
     let (commands_sender, commands) = mpsc::channel(QUEUE_LENGTH);
     let (results_sender, results) = mpsc::channel(RESULTS_AT_MOST);
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
-    let prepared = prepare(started, commands_sender, &results_sender).await?;
+    refuse_other_app(&started)?;
+    let store = tokio::select! {
+        store = store::acquire(&started.options) => Arc::new(store?),
+        () = stopped(shutdown.clone()) => return Ok(()),
+    };
+    let prepared = prepare(started, store, commands_sender, &results_sender).await?;
     let (mut api, published, beginning) = prepared;
     let Beginning {
         model,
@@ -76,6 +82,7 @@ pub async fn run(
     tokio::spawn(Arc::clone(&api.backups).keep_schedule());
     tokio::spawn(Arc::clone(&api.backups).watch_usage());
     tokio::spawn(Arc::clone(&api.backups).watch_newest());
+    tokio::spawn(Arc::clone(&api.backups).follow_options(Arc::clone(&api.store)));
     let past = keeper(&api);
     tokio::spawn(past.clone().keep());
     let web_url = doors.web_url.clone();
@@ -125,16 +132,17 @@ pub async fn run(
 /// pictures to the API.
 async fn prepare(
     started: Started,
+    store: Arc<Store>,
     commands: mpsc::Sender<Order>,
     results: &mpsc::Sender<Event>,
 ) -> Result<(ApiState, watch::Sender<Arc<Published>>, Beginning), StartError> {
-    refuse_other_app(&started)?;
     let marathon = &started.marathon;
-    let store = Arc::new(open_store(&started.options).await?);
     let past = Past::read(&store);
-    let artifacts = Arc::new(artifacts(&started.options)?);
+    let effective = options_in_use::effective(&store, &started)?.0.options;
+    let artifacts = Arc::new(artifacts(&effective)?);
+    let served = Served::with(&effective, &artifacts).await;
     let target_before = store.load()?.map(|it| it.record.target);
-    let mut beginning = begin(&started, &store, &artifacts).await?;
+    let mut beginning = begin(&started, &store, &artifacts, served).await?;
     let options = &beginning.options;
     let access = Arc::new(access(options, marathon)?);
     let certificates = certificates(&store, options, marathon, &mut beginning.model)?;
@@ -214,9 +222,9 @@ async fn begin(
     started: &Started,
     store: &Store,
     artifacts: &Artifacts,
+    mut served: Served,
 ) -> Result<Beginning, StartError> {
     let (options, marathon) = (&started.options, &started.marathon);
-    let mut served = Served::with(options, artifacts).await;
     if let Some(account) = service_account(options, marathon)? {
         secrets::ask_as(account);
     }
@@ -303,61 +311,10 @@ fn service_account(
     }
 }
 
-/// Opens the state store where the options say. ZooKeeper is waited for elsewhere than on a
-/// thread of the runtime.
-///
-/// # Errors
-///
-/// As [`Store::open`] and [`Store::open_in_zookeeper`].
-pub async fn open_store(options: &Options) -> Result<Store, StoreError> {
-    let scheduler = &options.scheduler;
-    let Some(url) = &scheduler.zookeeper else {
-        return Store::open(&scheduler.state_dir);
-    };
-    let credentials = scheduler.zookeeper_credentials.as_deref();
-    let place = ZooKeeperPlace::new(url, credentials, options.service.name.as_str())?;
-    tracing::info!(%url, "opening the state store in ZooKeeper");
-    let opened = tokio::task::spawn_blocking(move || Store::open_in_zookeeper(&place));
-    opened
-        .await
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
-}
-
 fn artifacts(options: &Options) -> Result<Artifacts, StartError> {
     let (executor, etcd) = sources(options)?;
     let state = &options.scheduler.state_dir;
     Ok(Artifacts::open(&executor, &etcd, state)?)
-}
-
-/// In the place of an option's value.
-const NOT_SET: &str = "not set";
-
-/// Where agents fetch the executor and etcd.
-///
-/// # Errors
-///
-/// When an option is missing, or holds no checksum.
-pub fn sources(options: &Options) -> Result<(ExecutorSource, EtcdSource), Unusable> {
-    let scheduler = &options.scheduler;
-    let executor = match (&scheduler.executor_uri, &scheduler.executor_sha256) {
-        (Some(uri), Some(sha256)) => ExecutorSource::Uri {
-            uri: uri.clone(),
-            sha256: checksum("scheduler.executor_sha256", sha256)?,
-        },
-        _ => ExecutorSource::File(executor_beside_us(options)?),
-    };
-    let etcd = match (&scheduler.etcd_dir, &options.etcd.uri, &options.etcd.sha256) {
-        (Some(directory), _, _) => EtcdSource::Directory(directory.clone()),
-        (None, Some(uri), Some(sha256)) => EtcdSource::Archive(Archive {
-            uri: uri.clone(),
-            sha256: checksum("etcd.sha256", sha256)?,
-        }),
-        _ => {
-            let why = "agents fetch etcd from it";
-            return Err(Unusable::new("scheduler.etcd_dir", NOT_SET, why));
-        }
-    };
-    Ok((executor, etcd))
 }
 
 /// Tells the planner which programs are missing, and removes unused copies.
@@ -373,23 +330,6 @@ fn look_for_programs(artifacts: &Artifacts, model: &mut Model) {
             model.observed.not_at_hand.push(missing);
         }
     }
-}
-
-fn checksum(option: &'static str, text: &str) -> Result<Sha256, Unusable> {
-    let sum = text.parse();
-    sum.map_err(|_| Unusable::new(option, text, "it has not 64 hexadecimal digits"))
-}
-
-/// Without an option, the executor is where a package or `cargo build` puts
-/// it: beside the scheduler.
-fn executor_beside_us(options: &Options) -> Result<PathBuf, Unusable> {
-    if let Some(executor) = &options.scheduler.executor {
-        return Ok(executor.clone());
-    }
-    let own = std::env::current_exe().ok();
-    let beside = own.and_then(|own| Some(own.parent()?.join(EXECUTOR_FILE)));
-    let why = "agents fetch the executor from the scheduler";
-    beside.ok_or_else(|| Unusable::new("scheduler.executor", NOT_SET, why))
 }
 
 /// Who may use the API. The options were checked: it is open to other hosts only if an operator

@@ -59,10 +59,14 @@ pub async fn from_store(loaded: &Loaded) -> Result<String, String> {
         format!("the scheduler would not start with these options: {why}")
     };
     let store = start::open_store(options).await.map_err(unreadable)?;
+    let started = Started::with(loaded, Default::default());
+    let options = &options_in_use::effective(&store, &started)
+        .map_err(unreadable)?
+        .0
+        .options;
     let (executor, etcd) = start::sources(options).map_err(|why| no_start(&why))?;
     let programs = Artifacts::preview(&executor, &etcd).map_err(|why| no_start(&why))?;
     let served = Served::preview(options, programs).await;
-    let started = Started::with(loaded, Default::default());
     let preview = options_in_use::preview(&store, &started, &served);
     let preview = preview.map_err(unreadable)?;
     preview.map(|it| told(&it)).map_err(refused)

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::adapters::members::metrics_page::{self, Total};
 use crate::adapters::members::probing::running_members;
+use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
 
 const EVERY: Duration = Duration::from_secs(30);
@@ -38,6 +39,9 @@ pub struct Sample {
     /// How long a write to the log took since the sample before: the mean of the slowest member, in
     /// microseconds.
     pub log_write_us: Option<u32>,
+    /// Key-value requests a second to all members, including health probes.
+    #[serde(default, rename = "rate", skip_serializing_if = "Option::is_none")]
+    pub requests_per_s: Option<u32>,
 }
 
 /// The newest samples.
@@ -83,8 +87,16 @@ impl History {
     }
 
     /// Takes a sample, with the writes since the last one.
-    pub(crate) fn note_writes(&self, now: &Published, written: Writes) {
-        self.note(sample(now, slowest(&written)));
+    pub(crate) fn note_writes(
+        &self,
+        now: &Published,
+        written: Writes,
+        requests_per_s: Option<u32>,
+    ) {
+        self.note(Sample {
+            requests_per_s,
+            ..sample(now, slowest(&written))
+        });
         *self.written.lock().unwrap_or_else(PoisonError::into_inner) = written;
     }
 
@@ -98,12 +110,17 @@ impl History {
 
     /// Takes samples for as long as the event loop runs.
     pub async fn keep(self: Arc<Self>, published: PublishedReceiver) {
-        let mut before = BTreeMap::new();
+        let mut before = Default::default();
         while published.has_changed().is_ok() {
             let now = Arc::clone(&published.borrow());
             if is_known(&now) {
-                let totals = log_writes(&now).await;
-                self.note_writes(&now, between(&before, &totals));
+                let totals = totals(&now).await;
+                let (writes, requests) = &before;
+                self.note_writes(
+                    &now,
+                    between(writes, &totals.0),
+                    rate(&between(requests, &totals.1)),
+                );
                 before = totals;
             }
             tokio::time::sleep(EVERY).await;
@@ -116,11 +133,25 @@ fn is_known(published: &Published) -> bool {
     !published.probes.is_empty()
 }
 
-async fn log_writes(published: &Published) -> Writes {
+/// The sum of all members' rates.
+fn rate(requests: &Writes) -> Option<u32> {
+    let rates = requests.values().map(|it| it.sum / it.count);
+    rates.reduce(|a, b| a + b).map(|it| it.round() as u32)
+}
+
+/// Each member's WAL writes, and its requests with the time in seconds as their count.
+async fn totals(published: &Published) -> (Writes, Writes) {
     let members = running_members(published).into_iter();
     let asked = members.map(|(pod, url)| async move {
         let metrics = metrics_page::read(&url, ANSWERS_WITHIN).await?;
-        Some((pod, metrics_page::total(&metrics, LOG_WRITES)?))
+        let requests = Total {
+            sum: metrics_page::requests(&metrics),
+            count: clock::now().0 as f64 / 1e3,
+        };
+        Some((
+            (pod, metrics_page::total(&metrics, LOG_WRITES)?),
+            (pod, requests),
+        ))
     });
     join_all(asked).await.into_iter().flatten().collect()
 }
@@ -158,6 +189,7 @@ fn sample(published: &Published, log_write_us: Option<u32>) -> Sample {
         healthy: u32::try_from(published.healthy.len()).unwrap_or(u32::MAX),
         database_bytes: largest_database(published),
         log_write_us,
+        requests_per_s: None,
     }
 }
 

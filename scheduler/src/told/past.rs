@@ -207,6 +207,7 @@ mod tests {
     fn sample(number: u64) -> Sample {
         let noise = noise(number);
         Sample {
+            requests_per_s: Some(1000),
             at: START.plus(Duration::from_millis(number * 30_000 + noise % 40)),
             healthy: 3,
             database_bytes: 500_000_000 + (noise % 1000) * 4096,

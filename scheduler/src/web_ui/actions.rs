@@ -5,14 +5,17 @@ use axum::extract::{Extension, Form, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::asks::{ASKS, Ask, Given, Kind};
+use etcd_api::backups::RESTORE_IMPACT;
 use etcd_api::routes::Who;
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::document::Frame;
+use super::quantities::with_code;
 use crate::api::access::judge_scope;
 use crate::api::refusal::Refusal;
 use crate::api::{ApiState, asking, orders};
+use crate::controllers::backups::derived::UNLEASED;
 use crate::state::commands::{Actor, Command};
 
 /// What is asked for, as forms name it.
@@ -105,18 +108,32 @@ pub(super) async fn ask(
                 p { a href="./" { "Back to the overview" } }
             }
             Ok(said) => {
-                @if let Some(said) = said { p.panel { (said) } }
+                @if let Some(said) = said { p.panel { (with_code(said)) } }
+                @if action.ask.words == "restore" { (restore_impact(&asked.on, scope)) }
                 (confirmation(&asked, &action))
             }
         }
     };
     let frame = Frame {
+        tab: "./",
         service: &state.published().target.service,
         title: &action.title,
         scope,
         seen_ms: None,
     };
     frame.around(&headers, &content)
+}
+
+fn restore_impact(id: &str, scope: Who) -> Markup {
+    html! {
+        p.panel { (RESTORE_IMPACT) }
+        @if id.ends_with(UNLEASED) {
+            p.panel { "Leased keys are left out, so locks are free." }
+        } @else {
+            p.panel { "Leased keys return to their former owners, even locks that others hold now." }
+            (button(scope, "restore", &format!("{id}{UNLEASED}"), "Leave out leased keys"))
+        }
+    }
 }
 
 fn confirmation(asked: &Asked, action: &Action) -> Markup {

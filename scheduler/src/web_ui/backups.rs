@@ -29,6 +29,7 @@ pub(super) async fn show(
         }
     };
     let frame = Frame {
+        tab: "backups",
         service: &state.published().target.service,
         title: "Backups",
         scope,
@@ -72,11 +73,13 @@ fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
                 p {
                     span class={ "mark " (tone) } { (word) } " "
                     (since(backup.begun_at_ms, now)) " ago, " (bytes(backup.database_bytes))
+                    @if let Some(keys) = backup.content.as_ref().and_then(|it| it.keys) { ", " (keys) " keys" }
                     ", by " (backup.by)
                 }
                 @if let Some(why) = why { p.trouble { (why) } }
             }
             @if backup.state == BackupState::Complete && scope >= Who::Writers {
+                a.button.plain href={ "download/" (backup.id) } { "Download" }
                 (button(scope, "restore", &backup.id, "Restore"))
             }
         }

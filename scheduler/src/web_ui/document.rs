@@ -33,6 +33,8 @@ pub(super) struct Frame<'a> {
     pub(super) service: &'a str,
     /// What it is about.
     pub(super) title: &'a str,
+    /// The link of the tab that it belongs to.
+    pub(super) tab: &'a str,
     /// What whoever looks may do.
     pub(super) scope: Who,
     /// When the scheduler has seen what is shown. The document follows, if this is given.
@@ -49,15 +51,16 @@ impl Frame<'_> {
     }
 
     fn body(self, content: &Markup) -> Markup {
+        let tab = |href: &str, name: &str| html! { a href=(href) aria-current=[(href == self.tab).then_some("page")] { (name) } };
         html! {
             a.skip href="#content" { "Skip to the content" }
             header.top {
                 a.name href="./" { (self.service) }
                 nav aria-label="Pages" {
-                    a href="./" { "Overview" }
-                    a href="backups" { "Backups" }
-                    @if self.scope >= Who::Operators { a href="usage" { "Usage" } }
-                    a href="options" { "Options" }
+                    (tab("./", "Overview"))
+                    (tab("backups", "Backups"))
+                    @if self.scope >= Who::Operators { (tab("usage", "Usage")) }
+                    (tab("options", "Options"))
                 }
                 @if self.scope > Who::Anyone {
                     form method="post" action="sign-out" { button.plain { "Sign out" } }

@@ -83,6 +83,7 @@ pub(super) async fn older(
         (list(&newest(&state.events), &wanted, MANY, published.at.0))
     };
     let frame = Frame {
+        tab: "./",
         service: &published.target.service,
         title: "Older events",
         scope,

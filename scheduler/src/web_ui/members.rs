@@ -110,6 +110,7 @@ pub(super) fn role(pod: &PodStatus) -> &'static str {
 /// How a pod is, as a colour and in words.
 fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
     match pod.role {
+        _ if pod.healthy && !pod.alarms.is_empty() => ("bad", "refuses writes"),
         _ if pod.healthy => ("good", "healthy"),
         Role::Voter | Role::Lost => ("bad", "not healthy"),
         Role::Absent | Role::Founder | Role::Adding | Role::Learner => {
@@ -158,7 +159,6 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Marku
                     dt { "Certificate" } dd { (days) " days left" }
                 }
             }
-            @for alarm in &pod.alarms { p.trouble { (alarm) } }
         }
     }
 }

@@ -19,8 +19,10 @@
 
 mod actions;
 mod backups;
+mod clients;
 mod document;
 mod events;
+mod findings;
 mod log;
 mod members;
 mod next_step;
@@ -58,6 +60,7 @@ pub(crate) fn routes() -> Routes {
         .get("/page/pod", pod::show)
         .get("/page/events", events::older)
         .get("/page/backups", backups::show)
+        .get("/page/download/{id}", crate::api::backups::archive)
         .get("/page/usage", usage::show)
         .get("/page/options", options::show)
         .post("/page/options", options::change)

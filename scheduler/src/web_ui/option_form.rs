@@ -43,6 +43,10 @@ fn without_field(reason: &str) -> &str {
 fn why_fixed(row: &OptionRow) -> Option<&'static str> {
     match row.change.class {
         ChangeClass::Refused { reason } => Some(reason),
+        // The form would show a URL that may be a secret.
+        _ if row.is_etcd_source() || row.name == "backup.credentials" => {
+            Some("change it with the CLI")
+        }
         _ => row.change.only_at_start.then_some(ONLY_AT_START),
     }
 }

@@ -99,6 +99,7 @@ async fn form(
 
 fn framed(state: &ApiState, scope: Who, asked: &HeaderMap, content: &Markup) -> Response {
     let frame = Frame {
+        tab: "options",
         service: &state.published().target.service,
         title: "Options",
         scope,
@@ -220,6 +221,7 @@ fn preview(change: &TargetChange, again: (&str, &str)) -> Markup {
             }
         }
         @if let Some(restarts) = change.restarts() { p { (restarts) "." } }
+        @for impact in &change.client_impact { p.panel { (super::quantities::with_code(impact)) } }
         @for warning in &change.warnings { p.trouble { (warning) } }
         @if !change.changes.is_empty() {
             form.confirm method="post" action="options" {

@@ -15,8 +15,8 @@ use maud::{Markup, html};
 use super::actions::button;
 use super::document::Frame;
 use super::quantities::{moment, since, with_code};
-use super::{events, members, next_step, plans, plots};
-use crate::api::{ApiState, status};
+use super::{clients, events, findings, members, next_step, plans, plots};
+use crate::api::{ApiState, doctor, status};
 use crate::controllers::backups::Backups;
 use crate::state::published::Published;
 
@@ -31,11 +31,12 @@ pub(super) async fn show(
     let published = state.published();
     let status = status::whole(&state);
     let summary = status.summary();
+    let report = doctor::report(&state);
     let events = events::newest(&state.events);
     let (span, plots) =
         plots::all(&state.history.up_to(&published), &events, status.at_ms);
     let content = html! {
-        (safety(&summary, &status, &state.backups, scope))
+        (safety(&summary, &status, &state.backups, report.serious(), scope))
         (hangs(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
@@ -50,10 +51,12 @@ pub(super) async fn show(
                 (button(scope, "start", "rolling-restart", "Restart all"))
             }
         }
+        (clients::endpoints(&state, &published))
         section aria-labelledby="plans" {
             h2 #plans { "Plans" }
             (plans::all(&published, scope))
         }
+        (findings::all(&report))
         section aria-labelledby="history" {
             h2 #history { (span) }
             (plots)
@@ -64,6 +67,7 @@ pub(super) async fn show(
         }
     };
     let frame = Frame {
+        tab: "./",
         service: &status.service,
         title: &format!("{}: {}", status.service, summary.health),
         scope,
@@ -77,9 +81,13 @@ fn safety(
     summary: &Summary,
     status: &ServiceStatus,
     backups: &Backups,
+    serious_findings: usize,
     scope: Who,
 ) -> Markup {
     let (tone, word) = match summary.safety {
+        Safety::Safe if serious_findings > 0 => {
+            ("busy", "Healthy, but not fit for production")
+        }
         Safety::Safe => ("good", "Safe"),
         Safety::AtRisk => ("busy", "At risk"),
         Safety::Down => ("bad", "Down"),
@@ -99,6 +107,9 @@ fn safety(
         header class={ "safety " (tone) } {
             p.mark { (word) }
             h1 role="status" { (summary.health) "; " (backup) }
+            @if serious_findings > 0 && summary.safety == Safety::Safe {
+                a href="#doctor" { "Serious findings: " (serious_findings) }
+            }
             @if let Some(step) = status.next_step() { (next_step::shown(&step, scope)) }
         }
     }
@@ -123,7 +134,12 @@ fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -
     let pods = status.pods.iter();
     let of_pods = pods.filter_map(|pod| Some((Some(&*pod.name), pod.waiting.as_ref()?)));
     let waiting: Vec<(Option<&str>, &Waiting)> = of_service.chain(of_pods).collect();
-    let warnings = status.warnings_in_short("`dcos-etcd status --verbose`");
+    let mut warnings = status.warnings_in_short("`dcos-etcd status --verbose`");
+    // Each member raises its own alarm for the same full database.
+    let mut is_shown = waiting.iter().any(|(_, it)| it.code == "no_space");
+    warnings.retain(|it| {
+        !it.starts_with("alarm NOSPACE") || !std::mem::replace(&mut is_shown, true)
+    });
     html! {
         @if let Some(activity) = &summary.activity { p.activity { (activity) } }
         @if waiting.is_empty() && summary.activity.is_none() {

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use etcd_api::keys::size;
 use etcd_api::{Event, What};
 use maud::{Markup, html};
 
-use super::quantities::{bytes, moment};
+use super::quantities::moment;
 use crate::told::history::Sample;
 
 /// Of the drawing, in units of its own.
@@ -62,9 +63,9 @@ pub(super) fn all(
             p.faint { "The scheduler takes a sample each half minute. The first ones come soon." }
         } @else {
             (plot("Healthy voters", samples, span, &marks, healthy, |it| it.to_string()))
+            (plot("Requests", samples, span, &marks, |it| it.requests_per_s.map(u64::from), |it| format!("{it}/s")))
             (plot("WAL fsync, slowest member", samples, span, &marks, write, milliseconds))
-            (plot("Largest database", samples, span, &marks, |it| Some(it.database_bytes), bytes))
-            p.axis { (moment(span.from_ms, now_ms)) span { "now" } }
+            (plot("Largest database", samples, span, &marks, |it| Some(it.database_bytes), size))
             p.faint {
                 svg.key viewBox="0 0 4 12" aria-hidden="true" { (line("asked", 2, 12)) }
                 " an operator asked for something "
@@ -122,10 +123,14 @@ fn plot(
     html! {
         figure.plot {
             figcaption { (name) ": " span.faint { (text) } }
+            div.scale aria-hidden="true" { span { (top) } span { "0" } }
             svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
                 aria-label={ (name) ": " (text) } {
                 (marks)
                 path d=(path(&values, highest, gap)) {}
+            }
+            div.axis aria-hidden="true" {
+                @for half in 0..=2 { (moment(span.from_ms + half * span.long_ms / 2, span.from_ms + span.long_ms)) }
             }
         }
     }

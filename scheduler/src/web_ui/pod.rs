@@ -58,6 +58,7 @@ pub(super) async fn show(
         }
     };
     let frame = Frame {
+        tab: "./",
         service: &status.service,
         title: &format!("{}: {}", status.service, pod.name),
         scope,

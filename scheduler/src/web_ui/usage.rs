@@ -50,6 +50,7 @@ pub(super) async fn show(
         }
     };
     let frame = Frame {
+        tab: "usage",
         service: &state.published().target.service,
         title: "Usage",
         scope,

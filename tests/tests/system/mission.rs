@@ -3,90 +3,22 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::symlink;
-use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use etcd_api::ServiceStatus;
 use etcd_tests::Machine;
-use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
-use etcd_tests::service::{is_healthy, member_ids, task_ids};
+use etcd_tests::service::{member_ids, task_ids};
+
+use crate::shell::Shell;
 
 const README: &str = include_str!("../../../README.md");
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A shell in a stand-in for the checkout. The file `client.env` overrides `.local/env`.
-struct Shell(PathBuf);
-
 impl Shell {
-    fn new(machine: &Machine) -> Self {
-        let home = machine.root().join("checkout");
-        fs::create_dir(&home).unwrap();
-        symlink(machine.root(), home.join(".local")).unwrap();
-        symlink(
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../config"),
-            home.join("config"),
-        )
-        .unwrap();
-        fs::write(home.join("client.env"), "").unwrap();
-        Shell(home)
-    }
-
-    fn output(&self, line: &str) -> Output {
-        Command::new("timeout")
-            .arg((2 * PATIENCE).as_secs().to_string())
-            .args([
-                "bash",
-                "-ec",
-                &format!(". .local/env; . ./client.env; {line}"),
-            ])
-            .current_dir(&self.0)
-            .env_clear()
-            .env("PATH", "/usr/bin:/bin")
-            .env("HOME", &self.0)
-            .stdin(Stdio::null())
-            .output()
-            .unwrap()
-    }
-
-    #[track_caller]
-    fn run(&self, line: &str) -> String {
-        let started = Instant::now();
-        let output = self.output(line);
-        println!("{:.1?} $ {line}", started.elapsed());
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    }
-
     #[track_caller]
     fn run_from_readme(&self, line: &str) {
         assert!(README.contains(line), "the README does not have {line}");
         self.run(line);
-    }
-
-    #[track_caller]
-    fn wait_for(&self, line: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-        let started = Instant::now();
-        loop {
-            let output = self.output(line);
-            let text = String::from_utf8_lossy(&output.stdout);
-            if is_wanted(&text) {
-                return text.into_owned();
-            }
-            assert!(started.elapsed() < PATIENCE, "{line}: {output:?}");
-            std::thread::sleep(LOOK_AGAIN);
-        }
-    }
-
-    #[track_caller]
-    fn healthy(&self, members: usize) -> ServiceStatus {
-        let text = self.wait_for("dcos-etcd status --json", |text| {
-            serde_json::from_str(text)
-                .is_ok_and(|it| is_healthy(&it) && it.pods.len() == members)
-        });
-        serde_json::from_str(&text).unwrap()
     }
 
     /// Runs `operation` while a client writes new keys, and returns the acknowledged ones.

@@ -11,6 +11,7 @@ use crate::backups::{Backup, BackupList};
 use crate::configurations::{ConfigurationDiff, ConfigurationOptions};
 use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
 use crate::diagnostic::Diagnostic;
+use crate::doctor::DoctorReport;
 use crate::keys::{NOW, PartialRestore};
 use crate::routes::Method::{Delete, Get, Post, Put};
 use crate::routes::Who::{Anyone, Operators, Readers, Writers};
@@ -62,6 +63,8 @@ pub static ASKS: &[Ask] = {
     ask("status", "Show the cluster's health, its pods, and what they wait for.")
         .reads("/v1/status", &[gives::<ServiceStatus>("200", "The service.")]),
     ask("health", "Check each member and the cluster. Exit code 1 if not healthy."),
+    ask("doctor", "Check whether the service is fit for production. Exit code 1 for serious findings.")
+        .reads("/v1/doctor", &[gives::<DoctorReport>("200", "The findings.")]),
     api("The state of the service as one number.").with(&[parameter("verbose", Switch, "With reasons.")])
         .reads("/v1/health", &[gives::<Health>("default", "The status is the number.")]),
     api("Whether the scheduler passes its liveness check.").at(Get, "/v1/livez", Anyone)
@@ -154,7 +157,9 @@ pub static ASKS: &[Ask] = {
     ask("member list", "List all members: id, pod, role, URL, version."),
     ask("endpoints", "Show where clients connect.").alias("endpoint").reads("/v1/endpoints", NAMES),
     ask("endpoints <name>", "Show the addresses of an endpoint.")
-        .with(&[word("name", "ENDPOINT", "The endpoint: api. Without it, the names are listed.")])
+        .with(&[word("name", "ENDPOINT", "The endpoint: api. Without it, the names are listed."),
+            flag("watch", "Print the addresses as one comma-separated line, and again after each change. With \
+                --json, each line is the whole endpoint.").local()])
         .reads("/v1/endpoints/{name}", &[gives::<Endpoint>("200", "Addresses and names."),
             says("404", "No such endpoint, or the cluster has not formed.")]),
 
@@ -250,7 +255,9 @@ pub static ASKS: &[Ask] = {
                 saved as a backup before. `plan stop restore` then cannot bring it back.").sent(Variable),
             flag("without-saving-present-data", "Continue if the current data of members cannot be saved as a \
                 backup before. That data is lost.").sent(Variable).excludes("delete-old-data"),
-            FENCED, YES, WAIT])
+            flag("drop-leased-keys", "Leave out the backup's leases and their keys, so that no lock returns to a \
+                former owner.").sent(Variable),
+            FENCED, DRY_RUN.local().excludes("wait"), YES, WAIT])
         .risk("All current data is replaced by that of the backup. Later writes are lost.")
         .follows("restore").button("restore", "Restore backup {backup}"),
     ask("restore --prefix", "Write back the keys of a prefix that were deleted or changed since a backup.\n\n\
@@ -450,6 +457,8 @@ pub static ASKS: &[Ask] = {
     api("Older events in a browser.").reads("/page/events", HTML)
         .with(&[parameter("before", Count, "Events before this sequence."), parameter("pod", Text, "Only those of this pod.")]),
     api("The backups in a browser.").reads("/page/backups", HTML),
+    api("The archive of a backup, for a browser.").at(Get, "/page/download/{id}", Writers).with(&[ID])
+        .answers(&[answer("200", "A tar.gz archive.", BYTES), NO_BACKUP, NO_STORE]),
     api("Which prefixes fill the database, in a browser.").at(Get, "/page/usage", Operators).answers(HTML)
         .with(&[PREFIX]),
     api("A form with the options.").reads("/page/options", HTML),

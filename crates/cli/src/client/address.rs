@@ -16,6 +16,8 @@ use crate::failure::Failure;
 pub(crate) struct Address {
     /// All paths are relative to this URL.
     pub(crate) base: Url,
+    /// Further schedulers of the same service. Only the active one listens.
+    pub(crate) standbys: Vec<Url>,
     /// The value of the header `Authorization`.
     pub(crate) authorization: Option<Secret>,
     /// Whether requests go through a proxy.
@@ -127,8 +129,11 @@ fn of_scheduler(
         None => first(environment, &TOKEN_VARIABLES),
         given => given,
     };
+    // A comma before an `@` is part of a password, which `parse` refuses without showing it.
+    let mut urls = url.split(|c| c == ',' && !url.contains('@')).map(str::trim);
     Ok(Address {
-        base: parse(url)?,
+        base: parse(urls.next().unwrap_or_default())?,
+        standbys: urls.map(parse).collect::<Result<_, _>>()?,
         authorization: token.map(|token| Secret(format!("Bearer {}", bare(&token)))),
         through: Through::Scheduler,
         trust: match environment(CA_VARIABLE) {
@@ -173,6 +178,7 @@ fn of_admin_router(
     };
     Ok(Address {
         base,
+        standbys: Vec::new(),
         // Admin Router has a scheme of its own.
         authorization: token.map(|token| Secret(format!("token={token}"))),
         through: Through::AdminRouter { service, cluster },

@@ -93,7 +93,14 @@ pub(crate) async fn drain(
         }
         if taken.is_none() {
             taken = Some(match client.ask(&Request::of(given)).await {
-                Ok(_) => Ok(()),
+                Ok(answer) => {
+                    if let Ok(AgentCommandResult { message, .. }) = answer.parse()
+                        && !output.json
+                    {
+                        eprintln!("{}", one_line(&message));
+                    }
+                    Ok(())
+                }
                 Err(Failure::Refused(why)) if may_pass(&why) => {
                     let why = one_line(&why.text);
                     comes_later = Some((Instant::now(), why.clone()));

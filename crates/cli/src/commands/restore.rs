@@ -5,14 +5,16 @@ use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use etcd_api::asks::Given;
-use etcd_api::backups::{Backup, BackupList};
+use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT};
 use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
+use etcd_api::keys::KeyLine;
 use etcd_api::{Message, PlanInfo, ServiceStatus};
 
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::client::request::status_request;
 use crate::commands::backup::{import, is_elsewhere, path};
+use crate::commands::key_lines;
 use crate::commands::wait::{self, Waiting};
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
 use crate::failure::Failure;
@@ -36,7 +38,14 @@ pub(crate) async fn restore(
     let is_elsewhere = is_elsewhere(wanted);
     let (id, from, notes) = if is_elsewhere {
         let shown = etcd_config::hide_url_passwords(wanted);
-        (shown.clone(), shown, String::new())
+        (
+            shown.clone(),
+            shown,
+            format!(
+                "Leased keys {}.\n",
+                lease_impact(given.is("drop-leased-keys"))
+            ),
+        )
     } else {
         let backup: Backup = client.read(&Request::get(&path(wanted))).await?;
         let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
@@ -45,17 +54,25 @@ pub(crate) async fn restore(
             let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
             notes += &left_out(&list, &backup);
         }
+        if given.is("dry-run") || !given.is("yes") {
+            notes += &leased_keys(client, &backup.id, given.is("drop-leased-keys")).await;
+        }
         (backup.id, utc::text(backup.begun_at_ms), notes)
     };
     let loses = format!(
         "{notes}All members stop, and the cluster is restored to its data from {from}.\n\
-         Clients lose everything that they have written since then. {}",
+         Clients lose everything that they have written since then. {}\n{RESTORE_IMPACT}",
         match given.is("without-saving-present-data") {
             true =>
                 "IT IS LOST PERMANENTLY if the scheduler\ncannot save it as another backup.",
             false => "The scheduler saves it as\nanother backup first.",
         }
     );
+    if given.is("dry-run") {
+        return output.data(&Message { message: loses }, |it| {
+            format!("{}\n\nDry run: nothing was changed.", it.message)
+        });
+    }
     if !given.is("yes") {
         confirm(&loses, &format!("Restore {id}?"))?;
     }
@@ -74,6 +91,34 @@ pub(crate) async fn restore(
     match given.is("wait") {
         true => wait::until_complete(client, waiting).await,
         false => Ok(()),
+    }
+}
+
+fn lease_impact(drops: bool) -> &'static str {
+    match drops {
+        true => "are left out, so locks are free",
+        false => {
+            "return to their former owners, even locks that others hold now (--drop-leased-keys leaves them out)"
+        }
+    }
+}
+
+/// Names the leased keys of a backup. One that cannot be read is refused later, with a better reason.
+async fn leased_keys(client: &Client, id: &str, drops: bool) -> String {
+    let request = Request::get(&["v1", "backups", id, "keys"]).with("limit", Some(0));
+    let counts = key_lines::one(client, &request, |line| match line {
+        KeyLine::Contents(counts) => Some(counts),
+        _ => None,
+    });
+    let impact = lease_impact(drops);
+    match counts.await {
+        Ok(counts) if counts.leased_keys == 0 => String::new(),
+        Ok(counts) => format!(
+            "Leased keys ({}) {impact}: {}.\n",
+            counts.leased_keys,
+            counts.first_leased.join(", ")
+        ),
+        Err(_) => format!("Leased keys {impact}.\n"),
     }
 }
 
@@ -145,7 +190,7 @@ pub(crate) async fn reseed(
         let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
         let loses = format!(
             "{}\n{pod} stops, and a new cluster is bootstrapped from its data. Writes that only the other \
-             members\nhave are permanently lost. If one of them can come back, bring it back instead.",
+             members\nhave are permanently lost. If one of them can come back, bring it back instead.\n{RESTORE_IMPACT}",
             choices(&left, pod)
         );
         // It ranks the members and the newest backup.

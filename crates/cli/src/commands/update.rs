@@ -150,11 +150,15 @@ pub(crate) fn told(change: &TargetChange, typed: &str, paint: Paint) -> String {
     if let Some(restarts) = change.restarts() {
         text.push_str(&format!("\n\n{restarts}"));
     }
-    let warnings: Vec<String> =
-        change.warnings.iter().map(|line| one_line(line)).collect();
-    if !warnings.is_empty() {
-        text.push('\n');
-        text.push_str(tree::listed("Warnings", &warnings).trim_end());
+    for (title, lines) in [
+        ("Client impact", &change.client_impact),
+        ("Warnings", &change.warnings),
+    ] {
+        let lines: Vec<String> = lines.iter().map(|line| one_line(line)).collect();
+        if !lines.is_empty() {
+            text.push('\n');
+            text.push_str(tree::listed(title, &lines).trim_end());
+        }
     }
     if change.dry_run {
         text.push_str("\n\nDry run: nothing was changed.");
@@ -202,6 +206,7 @@ mod tests {
                     meaning: "members are restarted".into(),
                 })
                 .collect(),
+            client_impact: Vec::new(),
             restarts_members: !options.is_empty(),
             order: vec!["etcd-1".into(), "etcd-2".into(), "etcd-0".into()],
             warnings: Vec::new(),

@@ -57,7 +57,7 @@ impl Procedure for Plan {
         is_renewed.then(|| waits!(
             clients_renew,
             "clients need the output of `tls authority`, and new certificates if they \
-             have some. When all clients are ready, run `plan resume rotate-ca`"
+             have some. Then restart them: most read these files only at their start. When all clients are ready, run `plan resume rotate-ca`"
         ))
     }
 

@@ -11,6 +11,7 @@ use crate::changes::pause::{self, PauseRefusal};
 use crate::changes::replace::{self, CancelRefusal, ReplaceRefusal};
 use crate::changes::restart;
 use crate::changes::restore::{self, RestoreRefusal};
+use crate::commands::client_impact;
 use crate::commands::plan_commands::{self, PlanRefusal};
 use crate::model::Model;
 use crate::model::event::Event;
@@ -292,17 +293,30 @@ fn judge(model: &Model, asked: &Event) -> Result<Option<String>, CommandRefusal>
         Event::ReplaceAsked { pod, how } => {
             let place = replace::judge(model, *pod, *how);
             let place = place.map_err(|why| R::Replace(*pod, why))?;
-            return Ok(Some(way(place).to_owned()));
+            let moving = (place != NewPlace::InPlace).then_some(*pod);
+            return Ok(Some(
+                way(place).to_owned() + &client_impact::of_move(&model.record, moving),
+            ));
         }
         Event::ReplaceCanceled { pod } => {
             let judged = replace::judge_cancel(model, *pod);
             judged.map_err(|why| R::CancelReplace(*pod, why))?;
         }
         Event::AgentGone { host } => {
-            return Ok(Some(meaning_of_gone(&agents::judge_gone(model, host)?)));
+            let pods = agents::judge_gone(model, host)?;
+            return Ok(Some(
+                meaning_of_gone(&pods) + &client_impact::of_move(&model.record, pods),
+            ));
         }
         Event::AgentDrained { host, .. } => {
-            return Ok(Some(meaning_of_drain(&agents::judge_drain(model, host)?)));
+            let pods = agents::judge_drain(model, host)?;
+            let moving = pods
+                .iter()
+                .filter(|it| it.1 == Drained::Moves)
+                .map(|it| it.0);
+            return Ok(Some(
+                meaning_of_drain(&pods) + &client_impact::of_move(&model.record, moving),
+            ));
         }
         Event::PauseAsked { pod, .. } => {
             pause::judge(model, *pod).map_err(|why| R::Pause(*pod, why))?;
@@ -433,9 +447,7 @@ impl fmt::Display for Command {
                 write!(f, "free reservation {id} on agent {host}")
             }
             Command::Uninstall { service, .. } => write!(f, "uninstall {service}"),
-            Command::ChangeTarget { id, .. } => {
-                write!(f, "change the target to {}", id.0)
-            }
+            Command::ChangeTarget { .. } => f.write_str("change options"),
         }
     }
 }

@@ -21,6 +21,7 @@ pub struct EffectId(pub u64);
 
 /// One call to Mesos, etcd or an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a decision has few effects")]
 pub enum Effect {
     /// ACCEPT an offer with operations for one pod.
     Accept {

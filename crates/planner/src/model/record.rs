@@ -124,6 +124,9 @@ pub struct Record {
     /// they are freed before the new service begins.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub shown_as_left: BTreeSet<ReservationId>,
+    /// The voters' addresses before members began to move. Clients with a fixed list may know no others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub client_addresses: BTreeSet<String>,
 }
 
 impl Record {
@@ -152,6 +155,7 @@ impl Record {
             adopted: None,
             reserved_as: None,
             shown_as_left: BTreeSet::new(),
+            client_addresses: BTreeSet::new(),
         }
     }
 

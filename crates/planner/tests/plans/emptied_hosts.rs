@@ -377,3 +377,27 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
     assert!(is_taken_after(31, &[3]));
     assert!(is_taken_after(1, &[3, 4, 5]));
 }
+
+#[test]
+fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
+    use etcd_planner::commands::judging::Command;
+    let mut model = super::resizing::Run::new(|_| {}).model;
+    let mut warned = Vec::new();
+    for step in 0..6 {
+        let pod = PodIndex(step % 3);
+        let place = model.record.seats[pod].placement.clone().unwrap();
+        let drain = Command::DrainAgent {
+            host: place.hostname,
+            dry_run: false,
+        };
+        let (event, said) = drain.judge(&model, "alice".into()).unwrap();
+        let said = said.unwrap();
+        assert!(said.contains(&format!("{}:2379", place.address)), "{said}");
+        warned.push(said.contains("WARNING"));
+        model.apply(event, NOW);
+        let seat = model.record.seats.get_mut(pod).unwrap();
+        seat.duty = Default::default();
+        seat.placement.as_mut().unwrap().address = format!("10.1.0.{step}");
+    }
+    assert_eq!(warned, [false, false, true, false, false, true]);
+}

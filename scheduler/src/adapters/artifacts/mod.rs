@@ -168,6 +168,8 @@ const ETCD_HINT: &str = "option scheduler.etcd_dir";
 pub struct Artifacts {
     /// What this start serves.
     served: Programs,
+    /// The etcd that an update has added last. No target may name it yet.
+    added: Mutex<Option<Programs>>,
     kept: KeptPrograms,
     /// Open copies.
     open: Mutex<BTreeMap<Sha256, Arc<Program>>>,
@@ -214,6 +216,7 @@ impl Artifacts {
         let served = programs_of(executor, etcd, &mut keep)?;
         Ok(Artifacts {
             served,
+            added: Mutex::default(),
             kept,
             open: Mutex::new(open),
             paths: Mutex::default(),
@@ -233,6 +236,25 @@ impl Artifacts {
         etcd: &EtcdSource,
     ) -> Result<Programs, ArtifactError> {
         programs_of(executor, etcd, &mut Program::checksum)
+    }
+
+    /// Makes another etcd available to agents. A dry run only computes its checksums.
+    pub(crate) fn add_etcd(
+        &self,
+        etcd: &EtcdSource,
+        dry_run: bool,
+    ) -> Result<Programs, ArtifactError> {
+        if dry_run {
+            return etcd_of(etcd, &mut Program::checksum);
+        }
+        let mut added = self.added.lock().unwrap_or_else(PoisonError::into_inner);
+        let programs = etcd_of(etcd, &mut |what, path, hint| {
+            let (program, sha256) = Program::keep(what, path, hint, &self.kept)?;
+            let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+            open.insert(sha256.clone(), Arc::new(program));
+            Ok(sha256)
+        })?;
+        Ok(added.insert(programs).clone())
     }
 
     /// The programs that this start serves.
@@ -356,10 +378,12 @@ impl Artifacts {
     /// Removes all copies but those of programs that are needed, and of those that
     /// this start serves.
     pub fn forget_all_but<'p>(&'p self, needed: impl Iterator<Item = &'p Programs>) {
+        let added = self.added.lock().unwrap_or_else(PoisonError::into_inner);
         let needed: BTreeSet<Sha256> = needed
             .chain([&self.served])
             .flat_map(Programs::served)
             .cloned()
+            .chain(added.iter().flat_map(Programs::served).cloned())
             .collect();
         self.open
             .lock()
@@ -413,6 +437,17 @@ fn programs_of(
             uri: Some(uri.clone()),
         },
     };
+    Ok(Programs {
+        executor: Some(executor),
+        ..etcd_of(etcd, take)?
+    })
+}
+
+/// The same without an executor.
+fn etcd_of(
+    etcd: &EtcdSource,
+    take: &mut impl FnMut(&str, &Path, &'static str) -> Result<Sha256, ArtifactError>,
+) -> Result<Programs, ArtifactError> {
     let mut checksums = BTreeMap::new();
     let (directory, archive) = match etcd {
         EtcdSource::Directory(directory) => {
@@ -435,7 +470,7 @@ fn programs_of(
         directory,
         checksums,
         archive,
-        executor: Some(executor),
+        executor: None,
         version: None,
     })
 }

@@ -30,6 +30,16 @@ pub(crate) struct Total {
     pub(crate) count: f64,
 }
 
+/// The key-value requests since the start of etcd.
+pub(crate) fn requests(metrics: &str) -> f64 {
+    let lines = metrics.lines().filter(|it| {
+        it.starts_with("grpc_server_started_total{") && it.contains("etcdserverpb.KV")
+    });
+    lines
+        .filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok())
+        .sum()
+}
+
 /// The total of a histogram.
 pub(crate) fn total(metrics: &str, histogram: &str) -> Option<Total> {
     let value = |part: &str| {

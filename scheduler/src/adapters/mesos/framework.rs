@@ -158,6 +158,15 @@ pub fn launch_frame(
     }
 }
 
+/// A pod's name in a Mesos-DNS with the default domain.
+pub(crate) fn mesos_dns_name(service: &str, pod: etcd_launch::PodIndex) -> String {
+    format!(
+        "{}.{}.mesos",
+        pod.task_name(),
+        service.replace('/', "").replace('_', "-")
+    )
+}
+
 /// What follows a task's name in its DNS name.
 pub fn dns_domain(options: &Options) -> String {
     let service = &options.service;

@@ -1,6 +1,6 @@
 //! The options before the last change, so that an operator can go back to them.
 
-use etcd_config::{Change, Options, merged, option_table};
+use etcd_config::{Change, OptionRow, Options, find_option, merged, option_table};
 use etcd_planner::record::TargetId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -79,7 +79,10 @@ impl Store {
         let is_way_back = self.options_before(from)?
             == Some(after_start.iter().fold(after.clone(), merged));
         // Other binaries come with a package version, which no option takes back.
-        let has_other_binaries = at_start.iter().any(|it| it.class.restarts_members());
+        let has_other_binaries = changes
+            .iter()
+            .filter_map(|it| find_option(it.option))
+            .any(OptionRow::names_a_binary);
         let change = match is_way_back || has_other_binaries {
             true => LastChange::default(),
             false => LastChange {
@@ -105,14 +108,16 @@ impl Store {
         Ok(changes)
     }
 
-    fn options(&self, id: &TargetId) -> Result<Option<Options>, StoreError> {
+    pub(crate) fn options(&self, id: &TargetId) -> Result<Option<Options>, StoreError> {
         Ok(self
             .target(id)?
             .and_then(|it| serde_json::from_value(it.options).ok()))
     }
 
     fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
-        Ok(self.target(id)?.and_then(|stored| stored.given))
+        Ok(self
+            .target(id)?
+            .and_then(|it| Some(it.completing(it.given.as_ref()?))))
     }
 }
 

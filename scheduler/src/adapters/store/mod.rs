@@ -26,6 +26,7 @@ mod file;
 mod guarded;
 mod last_change;
 mod lock;
+mod migration;
 mod partial_restore;
 mod past;
 mod sealed;
@@ -34,6 +35,7 @@ mod zookeeper;
 
 use std::path::{Path, PathBuf};
 
+use etcd_config::{Options, option_table};
 use etcd_planner::offer::FrameworkId;
 use etcd_planner::record::{RECORD_FORMAT, RECORD_LIMIT_BYTES, TargetId};
 use etcd_planner::{Record, Target};
@@ -115,6 +117,27 @@ pub struct StoredTarget {
 }
 
 impl StoredTarget {
+    /// Adds the options that release 1.0.0 took only at a start, and so did not store as given.
+    pub(crate) fn completing(&self, given: &serde_json::Value) -> serde_json::Value {
+        let (mut missing, defaults) = (serde_json::json!({}), Options::default());
+        for row in
+            option_table().filter(|it| it.is_etcd_source() || it.configures_backups())
+        {
+            let (section, key) = row.name.split_once('.').unwrap_or_default();
+            let is_stored = self
+                .given
+                .as_ref()
+                .is_some_and(|it| it[section].get(key).is_some());
+            if let Some(value) = self.options[section].get(key)
+                && !is_stored
+                && *value != (row.value)(&defaults).to_json()
+            {
+                missing[section][key] = value.clone();
+            }
+        }
+        etcd_config::merged(missing, given)
+    }
+
     /// The id: a UUID made from the content, so that the same options give the
     /// same id and a restart with nothing changed stores nothing new.
     #[must_use]

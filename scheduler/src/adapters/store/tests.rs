@@ -468,7 +468,10 @@ fn the_release_before_start_options_goes_on() {
     assert_eq!(beginning.model.observed.target_errors, Vec::<String>::new());
     assert_eq!(beginning.model.target, as_before);
     let stored = store.target(&beginning.model.target_id).unwrap().unwrap();
-    assert_eq!(stored.given, Some(json!({"node": {"mem": 2048}})));
+    assert_eq!(
+        stored.given,
+        Some(json!({"node": {"mem": 2048}, "scheduler": {"etcd_dir": "/opt/etcd"}}))
+    );
     // No member is restarted for it: each is known to run with the same recipe.
     let recipe = as_before.recipe(etcd_launch::TlsStage::Off);
     let launched = |pod: &&Seat| {

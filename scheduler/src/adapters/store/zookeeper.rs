@@ -50,6 +50,8 @@ pub struct ZooKeeperPlace {
     path: String,
     /// `user:password`.
     credentials: Option<Vec<u8>>,
+    /// Whether opening the store waits for the lock without a time limit.
+    pub(crate) is_standby: bool,
 }
 
 impl ZooKeeperPlace {
@@ -80,6 +82,7 @@ impl ZooKeeperPlace {
             servers: servers.to_owned(),
             path,
             credentials,
+            is_standby: false,
         })
     }
 
@@ -178,7 +181,7 @@ impl ZooKeeper {
             .build()
             .map_err(|error| Trouble::of(error).at(place))?;
         let at = place.clone();
-        let held = ask(&runtime, async move { take(&at).await });
+        let held = ask(&runtime, async move { take(&at, at.is_standby).await });
         let held = held.map_err(|trouble| trouble.at(place))?;
         let held = Arc::new(Mutex::new(held));
         let keeping = runtime.spawn(keep(place.clone(), Arc::clone(&held)));
@@ -384,7 +387,7 @@ async fn keep(place: ZooKeeperPlace, held: Arc<Mutex<Held>>) {
                 continue;
             }
             Err(Error::NoNode | Error::SessionExpired | Error::ClientClosed) => {
-                match take(&place).await {
+                match take(&place, false).await {
                     Ok(again) => {
                         *lock_of(&held) = Held {
                             was_lost: true,
@@ -411,7 +414,7 @@ async fn check(lock: &OwnedLockClient) -> Result<(), Error> {
 }
 
 /// Connects, makes what is missing, and waits for the lock.
-async fn take(place: &ZooKeeperPlace) -> Result<Held, Trouble> {
+async fn take(place: &ZooKeeperPlace, is_standby: bool) -> Result<Held, Trouble> {
     let mut connector = Client::connector()
         .with_session_timeout(SESSION)
         .with_server_version(OLDEST.0, OLDEST.1, OLDEST.2);
@@ -428,9 +431,27 @@ async fn take(place: &ZooKeeperPlace) -> Result<Held, Trouble> {
     let (holder, prefix) = (holder(), LockPrefix::new_curator(&locks, "lock-")?);
     let options = LockOptions::new(acls(place));
     let mut lock = std::pin::pin!(client.lock(prefix, holder.as_bytes(), options));
-    let Ok(lock) = tokio::time::timeout(WAIT_FOR_LOCK, lock.as_mut()).await else {
+    let patience = if is_standby {
+        ANSWER_WITHIN
+    } else {
+        WAIT_FOR_LOCK
+    };
+    let mut logged = None;
+    let lock = loop {
+        if let Ok(lock) = tokio::time::timeout(patience, lock.as_mut()).await {
+            break lock;
+        }
         // Asked before the wait is given up: version 3.4 breaks the connection then.
-        return Err(Trouble::HeldBy(first_holder(&client, &locks).await));
+        let active = first_holder(&client, &locks).await;
+        if !is_standby {
+            return Err(Trouble::HeldBy(active));
+        }
+        if logged.as_ref() != Some(&active) {
+            tracing::info!(
+                "standing by: waiting until {active} releases the state store"
+            );
+            logged = Some(active);
+        }
     };
     let lock = lock?.into_owned();
     // What this server has may be older than what the last holder wrote. After a write it is not.

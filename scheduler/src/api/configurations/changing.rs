@@ -11,7 +11,7 @@ use etcd_api::configurations::{
     TargetChange,
 };
 use etcd_config::load::LoadError;
-use etcd_config::{Change, Options, Schedule, Value, changes};
+use etcd_config::{Change, GivenOptions, Options, Schedule, Value, changes};
 use etcd_launch::PodIndex;
 use etcd_planner::Target;
 use etcd_planner::record::TargetId;
@@ -19,8 +19,8 @@ use etcd_planner::record::TargetId;
 use crate::adapters::store::{Store, StoredTarget};
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, answer, asking, from_store};
-use crate::controllers::options::brought;
-use crate::controllers::options::options_in_use::{self, NotProposed, Proposal};
+use crate::controllers::options::options_in_use::{self, NotProposed, Proposal, Started};
+use crate::controllers::options::{binaries, brought, client_impact};
 use crate::state::clock;
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
@@ -129,12 +129,27 @@ pub(crate) async fn change(
         if !matches(headers, &published.target_id) {
             return Err(other_target(&published.target_id));
         }
-        let proposal = propose(state, &published, sent.wanted).await?;
-        if dry_run {
-            return Ok(changed(&published, &proposal, true));
+        let mut proposal = propose(state, &published, sent.wanted).await?;
+        // DC/OS may bring another etcd together with a package version.
+        if state.started.marathon.app.is_none() {
+            binaries::change_etcd(
+                &mut proposal,
+                &state.artifacts,
+                &published.record,
+                dry_run,
+            )
+            .await?;
         }
+        let mut change = changed(&published, &proposal, dry_run);
+        change.client_impact =
+            client_impact::of(&proposal.changes, change.restarts_members, &published)
+                .await;
+        if dry_run {
+            return Ok(change);
+        }
+        state.backups.check_options(&proposal.options()?)?;
         match take(state, by, &published, &proposal).await? {
-            None => return Ok(changed(&published, &proposal, false)),
+            None => return Ok(change),
             Some(present) if headers.contains_key(header::IF_MATCH) => {
                 return Err(other_target(&present));
             }
@@ -171,16 +186,19 @@ async fn propose(
     let present = from_store(state, move |store| store.target(&id)).await?;
     let present = present.ok_or(NotProposed::PresentUnknown)?;
     let before;
+    let mut started = Started::clone(&state.started);
     let (sent, replace) = match wanted {
         Wanted::Merged(sent) => (sent, false),
         Wanted::Only(sent) => (sent, true),
         Wanted::Previous => {
             let options = options_before(state, &published.target_id).await?;
             before = options.ok_or_else(nothing_before)?.to_string();
+            // The previous options are complete, so the file adds nothing to them.
+            started.given = GivenOptions::default();
             (before.as_bytes(), true)
         }
     };
-    let proposal = options_in_use::propose(&state.started, &present, sent, replace)?;
+    let proposal = options_in_use::propose(&started, &present, sent, replace)?;
     options_in_use::judge_quota(&proposal, largest_database(published))?;
     if brought::is_touched(&proposal.changes)
         && let Ok(options) = serde_json::from_value(proposal.wanted.options.clone())
@@ -306,6 +324,7 @@ async fn take(
     state
         .events
         .note_options(&proposal.changes, Some(by.clone()), clock::now());
+    state.backups.reconfigure(&proposal.options()?);
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();
     let note = move |store: &Store| {
@@ -325,6 +344,7 @@ fn changed(published: &Published, proposal: &Proposal, dry_run: bool) -> TargetC
         changes: proposal.changes.iter().map(option_change).collect(),
         restarts_members: !order.is_empty(),
         order,
+        client_impact: Vec::new(),
         warnings: proposal
             .warnings
             .iter()

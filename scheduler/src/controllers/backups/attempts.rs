@@ -86,7 +86,7 @@ impl Backups {
         backup: &Backup,
     ) -> Result<(), NoBackup> {
         let (manifest, _) = self.take_and_tidy(backup).await?;
-        if self.verifies
+        if self.config().verifies
             && let Err(why) = self.verify(&manifest)
         {
             info!(id = manifest.id, %why, "the backup is not verified");
@@ -100,7 +100,7 @@ impl Backups {
         backup: &Backup,
     ) -> Result<(Manifest, String), NoBackup> {
         let taken = self.take(backup).await?;
-        self.delete_old(self.keep).await;
+        self.delete_old(self.config().keep).await;
         Ok(taken)
     }
 

@@ -68,7 +68,7 @@ impl Backups {
             ..Manifest::default()
         };
         let all = [known, &[next]].concat();
-        let old = not_needed(&all, self.keep, self.is_own_disk, at_ms);
+        let old = not_needed(&all, self.config().keep, self.config().is_own_disk, at_ms);
         old.into_iter()
             .filter(|it| self.owns(&it.cluster_id))
             .map(|it| it.id.clone())
@@ -114,7 +114,7 @@ impl Backups {
         let store = self.store().await?;
         let manifests = self.look().await?;
         let now = clock::now().0;
-        let old = not_needed(&manifests, keep, self.is_own_disk, now);
+        let old = not_needed(&manifests, keep, self.config().is_own_disk, now);
         let old: Vec<Manifest> = old
             .into_iter()
             .filter(|it| self.owns(&it.cluster_id))
@@ -152,7 +152,10 @@ impl Backups {
         }
         info!(id = old.id, "deleting an old backup");
         store.delete(&old).await?;
-        self.note_deleted(&old.id, &format!("the retention keeps {}", self.kept));
+        self.note_deleted(
+            &old.id,
+            &format!("the retention keeps {}", self.config().kept),
+        );
         Ok(old.id)
     }
 
@@ -173,7 +176,7 @@ impl Backups {
         restore.is_some_and(|restore| {
             // While it is being checked, `latest` may stand for any.
             restore.stage == RestoreStage::Preparing
-                || matches!(restore.source(), Some(RestoreSource::Backup { id: it, .. }) if it == id)
+                || matches!(restore.source(), Some(RestoreSource::Backup { id: it, .. }) if it.starts_with(id))
         })
     }
 
@@ -192,7 +195,7 @@ impl Backups {
             }
         }
         let store = self.store().await?;
-        let manifest = self.find(&store, id).await?;
+        let manifest = self.find_full(&store, id).await?;
         if self.is_being_restored(&manifest.id) {
             return Err(NoBackup::Restored(manifest.id));
         }

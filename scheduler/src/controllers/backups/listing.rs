@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::stores::Found;
-use super::{BEFORE_RESTORE, Backups, IMPORTED, LATEST, NoBackup, caught};
+use super::{BEFORE_RESTORE, Backups, IMPORTED, LATEST, NoBackup, caught, derived};
 use crate::state::clock;
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
@@ -43,7 +43,15 @@ impl Backups {
             }
         }
         let begun = Instant::now();
-        let looking = async { Ok(self.store().await?.look().await?) };
+        let looking = async {
+            let url = self.config().url.clone();
+            let listed = self.store().await?.look().await;
+            // An operator may have set another store meanwhile.
+            match self.config().url == url {
+                true => Ok(listed?),
+                false => Ok(self.store().await?.look().await?),
+            }
+        };
         let listed = caught(looking).await;
         let (known, file) = &self.read;
         if let Some(text) = known.changed()
@@ -80,8 +88,8 @@ impl Backups {
                 false => Found::Nothing,
             }
         };
-        stores.note(&self.url, found(None), now);
-        for url in stores.earlier(&self.url) {
+        stores.note(&self.config().url, found(None), now);
+        for url in stores.earlier(&self.config().url) {
             let is_unread = unread.iter().any(|(unread, _)| *unread == url);
             let found = if is_unread {
                 Found::Unknown
@@ -110,7 +118,7 @@ impl Backups {
                 };
                 order::sort(&mut before, clock::now().0);
                 return match before.is_empty() {
-                    true => Err(NoBackup::StillReading(self.url.clone())),
+                    true => Err(NoBackup::StillReading(self.config().url.clone())),
                     false => Ok(before),
                 };
             }
@@ -132,15 +140,15 @@ impl Backups {
         let attempt =
             attempt.filter(|it| manifests.iter().all(|known| known.id != it.id));
         let next = self.due(self.newest());
-        let schedule = self.schedule.as_ref().zip(next);
+        let schedule = self.config().schedule.clone().zip(next);
         Ok(BackupList {
-            store: self.url.clone(),
-            is_own_disk: self.is_own_disk,
+            store: self.config().url.clone(),
+            is_own_disk: self.config().is_own_disk,
             next_at_ms: next,
             later_at_ms: schedule.map_or_else(Vec::new, |(schedule, next)| {
                 schedule.times_after(next).take(2).collect()
             }),
-            kept: Some(self.kept.clone()),
+            kept: Some(self.config().kept.clone()),
             deleted_next: self.deleted_next(&manifests, next),
             backups: manifests
                 .into_iter()
@@ -170,6 +178,15 @@ impl Backups {
     }
 
     pub(super) async fn find(
+        self: &Arc<Self>,
+        store: &Store,
+        id: &str,
+    ) -> Result<Manifest, NoBackup> {
+        let (id, suffix) = derived::split(id);
+        self.derive(self.find_full(store, id).await?, suffix).await
+    }
+
+    pub(super) async fn find_full(
         self: &Arc<Self>,
         store: &Store,
         id: &str,
@@ -207,6 +224,12 @@ impl Backups {
     {
         let store = self.store().await?;
         let manifest = self.find(&store, id).await?;
+        // The cache may be new.
+        let store = if manifest.earlier_store.is_some() {
+            self.store().await?
+        } else {
+            store
+        };
         let pieces = store.read(&manifest, from).await?;
         Ok((manifest, pieces))
     }
@@ -214,6 +237,16 @@ impl Backups {
     /// When the newest backup was begun, as far as that is known.
     pub fn newest(&self) -> Option<u64> {
         Some(newest_usual(&self.lineage())?.begun_at_ms)
+    }
+
+    /// Whether the newest verification in the current store succeeded. `None` if there was none.
+    pub(crate) fn last_verification(&self) -> Option<bool> {
+        let known = self.lineage();
+        let mut own = known
+            .iter()
+            .rev()
+            .filter(|it| it.earlier_store.is_none() && is_usual(it));
+        own.find_map(|it| Some(it.verified.as_ref()?.error.is_none()))
     }
 
     /// Whether a test could restore the newest backup, if there was one.

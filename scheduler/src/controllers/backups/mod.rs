@@ -20,10 +20,14 @@
 //! | where do the settings of the store come from? | `settings.rs` |
 //! | where were backups before `backup.store` was changed? | `stores.rs` |
 //! | do members with large databases have the same keys? | `comparing.rs` |
+//! | how do changed options take effect? | `config.rs` |
+//! | how is a snapshot built from a backup? | `derived.rs` |
 //! | what is wrong? | `trouble.rs` |
 
 mod attempts;
 mod comparing;
+mod config;
+pub(crate) mod derived;
 mod importing;
 mod keeping;
 mod listing;
@@ -57,8 +61,8 @@ use std::time::{Duration, Instant};
 
 use etcd_api::backups::Backup;
 use etcd_backup::store::{self, Half};
-use etcd_backup::{Keep, Known, Manifest, order};
-use etcd_config::{Options, Schedule};
+use etcd_backup::{Known, Manifest, order};
+use etcd_config::Options;
 use etcd_keys::Scratch;
 use etcd_planner::Event;
 use futures_util::FutureExt;
@@ -70,6 +74,7 @@ use crate::state::published::PublishedReceiver;
 use crate::told::events::EventLog;
 use crate::told::metrics::Metrics;
 use attempts::Attempt;
+use config::Config;
 use listing::{is_bad, is_usual, newest_usual, shown};
 use stores::{Found, Stores};
 
@@ -91,17 +96,8 @@ const CANCELED_WITHIN: Duration = Duration::from_secs(20);
 /// The backups of the service.
 pub struct Backups {
     service: String,
-    url: String,
-    is_own_disk: bool,
-    credentials: Option<String>,
-    schedule: Option<Schedule>,
-    keep: Keep,
-    /// Other clusters whose backups the retention applies to.
-    taken_over: Vec<String>,
-    /// The same in words.
-    kept: String,
-    /// Whether each new backup is verified.
-    verifies: bool,
+    config: watch::Sender<Arc<Config>>,
+    derived: derived::Cache,
     published: PublishedReceiver,
     readers: Readers,
     results: mpsc::Sender<Event>,
@@ -198,32 +194,10 @@ impl Backups {
             // Backups from before the first store was set.
             stores.note(&own_url, Found::Backups, clock::now().0);
         }
-        let keep = match &backup.store {
-            Some(_) => Keep {
-                last: backup.keep_last,
-                hourly: backup.keep_hourly,
-                daily: backup.keep_daily,
-                weekly: backup.keep_weekly,
-                monthly: backup.keep_monthly,
-            },
-            None => Keep {
-                last: KEPT_ON_OWN_DISK,
-                ..Keep::default()
-            },
-        };
         Backups {
             service: options.service.name.as_str().to_owned(),
-            url: backup.store.clone().unwrap_or(own_url),
-            is_own_disk: backup.store.is_none(),
-            credentials: backup.credentials.clone(),
-            schedule: Schedule::new(&backup.schedule).ok(),
-            keep,
-            taken_over: backup.take_over.clone(),
-            kept: match backup.store {
-                Some(_) => backup.kept(),
-                None => format!("the newest {KEPT_ON_OWN_DISK}"),
-            },
-            verifies: backup.verify,
+            config: watch::Sender::new(Arc::new(Config::new(backup, &state))),
+            derived: derived::Cache::default(),
             published,
             readers,
             results,

@@ -8,9 +8,9 @@ use super::{Backups, is_bad, is_usual};
 impl Backups {
     /// Whether the retention may delete backups of this cluster.
     pub(super) fn owns(&self, cluster_id: &str) -> bool {
-        self.is_own_disk
+        self.config().is_own_disk
             || cluster_id == self.cluster_id()
-            || self.taken_over.iter().any(|it| it == cluster_id)
+            || self.config().taken_over.iter().any(|it| it == cluster_id)
     }
 
     /// The backups that `latest` and the data loss check consider: our own once this cluster has a good one.

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::{BEFORE_RESTORE, Backups, LATEST, NoBackup};
+use super::{BEFORE_RESTORE, Backups, LATEST, NoBackup, derived};
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::snapshots::{self, Donors, NO_FOLLOWER};
@@ -48,12 +48,14 @@ impl Backups {
         must_save: bool,
         without_saving: bool,
     ) -> Result<(RestoreSource, bool), NoBackup> {
+        let (id, suffix) = derived::split(id);
         // It may still be on its way from a URL.
         if let Some(why) = self.copy_ended(id).await.and_then(|it| it.error) {
             return Err(NoBackup::NotImported(why));
         }
         let store = self.store().await?;
         let (manifest, passed_over) = find_whole(self, &store, id).await?;
+        let manifest = self.derive(manifest, suffix).await?;
         info!(id = manifest.id, "the backup can be restored");
         let saved = save_present_data(self, &store, &manifest.id, must_save).await;
         let is_saved = match saved {

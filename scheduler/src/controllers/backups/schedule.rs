@@ -49,7 +49,7 @@ impl Moment {
 impl Backups {
     /// When the next backup is due.
     pub(super) fn due(&self, newest: Option<u64>) -> Option<u64> {
-        let schedule = self.schedule.as_ref()?;
+        let schedule = self.config().schedule.clone()?;
         let Cluster::Formed(cluster) = &self.published.borrow().record.cluster else {
             return None;
         };
@@ -58,16 +58,20 @@ impl Backups {
 
     /// Takes backups when they are due, for as long as the scheduler runs.
     pub async fn keep_schedule(self: Arc<Self>) {
+        let mut config = self.config.subscribe();
         loop {
             let pause = Box::pin(caught(async { Ok(self.take_if_due().await) })).await;
             self.tell_troubles();
-            tokio::time::sleep(pause.unwrap_or(TRY_AGAIN_AFTER)).await;
+            self.expire_derived().await;
+            let _ =
+                tokio::time::timeout(pause.unwrap_or(TRY_AGAIN_AFTER), config.changed())
+                    .await;
         }
     }
 
     /// Whether it is time to look into the store again. Its disk may have been unmounted.
     fn must_look(&self) -> bool {
-        let is_on_disk = self.url.starts_with("file:");
+        let is_on_disk = self.config().url.starts_with("file:");
         let every = match is_on_disk {
             true => LOOK_AT_DISK_EVERY,
             false => LOOK_EVERY,

@@ -101,19 +101,22 @@ impl Backups {
             from: self.source_of_settings(),
             why,
         };
-        let settings = settings::read(self.credentials.as_deref()).await;
+        let settings = settings::read(self.config().credentials.as_deref()).await;
         let settings = settings.map_err(wrong)?;
         let open = |url: &str| Store::open(url, settings.clone(), &self.service);
-        let mut store = open(&self.url).map_err(|why| match why {
+        let mut store = open(&self.config().url).map_err(|why| match why {
             BackupError::Setting(why) => wrong(why),
             why => why.into(),
         })?;
         store = store.knowing(&self.read.0);
         let (has_backups, earlier) = {
             let stores = self.stores();
-            (stores.has(&self.url), stores.earlier(&self.url))
+            (
+                stores.has(&self.config().url),
+                stores.earlier(&self.config().url),
+            )
         };
-        if let Some(directory) = store.directory().filter(|_| self.is_own_disk) {
+        if let Some(directory) = store.directory().filter(|_| self.config().is_own_disk) {
             let made = DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)
@@ -127,12 +130,15 @@ impl Backups {
         for url in earlier {
             store = store.beside(&url, open(&url));
         }
-        Ok(store)
+        // Its directory exists only while a snapshot is in it.
+        Ok(open(&self.cache_url())
+            .into_iter()
+            .fold(store, Store::with_cache))
     }
 
     /// A URL may have a password, so it is not repeated.
     fn source_of_settings(&self) -> String {
-        match self.credentials.as_deref() {
+        match self.config().credentials.as_deref() {
             Some(url) if url.contains("://") => "backup.credentials".to_owned(),
             Some(place) => format!("backup.credentials ({place})"),
             None => "the variables of the scheduler's environment".to_owned(),

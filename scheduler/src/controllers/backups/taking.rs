@@ -50,15 +50,15 @@ pub(super) async fn take(
     if let Some(directory) = store.directory()
         && let Err(full) = judge_room(directory, begun.length)
     {
-        if !backups.is_own_disk {
+        if !backups.config().is_own_disk {
             return Err(full);
         }
         // There the oldest backup makes room.
-        let last = backups.keep.last - 1;
+        let last = backups.config().keep.last - 1;
         backups
             .delete_old(Keep {
                 last,
-                ..backups.keep
+                ..backups.config().keep
             })
             .await;
         judge_room(directory, begun.length)?;

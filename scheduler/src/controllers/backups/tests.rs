@@ -1,7 +1,9 @@
 use std::io::Write;
 
 use etcd_api::backups::BackupState;
+use etcd_backup::Keep;
 use etcd_backup::{Manifest, Store};
+use etcd_config::Schedule;
 use etcd_planner::record::TargetId;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -64,11 +66,11 @@ async fn a_backup_that_was_missed_is_taken_at_once() {
     let state = tempfile::tempdir().unwrap();
     let mut published = samples::published(&samples::healthy_model());
     published.healthy.clear();
-    let mut backups = backups(state.path(), published);
+    let backups = backups(state.path(), published);
     assert!(!backups.take_if_due().await.is_zero());
     assert!(backups.attempt().is_none(), "it has no schedule");
     // The cluster has formed long ago.
-    Arc::get_mut(&mut backups).unwrap().schedule = Schedule::new("3600").ok();
+    backups.edit_config(|it| it.schedule = Schedule::new("3600").ok());
     assert!(!backups.take_if_due().await.is_zero());
     assert_eq!(backups.attempt().unwrap().by, "the schedule");
     backups.take_if_due().await;
@@ -171,9 +173,8 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
             .to_string(),
         ..Manifest::default()
     };
-    let mut backups = backups(state.path(), published);
-    let own = Arc::get_mut(&mut backups).unwrap();
-    (own.is_own_disk, own.keep.last) = (false, 5);
+    let backups = backups(state.path(), published);
+    backups.edit_config(|own| (own.is_own_disk, own.keep.last) = (false, 5));
     std::fs::create_dir(state.path().join(OWN_DIRECTORY)).unwrap();
     let store = backups.store().await.unwrap();
     for day in 0..6 {
@@ -181,7 +182,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     }
     let before = backups.list().await.unwrap();
     write(&store, 6 * 86_400, manifest).await;
-    backups.delete_old(backups.keep).await;
+    backups.delete_old(backups.config().keep).await;
     let left = store.list().await.unwrap();
     let ids = before.backups.into_iter().map(|it| it.id);
     let gone: Vec<String> = ids
@@ -239,10 +240,11 @@ async fn a_store_that_was_changed_or_is_not_mounted() {
     let state = tempfile::tempdir().unwrap();
     let open = |url: Option<String>| {
         let published = samples::published(&samples::healthy_model());
-        let mut backups = backups(state.path(), published);
+        let backups = backups(state.path(), published);
         if let Some(url) = url {
-            let settings = Arc::get_mut(&mut backups).unwrap();
-            (settings.url, settings.is_own_disk) = (url, false);
+            backups.edit_config(|settings| {
+                (settings.url, settings.is_own_disk) = (url, false)
+            });
         }
         backups
     };
@@ -262,7 +264,7 @@ async fn a_store_that_was_changed_or_is_not_mounted() {
     std::fs::create_dir(&nas).unwrap();
     second.look().await.unwrap();
     let old = &second.list().await.unwrap().backups[0];
-    assert_eq!(old.earlier_store.as_ref(), Some(&first.url));
+    assert_eq!(old.earlier_store.as_ref(), Some(&first.config().url));
     assert!(
         second.warnings()[0].starts_with("backup.store was changed. Older backups (1)")
     );
@@ -331,8 +333,8 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     let state = tempfile::tempdir().unwrap();
     let mut published = samples::published(&samples::healthy_model());
     published.healthy.clear();
-    let mut backups = backups(state.path(), published);
-    Arc::get_mut(&mut backups).unwrap().schedule = Schedule::new("60").ok();
+    let backups = backups(state.path(), published);
+    backups.edit_config(|it| it.schedule = Schedule::new("60").ok());
     let store = backups.store().await.unwrap();
     let now = (clock::now().0 - samples::NOW.0) / 1000;
     let ten_years = now + 10 * 365 * 24 * 60 * MINUTE;
@@ -439,14 +441,13 @@ async fn put_backup(backups: &Backups, cluster_id: &str, minutes_ago: u64) -> Ma
 #[tokio::test]
 async fn backups_of_another_installation_stay_until_they_are_taken_over() {
     let state = tempfile::tempdir().unwrap();
-    let mut backups =
-        backups(state.path(), samples::published(&samples::healthy_model()));
+    let backups = backups(state.path(), samples::published(&samples::healthy_model()));
     let old = put_backup(&backups, &backups.cluster_id(), 9).await;
     let own = put_backup(&backups, &backups.cluster_id(), 8).await;
     for minutes_ago in [2, 1] {
         put_backup(&backups, "aa", minutes_ago).await;
     }
-    Arc::get_mut(&mut backups).unwrap().is_own_disk = false;
+    backups.edit_config(|it| it.is_own_disk = false);
     let keep = Keep {
         last: 1,
         ..Keep::default()
@@ -458,7 +459,7 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
     assert_eq!(backups.show(LATEST).await.unwrap().id, own.id);
     assert_eq!(backups.newest(), Some(own.begun_at_ms));
 
-    Arc::get_mut(&mut backups).unwrap().taken_over = vec!["aa".into()];
+    backups.edit_config(|it| it.taken_over = vec!["aa".into()]);
     backups.delete_old(keep).await;
     assert_eq!(backups.look().await.unwrap().len(), 2);
 }
@@ -466,12 +467,12 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
 #[tokio::test]
 async fn taking_over_an_old_cluster_does_not_hide_newer_backups() {
     let state = tempfile::tempdir().unwrap();
-    let mut backups =
-        backups(state.path(), samples::published(&samples::healthy_model()));
+    let backups = backups(state.path(), samples::published(&samples::healthy_model()));
     put_backup(&backups, "aa", 9).await;
     let newest = put_backup(&backups, "bb", 1).await;
-    let settings = Arc::get_mut(&mut backups).unwrap();
-    (settings.is_own_disk, settings.taken_over) = (false, vec!["aa".into()]);
+    backups.edit_config(|settings| {
+        (settings.is_own_disk, settings.taken_over) = (false, vec!["aa".into()])
+    });
     assert_eq!(backups.show(LATEST).await.unwrap().id, newest.id);
 }
 
@@ -501,4 +502,10 @@ async fn list_and_status_follow_the_store() {
     assert_eq!(backups.show(LATEST).await.unwrap().id, older.id);
     backups.delete(&newest.id).await.unwrap();
     assert_eq!(backups.warnings(), [""; 0]);
+}
+
+impl Backups {
+    pub(super) fn edit_config(&self, edit: impl FnOnce(&mut Config)) {
+        self.config.send_modify(|it| edit(Arc::make_mut(it)));
+    }
 }

@@ -186,6 +186,19 @@ false => "",
             .collect()
     }
 
+    /// Why there is no recent backup, if the store or the schedule fails.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let mut troubles = self.troubles().into_iter();
+        troubles
+            .find(|it| {
+                matches!(
+                    it,
+                    Trouble::Failed(_) | Trouble::Unreadable(_) | Trouble::Late(_)
+                )
+            })
+            .map(|it| it.to_string())
+    }
+
     /// What operators should know.
     pub fn warnings(&self) -> Vec<String> {
         self.troubles().iter().map(ToString::to_string).collect()

@@ -91,7 +91,7 @@ impl Backups {
 
     /// Verifies a backup that a scheduler before this one did not get to.
     pub(super) fn resume_verification(self: &Arc<Self>, manifest: &Manifest) {
-        if manifest.verified.is_none() && self.verifies {
+        if manifest.verified.is_none() && self.config().verifies {
             let begun = self.verify(manifest);
             begun.unwrap_or_else(|why| info!(%why, "the backup is not verified"));
         }
@@ -190,16 +190,18 @@ impl Backups {
         let at_ms = clock::now().0;
         self.events.add(vec![event], clock::now());
         manifest.verified = Some(manifest::Verified { at_ms, error });
-        self.keep_in_mind(&manifest);
+        self.keep_in_mind(&mut manifest);
         Ok(self.store().await?.update(&manifest).await?)
     }
 
     /// Until the store is looked at again.
-    fn keep_in_mind(&self, manifest: &Manifest) {
+    fn keep_in_mind(&self, manifest: &mut Manifest) {
         let mut state = self.state();
         let known = state.known.iter_mut().find(|it| it.id == manifest.id);
         if let Some(known) = known {
             known.verified.clone_from(&manifest.verified);
+            // backup.store may have changed during the verification.
+            manifest.earlier_store.clone_from(&known.earlier_store);
         }
     }
 

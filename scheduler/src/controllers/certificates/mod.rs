@@ -49,6 +49,7 @@ use rustls::ClientConfig;
 use x509_parser::certificate::X509Certificate;
 
 use crate::adapters::members::tls::OWN_CALLS;
+use crate::adapters::mesos::framework::mesos_dns_name;
 use crate::adapters::secrets::Unusable;
 use crate::adapters::service_account::ServiceAccount;
 use crate::adapters::store::{Store, StoreError};
@@ -439,6 +440,19 @@ impl Certificates {
         &self,
         wanted: &Wanted,
     ) -> Result<ForMember, CertificateError> {
+        let mesos_dns = mesos_dns_name(&self.service, wanted.request.pod);
+        match self.sign_for_names(wanted, &[mesos_dns]).await {
+            // The name constraints of an operator's CA may exclude it.
+            Err(CertificateError::Refused(_)) => self.sign_for_names(wanted, &[]).await,
+            signed => signed,
+        }
+    }
+
+    async fn sign_for_names(
+        &self,
+        wanted: &Wanted,
+        optional_names: &[String],
+    ) -> Result<ForMember, CertificateError> {
         let (numbers, names) = (&wanted.numbers, &wanted.reached_at);
         let request = &wanted.request.signing_request;
         let [peer_authority, mut client_authority] = self.trusted(&numbers.trusted())?;
@@ -455,7 +469,10 @@ impl Certificates {
                 false => client_authority = all,
             }
         }
-        let server = Leaf::member(&wanted.request.pod.task_name(), names.clone());
+        let server = Leaf::member(
+            &wanted.request.pod.task_name(),
+            [names, optional_names, &wanted.extra_names].concat(),
+        );
         // Members let in only peers with the name of the service.
         let peer = Leaf::member(&self.service, names.clone());
         let of_clients = self.pair(numbers.signs_for_client_port())?;

@@ -39,6 +39,7 @@ pub enum NoCertificates {
 pub struct Wanted {
     pub(super) numbers: Numbers,
     pub(super) reached_at: Vec<String>,
+    pub(super) extra_names: Vec<String>,
     pub(super) executor: String,
     /// The request.
     pub request: CertificateRequest,
@@ -89,6 +90,10 @@ impl Certificates {
         Ok(Wanted {
             numbers: record.authority.clone(),
             reached_at,
+            extra_names: pod
+                .and_then(Seat::launched_recipe)
+                .map(|it| it.tuning.extra_names.clone())
+                .unwrap_or_default(),
             executor: executor.to_owned(),
             request,
         })

@@ -75,6 +75,7 @@ impl Certificates {
         let wanted = Wanted {
             numbers: record.authority.clone(),
             reached_at,
+            extra_names: Vec::new(),
             executor: String::new(),
             request,
         };

@@ -1,6 +1,8 @@
 //! Which options apply, what they name, and what they mean for the planner.
 
+pub(crate) mod binaries;
 pub mod brought;
+pub(crate) mod client_impact;
 pub mod etcd_choice;
 pub mod marathon;
 pub mod options_in_use;

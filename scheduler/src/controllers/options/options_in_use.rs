@@ -31,6 +31,7 @@ mod proposal;
 mod signer;
 mod stored;
 
+pub(crate) use found::effective;
 use found::{Found, Verdict};
 pub use preview::{Preview, affected, preview};
 pub use proposal::{NotProposed, Proposal, judge_quota, propose};
@@ -129,7 +130,7 @@ pub fn begin(
         true => found.stored.version,
         false => store.save(&record, found.stored.version)?,
     };
-    if held.verdict == Verdict::Taken {
+    if !matches!(held.verdict, Verdict::Refused(_)) {
         store.put_start_options(&started.given.to_json())?;
     }
     let mut model = Model::new(id, wanted.target, record);

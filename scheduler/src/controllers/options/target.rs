@@ -50,6 +50,7 @@ pub fn target(options: &Options, program: Programs) -> Target {
             enable_v2: etcd.enable_v2,
             client_cert_auth: etcd.client_cert_auth,
             certificate: certificate(options),
+            extra_names: etcd.tls_extra_names.clone(),
         },
         program,
         tls: match etcd.tls_enabled {

@@ -11,10 +11,24 @@ impl EventLoop {
     /// Judges a command. If it is accepted, the answer also has what its pod would wait for first.
     pub(super) fn preview(&self, command: Command, by: &Actor) -> Taken {
         let pod = command.pod();
+        let awaited = match &command {
+            // What clients must have done before the plan continues.
+            Command::TellPlan { part, .. } => {
+                let published = self.wiring.published.borrow();
+                let waiting = published
+                    .plan(part.plan.as_str())
+                    .and_then(|it| it.waiting.as_ref());
+                waiting
+                    .filter(|it| it.code().starts_with("clients_"))
+                    .map(|it| format!("Before you continue: {it}."))
+            }
+            _ => None,
+        };
         let (event, said) = self.judge(command, by)?;
         let first = pod.and_then(|pod| first_reason(&self.model, event, pod));
         let first = first.map(|reason| format!("What comes first: {reason}."));
-        let sentences: Vec<String> = said.into_iter().chain(first).collect();
+        let sentences: Vec<String> =
+            said.into_iter().chain(awaited).chain(first).collect();
         Ok((!sentences.is_empty()).then(|| sentences.join(" ")))
     }
 }

@@ -179,7 +179,7 @@ async fn a_change_and_what_is_told_of_it() {
     let options = service.get("/v1/configurations/target/options").await;
     assert_eq!(
         options.json()["given"],
-        json!({"node": {"count": 5, "mem": 2048}})
+        json!({"node": {"count": 5, "mem": 2048}, "scheduler": {"etcd_dir": "/opt/etcd"}})
     );
     assert_eq!(options.json()["options"]["node"]["mem"], json!(2048));
     assert_eq!(options.header(header::ETAG), done.header(header::ETAG));
@@ -364,7 +364,10 @@ async fn one_step_back() {
     assert_eq!(tried["order"], json!(["etcd-1"]));
     assert_eq!(back("").await.status, 200);
     let options = service.get("/v1/configurations/target/options").await;
-    assert_eq!(options.json()["given"], json!({}));
+    assert_eq!(
+        options.json()["given"],
+        json!({"scheduler": {"etcd_dir": "/opt/etcd"}})
+    );
     assert_eq!(back("").await.status, 409, "it was already rolled back");
 
     assert_eq!(service.put("", None, &count(5)).await.status, 200);

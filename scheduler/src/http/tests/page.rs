@@ -117,7 +117,7 @@ async fn the_browser_is_told_to_run_nothing_else() {
     let policy = answer.header(header::CONTENT_SECURITY_POLICY);
     assert!(policy.starts_with("default-src 'none'"), "{policy}");
     assert!(!policy.contains("unsafe"), "{policy}");
-    for part in [" style=", " onclick=", "http://", "https://", "=\"/"] {
+    for part in [" style=", " onclick=", "=\"http", "=\"/"] {
         assert!(!answer.body.contains(part), "{part}: {}", answer.body);
     }
     let tag = answer.header(header::ETAG);

@@ -16,6 +16,7 @@ async fn endpoints() {
         json!({
             "address": ["127.0.0.2:2379", "127.0.0.3:2379", "127.0.0.4:2379"],
             "dns": [names(0), names(1), names(2)],
+            "mesos_dns": ([0, 1, 2].map(|n| format!("etcd-{n}-node.etcd.mesos:2379"))),
             "vip": "api.etcd.l4lb.thisdcos.directory:2379",
         })
     );
@@ -294,10 +295,11 @@ async fn a_slow_disk_is_named_while_it_is_slow() {
             PodIndex(1),
             crate::adapters::members::metrics_page::Total { sum, count },
         )];
-        service
-            .state
-            .history
-            .note_writes(&service.state.published(), written.into());
+        service.state.history.note_writes(
+            &service.state.published(),
+            written.into(),
+            None,
+        );
         let status = service.get("/v1/status").await.body;
         assert_eq!(status.contains("is slow"), is_slow, "{status}");
         let said = "The disk of etcd-1 is slow: a WAL fsync takes 250 ms";

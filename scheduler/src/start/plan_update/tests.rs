@@ -258,6 +258,7 @@ fn a_scheduler_that_runs_keeps_its_programs() {
         previous_id: "a".into(),
         dry_run: true,
         changes: Vec::new(),
+        client_impact: Vec::new(),
         restarts_members: false,
         order: Vec::new(),
         warnings: Vec::new(),

@@ -119,6 +119,13 @@ async function signIn(form) {
   if (answer.ok) location.replace('./');
 }
 
+// The clipboard API needs HTTPS, which many schedulers do not have.
+document.addEventListener('click', ({ target }) => {
+  if (!target.matches('.copy button')) return;
+  getSelection().selectAllChildren(target.previousElementSibling);
+  document.execCommand('copy');
+});
+
 const main = document.querySelector('main[data-live]');
 const form = document.getElementById('sign-in');
 if (form) signIn(form);

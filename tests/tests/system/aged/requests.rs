@@ -92,7 +92,7 @@ pub(super) async fn change_and_undo(service: &mut Service) {
 /// A value for a required argument.
 fn example(ask: &Ask, argument: &str) -> &'static str {
     match argument {
-        "id" if ask.path.starts_with("/v1/backups") => "latest",
+        "id" if !ask.path.starts_with("/v1/configurations") => "latest",
         "id" => "target",
         "key" => "/step/0",
         "name" if ask.path.starts_with("/page") => "etcd-0",

@@ -171,12 +171,13 @@ async fn write_good_backups(backups: &Arc<Backups>, count: u64) -> Vec<Manifest>
 /// Encrypted or not, each damaged backup is marked. Only `latest` then means the one before.
 async fn damaged_ones_give_way(credentials: &str) {
     let state = tempfile::tempdir().unwrap();
-    let mut backups = samples::backups(state.path(), without_data());
+    let backups = samples::backups(state.path(), without_data());
     if !credentials.is_empty() {
         let file = state.path().join("credentials");
         fs::write(&file, credentials).unwrap();
-        let settings = Arc::get_mut(&mut backups).unwrap();
-        settings.credentials = Some(file.display().to_string());
+        backups.edit_config(|settings| {
+            settings.credentials = Some(file.display().to_string())
+        });
     }
     let all = write_good_backups(&backups, 4).await;
     let store = backups.store().await.unwrap();

@@ -64,8 +64,7 @@ impl Found {
         let Some(stored) = store.load()? else {
             return Ok(None);
         };
-        let last = store.start_options()?;
-        let is_new = last.as_ref() != Some(&started.given.to_json());
+        let (started, is_new) = effective(store, started)?;
         let mut record = stored.record.clone();
         name_recipes(&mut record, store)?;
         // What a start says of the same programs is no change of them.
@@ -76,9 +75,8 @@ impl Found {
         let programs = target.as_ref().map(|it| it.target.program.clone());
         let mut programs = programs.unwrap_or_else(|| served.programs.clone());
         programs.adopt(&served.programs);
-        let since = target.as_ref().and_then(options_of).map(|(_, given)| given);
         Ok(Some(Found {
-            started: as_it_counts(started.clone(), last.as_ref(), since),
+            started,
             is_new,
             stored,
             record,
@@ -170,6 +168,24 @@ impl Found {
             verdict: Verdict::Refused(errors),
         }
     }
+}
+
+/// A start with the options that requests have set since, and whether it differs from the last start.
+pub(crate) fn effective(
+    store: &Store,
+    started: &Started,
+) -> Result<(Started, bool), StoreError> {
+    let target = match store.load()? {
+        Some(stored) => store.target(&stored.record.target)?,
+        None => None,
+    };
+    let last = store.start_options()?.map(|last| match &target {
+        Some(target) => target.completing(&last),
+        None => last,
+    });
+    let is_new = last.as_ref() != Some(&started.given.to_json());
+    let since = target.as_ref().and_then(options_of).map(|(_, given)| given);
+    Ok((as_it_counts(started.clone(), last.as_ref(), since), is_new))
 }
 
 /// A start changes what differs from the `last` one, and nothing that requests have set `since`. A

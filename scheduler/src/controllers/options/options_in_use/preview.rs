@@ -1,6 +1,6 @@
 //! What a start would change, found out without one.
 
-use etcd_config::{Change, ChangeClass, find_option};
+use etcd_config::{Change, ChangeClass, OptionRow, find_option};
 use etcd_launch::PodIndex;
 use etcd_planner::programs::Programs;
 use etcd_planner::record::Seat;
@@ -65,8 +65,7 @@ pub fn preview(
 
 /// Whether an option says where a program comes from.
 fn names_a_program(change: &Change) -> bool {
-    let rule = find_option(change.option).map(|row| row.change);
-    rule.is_some_and(|rule| rule.only_at_start && rule.class.restarts_members())
+    find_option(change.option).is_some_and(OptionRow::names_a_binary)
 }
 
 /// Who would be restarted or exchanged, and whether a task of theirs is known to run. A recipe is

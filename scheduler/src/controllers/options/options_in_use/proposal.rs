@@ -2,7 +2,9 @@
 
 use etcd_config::Value;
 use etcd_config::load::{LoadErrors, Origin};
-use etcd_config::{Asked, Change, GivenOptions, Options, Refusal, Warning, judge_change};
+use etcd_config::{
+    Asked, Change, GivenOptions, OptionRow, Options, Refusal, Warning, judge_change,
+};
 use etcd_planner::alarms::megabytes;
 
 use super::stored::{
@@ -21,6 +23,15 @@ pub struct Proposal {
     pub changes: Vec<Change>,
     /// What the operator should know of the new options.
     pub warnings: Vec<Warning>,
+}
+
+impl Proposal {
+    /// All options after the change.
+    pub(crate) fn options(&self) -> Result<Options, NotProposed> {
+        Ok(options_of(&self.wanted)
+            .ok_or(NotProposed::PresentUnknown)?
+            .0)
+    }
 }
 
 /// Why a requested change is refused.
@@ -56,9 +67,23 @@ pub fn propose(
     let old = without_new_programs(&old, &started.options);
     let programs = present.target.program.clone();
     let base = match replace {
-        true => GivenOptions::default(),
+        true if started.marathon.app.is_some() => {
+            old_given.only(OptionRow::is_etcd_source)
+        }
+        // Callers that leave out the backup options expect those of the scheduler's file.
+        true => old_given
+            .only(OptionRow::is_etcd_source)
+            .onto(&started.given.only(OptionRow::configures_backups)),
         false => old_given,
     };
+    // A directory takes the place of an archive, and the other way round.
+    let source = sent.applied_to(&Options::default());
+    let is_other_source = source
+        .scheduler
+        .etcd_dir
+        .is_some_and(|it| Some(it) != old.scheduler.etcd_dir)
+        || source.etcd.uri.is_some() && old.etcd.uri.is_none();
+    let base = base.only(|row| !(is_other_source && row.is_etcd_source()));
     let given = sent.only(is_about_the_service).onto(&base);
     let defaults = Options::default().in_process_of(&old);
     let new = given.applied_to(&defaults);
@@ -70,10 +95,14 @@ pub fn propose(
         None => Asked::WhileRunning,
     };
     let changes = judge_change(&old, &asked, how).map_err(NotProposed::Refused)?;
-    if let Some(refusal) = etcd_choice::judge_options(&programs, &new) {
+    if !is_other_source && let Some(refusal) = etcd_choice::judge_options(&programs, &new)
+    {
         return Err(NotProposed::Refused(vec![refusal]));
     }
-    if let Some(refusal) = without_effect(&changes, &sent) {
+    // The etcd in a directory is asked for its version later.
+    if (how == Asked::AtStart || new.scheduler.etcd_dir.is_none())
+        && let Some(refusal) = without_effect(&changes, &sent)
+    {
         return Err(NotProposed::Refused(vec![refusal]));
     }
     let (_, mut warnings) = new.check();

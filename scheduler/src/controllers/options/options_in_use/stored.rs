@@ -58,7 +58,7 @@ pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions
     let options = under_new_names(stored.options.clone());
     let options: Options = serde_json::from_value(options).ok()?;
     let given = match &stored.given {
-        Some(given) => read_given(given).ok()?,
+        Some(given) => read_given(&stored.completing(given)).ok()?,
         None => GivenOptions::beside_defaults(&options).only(is_about_the_service),
     };
     // Earlier releases have stored it.
@@ -89,7 +89,9 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 }
 
 /// Options that the release before does not know. If it finds one of them, it drops all stored options.
-const NEW: [(&str, &str); 4] = [
+const NEW: [(&str, &str); 6] = [
+    ("etcd", "tls_extra_names"),
+    ("scheduler", "standby"),
     ("service", "replace_framework"),
     ("backup", "take_over"),
     ("etcd", "max_request_bytes"),

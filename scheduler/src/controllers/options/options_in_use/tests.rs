@@ -49,6 +49,7 @@ fn usual() -> Served {
 fn started(options: &Value) -> Started {
     let text = options.to_string();
     let given = GivenOptions::parse(text.as_bytes(), &Origin::Stored).unwrap();
+    let given = given.onto(&GivenOptions::beside_defaults(&samples::options()));
     Started {
         options: given.applied_to(&samples::options()),
         given: given.only(is_about_the_service),
@@ -247,9 +248,9 @@ fn requests() {
     let same = json!({"node": {"count": 5}, "scheduler": {"etcd_dir": "/opt/etcd"}});
     check(same, true, Ok(""));
     check(
-        json!({"scheduler": {"etcd_dir": "/opt/other"}}),
+        json!({"scheduler": {"executor": "/opt/other"}}),
         false,
-        Err("restart the scheduler with scheduler.etcd_dir = \"/opt/other\""),
+        Err("restart the scheduler with scheduler.executor = \"/opt/other\""),
     );
     check(
         json!({"node": 3}),
@@ -340,7 +341,7 @@ fn what_somebody_gave_is_known_even_if_nobody_noted_it() {
     assert_eq!(read, options);
     assert_eq!(
         given.to_json(),
-        json!({"etcd": {"heartbeat_interval": 150}})
+        json!({"etcd": {"heartbeat_interval": 150}, "scheduler": {"etcd_dir": "/opt/etcd"}})
     );
     let other_release = StoredTarget {
         options: json!({"node": {"of": "another release"}}),
@@ -558,10 +559,7 @@ fn cancel_takes_back_the_last_change_also_if_a_start_made_it() {
     let id = service.start(&scheduled).model.target_id;
     let before = service.store.options_before(&id).unwrap().unwrap();
     assert_eq!(before["etcd"], tuned["etcd"]);
-    assert_eq!(
-        before["backup"]["schedule"],
-        json!(Options::default().backup.schedule)
-    );
+    assert_eq!(before["backup"]["schedule"], Value::Null);
     let id = service.start(&tuned).model.target_id;
     assert_eq!(service.store.options_before(&id).unwrap(), None);
 }
@@ -584,4 +582,62 @@ fn a_version_without_its_archive_is_refused() {
         refusal.to_string().contains("would keep their etcd"),
         "{refusal}"
     );
+}
+
+#[test]
+fn backups_and_etcd_from_a_request_hold_until_the_file_changes_them() {
+    let (service, start) = (Service::new(), json!({"backup": {"keep_last": 9}}));
+    service.start(&start);
+    let etcd = json!({"uri": "http://a/etcd.tar.gz", "sha256": "0".repeat(64), "version": "3.5.30"});
+    service
+        .put(
+            &start,
+            &json!({"backup": {"schedule": "60"}, "etcd": etcd}),
+            true,
+        )
+        .unwrap();
+    let options = service.start(&start).options;
+    assert_eq!(
+        (
+            options.backup.keep_last,
+            &*options.backup.schedule,
+            options.scheduler.etcd_dir
+        ),
+        (9, "60", None)
+    );
+    let options = service
+        .start(&json!({"scheduler": {"etcd_dir": "/new"}}))
+        .options;
+    assert_eq!(
+        (
+            options.backup.keep_last,
+            &*options.backup.schedule,
+            options.etcd.uri
+        ),
+        (7, "60", None)
+    );
+}
+
+#[test]
+fn backup_options_of_release_1_0_0_count_as_given() {
+    for (file, schedule) in [
+        (json!({"backup": {"schedule": "60"}}), "60"),
+        (json!({}), ""),
+    ] {
+        let service = Service::new();
+        let old = Started {
+            given: GivenOptions::default(),
+            ..started(&json!({"backup": {"schedule": "60"}}))
+        };
+        begin(&service.store, &old, &usual()).unwrap();
+        let target = service.start(&file).model.target_id;
+        assert_eq!(
+            service.store.options_before(&target).unwrap().is_some(),
+            schedule.is_empty()
+        );
+        service
+            .put(&file, &json!({"node": {"count": 5}}), false)
+            .unwrap();
+        assert_eq!(service.start(&file).options.backup.schedule, schedule);
+    }
 }

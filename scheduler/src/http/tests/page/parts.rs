@@ -139,7 +139,7 @@ async fn what_cannot_be_changed_says_why() {
     let started = Arc::make_mut(&mut service.state.started);
     started.options.backup.credentials = Some("https://vault/hunter2".to_owned());
     note_a_change(&service);
-    let body = writer(&service).get("/page/options").await.body;
+    let body = writer(&service).get("/page/options").await.body + "<label";
     for (name, why) in [
         ("service.name", Some("Install a second service")),
         ("service.role", Some("only when it starts")),

@@ -1,0 +1,54 @@
+//! `doctor`: the production check.
+
+use etcd_api::asks::Given;
+use etcd_api::doctor::{DoctorReport, Severity};
+
+use crate::arguments::Common;
+use crate::client::Client;
+use crate::client::request::Request;
+use crate::failure::Failure;
+use crate::output::{Output, Tone, one_line};
+
+/// `typed` is how this CLI was called.
+pub(crate) async fn run(
+    client: &Client,
+    given: &Given,
+    typed: &str,
+    common: &Common,
+    output: &Output,
+) -> Result<(), Failure> {
+    let mut report: DoctorReport = client.read(&Request::of(given)).await?;
+    let name = common
+        .name
+        .as_ref()
+        .map(|name| format!(" --name={name}"))
+        .unwrap_or_default();
+    for finding in &mut report.findings {
+        if let Some(arguments) = finding.command.strip_prefix("dcos-etcd") {
+            finding.command = format!("{typed}{name}{arguments}");
+        }
+    }
+    let serious = report.serious();
+    output.data(&report, |report| {
+        let findings = report.findings.iter().map(|it| {
+            let severity = match it.severity {
+                Severity::Serious => output.paint.tone(Tone::Bad, "SERIOUS"),
+                Severity::Warning => output.paint.tone(Tone::Busy, "WARNING"),
+            };
+            format!(
+                "{severity}  {}\n         {}\n\n",
+                one_line(&it.text),
+                one_line(&it.command)
+            )
+        });
+        format!(
+            "{}Serious: {serious}. Warnings: {}.",
+            findings.collect::<String>(),
+            report.findings.len() - serious
+        )
+    })?;
+    match serious {
+        0 => Ok(()),
+        _ => Err(Failure::NotHealthy),
+    }
+}

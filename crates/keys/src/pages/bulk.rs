@@ -1,0 +1,249 @@
+//! Reads the buckets of a bbolt file in key order, and bulk-loads a new file. Memory does not grow with either.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileExt;
+
+use super::{
+    BRANCH, BUCKET, ELEMENT, HEADER, LEAF, LONGEST_PAGE, MAGIC, META, Meta, checksum,
+    elements, pair, u16_at, u32_at, u64_at,
+};
+
+const PAGE: usize = 4096;
+const META_KIND: u16 = 4;
+const BBOLT_VERSION: u32 = 2;
+/// bbolt then finds the free pages by itself, as it always does for etcd.
+const NO_FREELIST: u64 = u64::MAX;
+/// Far more than a tree of 2^32 pages has. It ends a cycle in a damaged file.
+const DEPTH_LIMIT: u8 = 16;
+
+pub(crate) type Entry = (Vec<u8>, Vec<u8>);
+type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
+
+pub(crate) fn damaged() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the database is damaged")
+}
+
+pub(crate) struct Reader<'a> {
+    file: &'a File,
+    meta: Meta,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn open(file: &'a File) -> io::Result<Self> {
+        let meta_at = |offset: usize| {
+            let mut page = [0; META];
+            file.read_exact_at(&mut page, offset as u64)
+                .map(|()| Meta::read(&page))
+        };
+        let first = meta_at(0)?.ok_or_else(damaged)?;
+        let newer =
+            meta_at(first.page_size)?.filter(|it| it.transaction > first.transaction);
+        Ok(Reader {
+            file,
+            meta: newer.unwrap_or(first),
+        })
+    }
+
+    /// Names and headers of all buckets. etcd nests none.
+    pub(crate) fn buckets(&self) -> io::Result<Vec<Entry>> {
+        self.collect(&self.meta.root.to_le_bytes())
+    }
+
+    /// All entries of a small bucket.
+    pub(crate) fn collect(&self, header: &[u8]) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        self.scan(header, &mut |key, value| {
+            entries.push((key.to_vec(), value.to_vec()));
+            Ok(())
+        })?;
+        Ok(entries)
+    }
+
+    pub(crate) fn scan(&self, header: &[u8], visit: Visit<'_>) -> io::Result<()> {
+        match u64_at(header, 0).ok_or_else(damaged)? {
+            0 => self.walk(header.get(BUCKET..).ok_or_else(damaged)?, 0, visit),
+            root => self.walk(&self.page(root)?, 0, visit),
+        }
+    }
+
+    fn walk(&self, page: &[u8], depth: u8, visit: Visit<'_>) -> io::Result<()> {
+        for at in elements(page) {
+            if u16_at(page, 8) == Some(BRANCH) {
+                let child = u64_at(page, at + 8)
+                    .filter(|_| depth < DEPTH_LIMIT)
+                    .ok_or_else(damaged)?;
+                self.walk(&self.page(child)?, depth + 1, visit)?;
+            } else {
+                let (key, value, _) = pair(page, at).ok_or_else(damaged)?;
+                visit(key, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn page(&self, number: u64) -> io::Result<Vec<u8>> {
+        let size = self.meta.page_size;
+        let (mut page, offset) = (
+            vec![0; size],
+            number.checked_mul(size as u64).ok_or_else(damaged)?,
+        );
+        self.file.read_exact_at(&mut page, offset)?;
+        let length = (u32_at(&page, 12).unwrap_or_default() + 1) * size;
+        if u64_at(&page, 0) != Some(number)
+            || !matches!(u16_at(&page, 8), Some(BRANCH | LEAF))
+            || length as u64 > LONGEST_PAGE
+        {
+            return Err(damaged());
+        }
+        page.resize(length, 0);
+        self.file
+            .read_exact_at(&mut page[size..], offset + size as u64)?;
+        Ok(page)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Leaf,
+    /// The values are page numbers.
+    Branch,
+    /// The values are bucket headers.
+    Root,
+}
+
+fn encoded(number: u64, kind: Kind, entries: &[Entry]) -> Vec<u8> {
+    let mut page = vec![0; HEADER + ELEMENT * entries.len()];
+    for (at, (key, value)) in (HEADER..).step_by(ELEMENT).zip(entries) {
+        let [offset, key_length, value_length] =
+            [page.len() - at, key.len(), value.len()].map(|it| (it as u32).to_le_bytes());
+        page.extend(key);
+        if kind == Kind::Branch {
+            page[at..at + 8].copy_from_slice([offset, key_length].as_flattened());
+            page[at + 8..at + ELEMENT].copy_from_slice(value);
+        } else {
+            let flags = u32::from(kind == Kind::Root).to_le_bytes();
+            page[at..at + ELEMENT].copy_from_slice(
+                [flags, offset, key_length, value_length].as_flattened(),
+            );
+            page.extend(value);
+        }
+    }
+    let overflow = (page.len().div_ceil(PAGE) - 1) as u32;
+    let flags = if kind == Kind::Branch { BRANCH } else { LEAF };
+    page[..8].copy_from_slice(&number.to_le_bytes());
+    page[8..12].copy_from_slice(
+        [flags, entries.len() as u16]
+            .map(u16::to_le_bytes)
+            .as_flattened(),
+    );
+    page[12..HEADER].copy_from_slice(&overflow.to_le_bytes());
+    page
+}
+
+fn encoded_length(entries: &[Entry]) -> usize {
+    HEADER
+        + entries
+            .iter()
+            .map(|(key, value)| ELEMENT + key.len() + value.len())
+            .sum::<usize>()
+}
+
+pub(crate) struct Writer {
+    file: BufWriter<File>,
+    pages: u64,
+    /// The unwritten entries of each level of the current bucket, the leaves first.
+    levels: Vec<Vec<Entry>>,
+    buckets: Vec<Entry>,
+}
+
+impl Writer {
+    pub(crate) fn new(file: File) -> io::Result<Self> {
+        let mut file = BufWriter::with_capacity(256 << 10, file);
+        file.write_all(&[0; 2 * PAGE])?;
+        Ok(Writer {
+            file,
+            pages: 2,
+            levels: vec![Vec::new()],
+            buckets: Vec::new(),
+        })
+    }
+
+    /// Adds to the current bucket. Keys must ascend.
+    pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        self.push(0, (key.to_vec(), value.to_vec()))
+    }
+
+    /// bbolt needs two children in each branch, so a page is written only if two entries are left for the next.
+    fn push(&mut self, level: usize, entry: Entry) -> io::Result<()> {
+        if level == self.levels.len() {
+            self.levels.push(Vec::new());
+        }
+        let entries = &mut self.levels[level];
+        entries.push(entry);
+        let count = entries.len().saturating_sub(2);
+        let pages = |count: usize| encoded_length(&entries[..count]).div_ceil(PAGE);
+        match count >= 2 && pages(count + 1) > pages(count) {
+            true => self.flush(level, count),
+            false => Ok(()),
+        }
+    }
+
+    fn flush(&mut self, level: usize, count: usize) -> io::Result<()> {
+        let mut entries: Vec<Entry> = self.levels[level].drain(..count).collect();
+        let number =
+            self.write(if level == 0 { Kind::Leaf } else { Kind::Branch }, &entries)?;
+        self.push(
+            level + 1,
+            (entries.swap_remove(0).0, number.to_le_bytes().to_vec()),
+        )
+    }
+
+    fn write(&mut self, kind: Kind, entries: &[Entry]) -> io::Result<u64> {
+        let (number, mut page) = (self.pages, encoded(self.pages, kind, entries));
+        page.resize(page.len().next_multiple_of(PAGE), 0);
+        self.pages += (page.len() / PAGE) as u64;
+        self.file.write_all(&page).map(|()| number)
+    }
+
+    /// Ends the current bucket. As in bbolt, a small one is stored inline.
+    pub(crate) fn end_bucket(&mut self, name: &[u8]) -> io::Result<()> {
+        let mut header = vec![0; BUCKET];
+        if self.levels.len() == 1 && encoded_length(&self.levels[0]) <= PAGE / 4 {
+            header.extend(encoded(0, Kind::Leaf, &self.levels[0]));
+        } else {
+            let mut level = 0;
+            while level == 0 || self.levels[level].len() > 1 {
+                self.flush(level, self.levels[level].len())?;
+                level += 1;
+            }
+            header[..8].copy_from_slice(&self.levels[level][0].1);
+        }
+        self.levels = vec![Vec::new()];
+        self.buckets.push((name.to_vec(), header));
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> io::Result<File> {
+        let mut buckets = std::mem::take(&mut self.buckets);
+        buckets.sort();
+        let root = self.write(Kind::Root, &buckets)?;
+        let file = self.file.into_inner()?;
+        for number in 0..2 {
+            let mut page = [number, META_KIND.into()].map(u64::to_le_bytes).concat();
+            page.extend(
+                [MAGIC, BBOLT_VERSION, PAGE as u32, 0]
+                    .map(u32::to_le_bytes)
+                    .as_flattened(),
+            );
+            page.extend(
+                [root, 0, NO_FREELIST, self.pages, number + 2]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
+            page.extend(checksum(&page[HEADER..]).to_le_bytes());
+            file.write_all_at(&page, number * PAGE as u64)?;
+        }
+        Ok(file)
+    }
+}

@@ -1,0 +1,28 @@
+//! Patroni, PostgreSQL and HAProxy for tests. Debian's packages are only unpacked, since installing them starts services.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::{machine, python};
+use crate::cache::fill_once;
+
+/// With the libraries that a minimal Debian lacks.
+const PACKAGES: &str = "postgresql-15 postgresql-client-15 libpq5 libicu72 libxml2 libldap-2.5-0 libsasl2-2 \
+    libgssapi-krb5-2 libkrb5-3 libk5crypto3 libkrb5support0 libkeyutils1 libreadline8 \
+    haproxy liblua5.3-0 libopentracing-c-wrapper0 libopentracing1";
+
+/// Returns a shell line that makes them available, and downloads them first if `cache` has none.
+pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<String> {
+    let root = cache.join("applications-1");
+    fill_once(&root, "downloads PostgreSQL", progress, || {
+        progress("downloading PostgreSQL and HAProxy (once)");
+        machine::unpack(&PACKAGES.split(' ').collect::<Vec<_>>(), &root, progress)
+    })?;
+    let patroni = python::patroni(cache, progress)?.with_file_name("");
+    let (root, patroni) = (root.display(), patroni.display());
+    Ok(format!(
+        "export PATH='{patroni}:{root}/usr/sbin:{root}/usr/lib/postgresql/15/bin':\"$PATH\" \
+         LD_LIBRARY_PATH='{root}/usr/lib/x86_64-linux-gnu:{root}/lib/x86_64-linux-gnu'\n"
+    ))
+}

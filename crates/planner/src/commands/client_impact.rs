@@ -1,0 +1,62 @@
+//! What clients notice when members move to other hosts.
+
+use std::collections::BTreeSet;
+
+use etcd_launch::PodIndex;
+
+use crate::model::record::{Record, Seat};
+use crate::model::target::Network;
+
+/// Where clients reach a voter, unless that is a name which moves with the pod.
+fn address(seat: &Seat) -> Option<String> {
+    let place = seat.placement.as_ref().filter(|_| seat.votes())?;
+    let is_of_host = !matches!(place.network, Some(Network::Virtual(_)));
+    is_of_host.then(|| format!("{}:{}", place.address, place.needs.client_port))
+}
+
+/// The addresses from before the moves that still work. If none does, clients must have the current ones.
+fn known_to_clients(record: &Record) -> BTreeSet<String> {
+    let current: BTreeSet<String> = record.seats.values().filter_map(address).collect();
+    match &current & &record.client_addresses {
+        none if none.is_empty() => current,
+        left => left,
+    }
+}
+
+/// Remembers the addresses while a member is about to move.
+pub(crate) fn note_addresses(record: &mut Record) {
+    if record
+        .seats
+        .values()
+        .any(|it| it.votes() && (it.is_to_be_replaced() || it.notes().host_gone))
+    {
+        record.client_addresses = known_to_clients(record);
+    }
+}
+
+/// Sentences to append to the preview of a command that moves these pods.
+pub(super) fn of_move(
+    record: &Record,
+    pods: impl IntoIterator<Item = PodIndex>,
+) -> String {
+    let retired: Vec<String> = pods
+        .into_iter()
+        .filter_map(|pod| address(record.seats.get(pod)?))
+        .collect();
+    let list = retired.join(", ");
+    if retired.is_empty() {
+        String::new()
+    } else if known_to_clients(record)
+        .iter()
+        .all(|it| retired.contains(it))
+    {
+        format!(
+            " WARNING: {list} is the last of the addresses that clients had before members moved. Clients with that \
+             fixed list lose the cluster. Give them the output of `endpoints api` first, or a stable address."
+        )
+    } else {
+        format!(
+            " Clients: the address {list} goes away. Update fixed lists afterwards from `endpoints api`."
+        )
+    }
+}

@@ -1,0 +1,33 @@
+//! `/v1/doctor`: gathers the facts for the production check.
+
+mod checks;
+#[cfg(test)]
+mod tests;
+
+use axum::extract::State;
+use axum::response::Response;
+use etcd_api::doctor::DoctorReport;
+
+use super::{ApiState, answer};
+use checks::Facts;
+
+pub(crate) async fn show(State(state): State<ApiState>) -> Response {
+    answer::ok(&report(&state))
+}
+
+pub(crate) fn report(state: &ApiState) -> DoctorReport {
+    let (published, backups) = (state.published(), &state.backups);
+    let mut options = etcd_config::Options::clone(&state.options);
+    options.backup = backups.options();
+    checks::run(&Facts {
+        published: &published,
+        options: &options,
+        is_on_dcos: state.started.marathon.app.is_some(),
+        samples: &state.history.up_to(&published),
+        has_backup: backups.newest().is_some(),
+        backup_failure: backups.failure(),
+        last_verification: backups.last_verification(),
+        ca_expiry: state.certificates.warning(&published.record.authority),
+        api_expiry: state.tls.as_ref().and_then(|tls| tls.warning()),
+    })
+}

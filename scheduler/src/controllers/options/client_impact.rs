@@ -1,0 +1,151 @@
+//! What clients notice when options change, and what they need first.
+
+use etcd_admin::MemberClient;
+use etcd_config::{Change, ChangeClass, Value};
+
+use crate::adapters::members::probing::running_members;
+use crate::adapters::members::tls::for_url;
+use crate::state::published::Published;
+
+/// One paragraph for each effect of these changes.
+pub(crate) async fn of(
+    changes: &[Change],
+    restarts_members: bool,
+    published: &Published,
+) -> Vec<String> {
+    let mut impact = Vec::new();
+    for change in changes {
+        let text = match (change.option, &change.to) {
+            ("etcd.auth_enabled", Value::Switch(true)) => {
+                Some(of_authentication(Box::pin(users(published)).await))
+            }
+            _ => of_change(change, published),
+        };
+        impact.extend(text.filter(|it| !impact.contains(it)));
+    }
+    if restarts_members {
+        impact.push(match published.target.members {
+            1 => "The only member restarts, so clients are not served for some seconds.",
+            _ => "Connections to each member close once. Clients must retry on another member.",
+        }.to_owned());
+    }
+    impact
+}
+
+fn of_change(change: &Change, published: &Published) -> Option<String> {
+    use Value::{Switch, Whole};
+    let addresses_from = |first: u64| {
+        let seats = published
+            .record
+            .seats
+            .values()
+            .filter(|it| u64::from(it.pod.0) >= first);
+        let places = seats.filter_map(|it| it.placement.as_ref());
+        places
+            .map(|it| format!("{}:{}", it.address, it.needs.client_port))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let update_lists =
+        "Clients with a fixed list need the new output of `endpoints api`.";
+    Some(match (change.option, &change.from, &change.to) {
+        ("etcd.tls_enabled", _, Switch(true)) => "Clients need https and the output of `tls authority`; most need a restart for it. http works \
+            until you run `plan resume switch-tls`.".to_owned(),
+        ("etcd.tls_enabled", ..) => "Clients need http. https works until you run `plan resume switch-tls`.".to_owned(),
+        ("etcd.client_cert_auth", _, Switch(true)) => "Clients without a certificate are rejected. Run `tls issue` for each, and restart it with \
+            the certificate first.".to_owned(),
+        ("etcd.tls_certificate" | "etcd.tls_ca_certificate", ..) => "Clients must trust the CA of the new certificate. Most read their CA file only at their \
+            start, so restart them with it first.".to_owned(),
+        ("etcd.client_port", ..) => format!("All addresses go away: {}. {update_lists}", addresses_from(0)),
+        ("node.count", Whole(from), Whole(to)) if to < from => format!("These addresses go away: {}. {update_lists}", addresses_from(*to)),
+        ("etcd.enable_v2", _, Switch(false)) => "Requests to /v2/keys fail.".to_owned(),
+        ("etcd.max_request_bytes" | "etcd.max_txn_ops", Whole(from), Whole(to)) if to < from => format!("Requests above the new {} fail.", change.option),
+        ("etcd.auto_compaction_period" | "etcd.auto_compaction_revisions", _, Whole(1..)) => "Reads and watches of compacted revisions fail.".to_owned(),
+        _ if change.class == ChangeClass::RollingReplace => format!("All addresses may go away: {}. {update_lists}", addresses_from(0)),
+        _ => return None,
+    })
+}
+
+async fn users(published: &Published) -> Option<Vec<(String, bool)>> {
+    let mut members = running_members(published).into_iter();
+    let (_, url) = members.find(|(pod, _)| published.healthy.contains(pod))?;
+    MemberClient::connect(&url, for_url(&url))
+        .await
+        .ok()?
+        .users()
+        .await
+        .ok()
+}
+
+fn of_authentication(users: Option<Vec<(String, bool)>>) -> String {
+    let names = |wanted: bool| {
+        let users = users
+            .iter()
+            .flatten()
+            .filter(|(_, has_access)| *has_access == wanted);
+        users.map(|it| it.0.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let finding = match (names(true), names(false)) {
+        _ if users.is_none() => "The users cannot be read now.".to_owned(),
+        (_, denied) if !denied.is_empty() => {
+            format!("WARNING: these users have no role with a permission: {denied}.")
+        }
+        (allowed, _) if allowed.is_empty() => {
+            "WARNING: there is no user besides root.".to_owned()
+        }
+        (allowed, _) => format!("These users have permissions: {allowed}."),
+    };
+    format!(
+        "Each client first needs a user with a role (`etcdctl role grant-permission`, `etcdctl user grant-role`), or \
+         all its requests are denied. {finding}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_config::GivenOptions;
+    use etcd_config::load::Origin;
+
+    use super::*;
+    use crate::samples;
+
+    #[tokio::test]
+    async fn changes_name_what_clients_lose() {
+        let (published, old) = (
+            samples::published(&samples::healthy_model()),
+            samples::options(),
+        );
+        for (change, expected, addresses) in [
+            (r#"{"node": {"count": 1}}"#, "These addresses go away", 2),
+            (
+                r#"{"etcd": {"client_port": 2479}}"#,
+                "All addresses go away",
+                3,
+            ),
+            (
+                r#"{"service": {"user": "etcd"}, "etcd": {"peer_port": 2480}}"#,
+                "may go away",
+                3,
+            ),
+            (r#"{"etcd": {"client_cert_auth": true}}"#, "restart it", 0),
+        ] {
+            let new = GivenOptions::parse(change.as_bytes(), &Origin::Request)
+                .unwrap()
+                .applied_to(&old);
+            let impact = of(&etcd_config::changes(&old, &new), false, &published)
+                .await
+                .concat();
+            assert!(impact.contains(expected), "{impact}");
+            assert_eq!(impact.matches(":2379").count(), addresses, "{impact}");
+        }
+    }
+
+    #[test]
+    fn users_without_a_role_are_named() {
+        let users = vec![("a".to_owned(), true), ("b".to_owned(), false)];
+        assert!(
+            of_authentication(Some(users)).ends_with("no role with a permission: b.")
+        );
+        assert!(of_authentication(Some(Vec::new())).contains("WARNING"));
+    }
+}

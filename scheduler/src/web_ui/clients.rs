@@ -1,0 +1,36 @@
+//! Where clients connect.
+
+use maud::{Markup, html};
+
+use super::quantities::copyable;
+use crate::api::ApiState;
+use crate::api::endpoints::endpoint;
+use crate::state::published::Published;
+
+pub(super) fn endpoints(state: &ApiState, published: &Published) -> Markup {
+    let endpoint = endpoint(published, &state.options);
+    // While TLS is switched, the scheme that all members accept.
+    let has_tls = published
+        .record
+        .seats
+        .values()
+        .all(|it| published.client_scheme(it) == "https");
+    let scheme = if has_tls { "https" } else { "http" };
+    let stable = match state.started.marathon.app {
+        Some(_) => ("VIP", vec![endpoint.vip]),
+        None => ("Mesos-DNS", endpoint.mesos_dns),
+    };
+    html! {
+        @if published.record.cluster.is_formed() {
+            section aria-labelledby="clients" {
+                h2 #clients { "Client endpoints" }
+                dl.facts {
+                    @for (name, hosts) in [("Members", endpoint.address), stable] {
+                        @let urls: Vec<_> = hosts.iter().map(|it| format!("{scheme}://{it}")).collect();
+                        dt { (name) } dd { (copyable(&urls.join(","))) }
+                    }
+                }
+            }
+        }
+    }
+}

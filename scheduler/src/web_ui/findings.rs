@@ -1,0 +1,26 @@
+//! The production check.
+
+use etcd_api::doctor::{DoctorReport, Severity};
+use maud::{Markup, html};
+
+use super::quantities::{copyable, with_code};
+
+pub(super) fn all(report: &DoctorReport) -> Markup {
+    html! {
+        section aria-labelledby="doctor" {
+            h2 #doctor { "Production check" }
+            ul.findings.panel {
+                @if report.findings.is_empty() { li { "No findings." } }
+                @for finding in &report.findings {
+                    li {
+                        @match finding.severity {
+                            Severity::Serious => span.mark.busy { "serious" },
+                            Severity::Warning => span.mark.idle { "warning" },
+                        }
+                        " " (with_code(&finding.text)) (copyable(&finding.command))
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! From default options to a passed production check, by typing only what `doctor` prints.
+
+use etcd_api::doctor::DoctorReport;
+use etcd_local::cluster::{ClusterOptions, Host};
+use etcd_tests::Service;
+use serde_json::json;
+
+use crate::shell::Shell;
+
+#[tokio::test]
+async fn each_finding_disappears_with_its_command() {
+    let host = |zone| Host::new().zone("r", zone);
+    let mut service =
+        Service::on(ClusterOptions::of(["a", "a", "b"].map(host)).region("r"))
+            .await
+            .unwrap();
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None).unwrap();
+    let shell = Shell::for_service(&service, "");
+    shell.healthy(3);
+    service.cluster.add_host(&host("c")).unwrap();
+    shell.run("mkdir store; echo AWS_REGION=unused >credentials");
+    assert_eq!(shell.output("dcos-etcd doctor").status.code(), Some(1));
+
+    let findings =
+        |json: &str| serde_json::from_str::<DoctorReport>(json).unwrap().findings;
+    for code in [
+        "local_backups",
+        "no_backup_schedule",
+        "backups_fail",
+        "no_verified_backup",
+        "no_compaction",
+        "one_zone",
+        "runs_as_root",
+        "no_tls",
+        "plaintext_accepted",
+        "no_client_certificates",
+        "no_auth",
+    ] {
+        match code {
+            "backups_fail" => {
+                drop(shell.run("rmdir store; ! dcos-etcd backup create; mkdir store"))
+            }
+            "plaintext_accepted" => {
+                drop(shell.wait_for("dcos-etcd plan status switch-tls", |it| {
+                    it.contains("plan resume")
+                }))
+            }
+            // Every member moves, and the only free agent is in a zone that has one.
+            "runs_as_root" => _ = service.cluster.add_host(&host("d")).unwrap(),
+            _ => {}
+        }
+        let all = findings(&shell.run("dcos-etcd doctor --json || true"));
+        let finding = all
+            .iter()
+            .find(|it| it.code == code)
+            .unwrap_or_else(|| panic!("no {code} in {all:?}"));
+        shell.run(
+            &finding
+                .command
+                .replace("STORE_URL", "file://$PWD/store")
+                .replace("CREDENTIALS", "$PWD/credentials"),
+        );
+        shell.wait_for("dcos-etcd doctor --json", |json| {
+            !findings(json).contains(finding)
+        });
+        shell.run("dcos-etcd plan watch recovery; dcos-etcd plan watch update");
+    }
+    let left: Vec<_> = findings(&shell.run("dcos-etcd doctor --json"))
+        .into_iter()
+        .map(|it| it.code)
+        .collect();
+    // A directory is only as safe as its disk. `standby::` moves the state.
+    assert_eq!(left, ["local_backups", "state_on_one_disk"]);
+}
