@@ -123,7 +123,7 @@ async fn livez_is_open_and_sees_a_loop_that_hangs() {
         .ask("GET", "/v1/livez", None)
         .await;
     assert_eq!(answer.status, 503);
-    assert!(answer.body.contains("3600 s"), "{}", answer.body);
+    assert!(answer.body.contains("stopped 36"), "{}", answer.body);
 }
 
 #[tokio::test]
