@@ -54,7 +54,16 @@ fn is_ready(draft: &Draft<'_>) -> bool {
     let checks = recipe::with_recipes(&draft.record)
         .all(|(_, it)| it.tuning.client_cert_auth && it.tls == TlsStage::On);
     let is_healthy = |voter| quorum::is_healthy_voter_seen(draft.model, voter);
-    checks && quorum::voters(&draft.record).into_iter().all(is_healthy)
+    // A member that is about to restart still serves with its old options.
+    let mut running = draft
+        .record
+        .seats
+        .values()
+        .filter(|it| it.votes())
+        .filter_map(|it| it.launched_recipe());
+    checks
+        && running.all(|it| it.tuning.client_cert_auth)
+        && quorum::voters(&draft.record).into_iter().all(is_healthy)
 }
 
 /// Whether users are on, and have to be switched off before a member is updated. Without a

@@ -305,6 +305,16 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
     };
     let switches = |model: &Model| effects(model, "switch-authentication");
     assert_eq!(switches(&with_users(Peers)), 0);
+    let mut restarting = with_users(On);
+    let seat = restarting.record.seats.get_mut(PodIndex(2)).unwrap();
+    seat.wish.updating = Some(etcd_planner::record::Updating {
+        since: NOW,
+        generation: seat.generation,
+        from: pod(2).wish.recipe,
+        needs: None,
+        moves: false,
+    });
+    assert_eq!(switches(&restarting), 0);
     let mut model = with_users(On);
     assert_eq!(switches(&model), 1);
     model.record.authentication = true;
