@@ -190,7 +190,12 @@ fn cancel_unneeded_moves(draft: &mut Draft<'_>) {
         let suits = !is_misplaced(draft.model, seat)
             && needs.is_none_or(|needs| needs == draft.model.target.needs);
         let successor = index.successor();
-        if is_for_update && suits && replace::judge_cancel(draft.model, successor).is_ok()
+        // The model does not show yet what has left the cluster in this turn.
+        let has_left = index.is_leaving() && !seat.votes();
+        if is_for_update
+            && suits
+            && !has_left
+            && replace::judge_cancel(draft.model, successor).is_ok()
         {
             replace::cancel(&mut draft.record, successor);
         }

@@ -390,9 +390,27 @@ fn others_have_all(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// A member's name in the list that another member is launched with. A leaving member and
 /// its successor have the same name, and names in the list must be unique.
 fn name_among_peers(other: PodIndex, launched: PodIndex) -> String {
-    if other != launched && other.successor() == launched.successor() {
+    if other != launched
+        && (other.is_leaving() || other.successor() == launched.successor())
+    {
         format!("{}-other", other.task_name())
     } else {
         other.task_name()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_member_gets_a_list_of_unique_names() {
+        let all = [PodIndex(1), PodIndex(2), PodIndex(2).leaving()];
+        for launched in all {
+            let names = BTreeSet::from(all.map(|it| name_among_peers(it, launched)));
+            assert_eq!(names.len(), all.len(), "{launched}: {names:?}");
+        }
     }
 }
