@@ -91,9 +91,10 @@ impl Site {
     fn assert_primary_returns(&self, step: &str) {
         let started = Instant::now();
         // Only the holder of the leader key writes it.
+        let before = self.shell.run("etcdctl get /service/pg/status");
         self.shell
-            .wait_for("timeout 2 etcdctl watch /service/pg/status", |it| {
-                it.contains("PUT")
+            .wait_for("etcdctl get /service/pg/status", |now| {
+                !now.is_empty() && now != before
             });
         self.shell
             .wait_for("patronictl -c patroni.yml list -f tsv", |it| {

@@ -351,6 +351,7 @@ fn note_a_change(service: &Service) {
     for (id, interval) in [(&before, 150), (&present, 200)] {
         let mut options = samples::options();
         options.etcd.heartbeat_interval.0 = interval;
+        options.backup.credentials = Some("https://vault/hunter2".to_owned());
         let stored = StoredTarget {
             target: target(&options, samples::target().program),
             options: serde_json::to_value(&options).unwrap(),

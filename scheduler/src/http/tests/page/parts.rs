@@ -135,9 +135,7 @@ async fn all_mistakes_are_beside_their_fields() {
 
 #[tokio::test]
 async fn what_cannot_be_changed_says_why() {
-    let mut service = healthy();
-    let started = Arc::make_mut(&mut service.state.started);
-    started.options.backup.credentials = Some("https://vault/hunter2".to_owned());
+    let service = healthy();
     note_a_change(&service);
     let body = writer(&service).get("/page/options").await.body + "<label";
     for (name, why) in [
