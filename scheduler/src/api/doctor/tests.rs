@@ -3,7 +3,9 @@
 use etcd_api::doctor::Finding;
 use etcd_config::load::Origin;
 use etcd_config::{Asked, GivenOptions, Options, judge_change};
+use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
+use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
 use serde_json::json;
 
 use super::checks::{Facts, run};
@@ -121,4 +123,48 @@ fn the_forecast_uses_the_growth_since_the_last_defragmentation() {
         found.iter().any(|it| it.text.ends_with("on 1970-01-13.")),
         "{found:?}"
     );
+}
+
+#[test]
+fn expiring_certificates_are_found_until_they_are_renewed() {
+    let mut options = samples::options();
+    options.scheduler.tls_certificate = Some("/api.crt".into());
+    let commands = |days: u64, expiry: Option<&str>| {
+        let mut published = samples::published(&samples::healthy_model());
+        let peers = Some(CertificateSeen {
+            serial: String::new(),
+            authority: None,
+            expires: Timestamp(published.at.0 + days * 86_400_000),
+        });
+        published.certificates.insert(
+            PodIndex(1),
+            CertificatesSeen {
+                clients: None,
+                peers,
+            },
+        );
+        let facts = Facts {
+            published: &published,
+            options: &options,
+            is_on_dcos: false,
+            samples: &[],
+            has_backup: true,
+            backup_failure: None,
+            last_verification: Some(true),
+            ca_expiry: expiry.map(str::to_owned),
+            api_expiry: expiry.map(str::to_owned),
+        };
+        let found = run(&facts).findings.into_iter();
+        found
+            .filter(|it| it.code.ends_with("_expires"))
+            .map(|it| it.command)
+            .collect::<Vec<_>>()
+    };
+    let expected = [
+        "dcos-etcd plan start rotate-ca",
+        "cp NEW_CERTIFICATE '/api.crt'",
+        "dcos-etcd pod restart etcd-1",
+    ];
+    assert_eq!(commands(2, Some("It expires in 2 days")), expected);
+    assert_eq!(commands(300, None), [""; 0]);
 }
