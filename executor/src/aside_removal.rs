@@ -1,14 +1,15 @@
 //! Deletes data that was set aside, as soon as this member votes.
 //!
 //! Until then it may be the newest copy of something, and an operator may need it. A
-//! member that votes and has caught up has everything that its cluster has committed.
+//! member that votes and has caught up has everything that its cluster has committed. Data of
+//! another cluster also waits until the scheduler releases it (`kept_data.rs`).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_admin::member::{MemberClient, MemberStatus};
 
-use crate::volume;
+use crate::{kept_data, volume};
 
 /// Delay between two checks whether the member votes. The check is not urgent, and a
 /// member may stay a learner for long.
@@ -20,7 +21,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// Must only be called after etcd has answered with its own ids. If something cannot be
 /// deleted, the next start tries again. Until then it only uses disk space.
 pub async fn once_it_votes(data: &Path, client: &MemberClient) {
-    let aside = match volume::directories_set_aside(data) {
+    let mut aside = match volume::directories_set_aside(data) {
         Ok(aside) if aside.is_empty() => return,
         Ok(aside) => aside,
         Err(error) => {
@@ -40,11 +41,19 @@ pub async fn once_it_votes(data: &Path, client: &MemberClient) {
     {
         tokio::time::sleep(ASK_AGAIN).await;
     }
-    // Deleting large files takes time. It runs on another thread, so that a stop does not
-    // have to wait.
-    let deleted = tokio::task::spawn_blocking(move || delete(&aside)).await;
-    if let Err(error) = deleted {
-        tracing::warn!(%error, "data set aside could not be deleted");
+    loop {
+        let released: Vec<PathBuf> =
+            aside.extract_if(.., |it| !kept_data::is_kept(it)).collect();
+        // Deleting large files takes time. It runs on another thread, so that a stop does not
+        // have to wait.
+        let deleted = tokio::task::spawn_blocking(move || delete(&released)).await;
+        if let Err(error) = deleted {
+            tracing::warn!(%error, "data set aside could not be deleted");
+        }
+        if aside.is_empty() {
+            return;
+        }
+        tokio::time::sleep(ASK_AGAIN).await;
     }
 }
 

@@ -24,9 +24,13 @@ const NO_AUTHORITIES: &str =
 
 static KEY: LazyLock<Result<ExecutorKey, SealError>> = LazyLock::new(ExecutorKey::new);
 
+pub(crate) fn public_key() -> String {
+    KEY.as_ref().map(ExecutorKey::public).unwrap_or_default()
+}
+
 /// Announces the key in a status update. The scheduler encrypts snapshots for no other.
 pub(crate) fn key_label() -> v1::Labels {
-    let value = Some(KEY.as_ref().map(ExecutorKey::public).unwrap_or_default());
+    let value = Some(public_key());
     v1::Labels {
         labels: vec![v1::Label {
             key: SNAPSHOT_KEY.to_owned(),
@@ -51,20 +55,34 @@ pub(crate) async fn download(url: &str, into: &Path) -> Result<(), String> {
 /// # Errors
 ///
 /// As [`download`], and if the snapshot is damaged.
-pub(crate) async fn download_snapshot(url: &str, into: &Path) -> Result<(), String> {
+pub(crate) async fn download_snapshot(
+    url: &str,
+    into: &Path,
+    progress: impl Fn(u64),
+) -> Result<(), String> {
     let mut sum = SnapshotSum::default();
-    let written = write(url, into, |piece| sum.feed(piece)).await;
-    written.map_err(|error| error.to_string())?;
-    sum.finish()
+    let written = write(url, into, |piece| {
+        sum.feed(piece);
+        progress(sum.length());
+    });
+    let checked = written
+        .await
+        .map_err(|error| error.to_string())
+        .and_then(|()| sum.finish());
+    checked.map_err(|why| format!("cannot download the snapshot: {why}"))
 }
 
 /// An agent may have no certificate authorities, and plain HTTP must still work there. Where it has
 /// some, such a URL may redirect to HTTPS.
-fn client_for(url: &str) -> anyhow::Result<reqwest::Client> {
+pub(crate) fn client_for(
+    url: &str,
+    read_timeout: Option<Duration>,
+) -> anyhow::Result<reqwest::Client> {
     let builder = || {
-        reqwest::Client::builder()
-            .connect_timeout(SILENT_AT_MOST)
-            .read_timeout(SILENT_AT_MOST)
+        let builder = reqwest::Client::builder().connect_timeout(SILENT_AT_MOST);
+        read_timeout
+            .into_iter()
+            .fold(builder, reqwest::ClientBuilder::read_timeout)
     };
     match builder().build() {
         Err(_) if url.starts_with("http:") => Ok(builder().tls_certs_only([]).build()?),
@@ -77,7 +95,7 @@ async fn write(
     into: &Path,
     mut look_at: impl FnMut(&[u8]),
 ) -> anyhow::Result<()> {
-    let client = client_for(url)?;
+    let client = client_for(url, Some(SILENT_AT_MOST))?;
     let (url, mut opening) = match Opening::ask_as(url, KEY.as_ref()?)? {
         Some((url, opening)) => (url, Some(opening)),
         None => (url.to_owned(), None),

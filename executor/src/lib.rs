@@ -20,7 +20,9 @@
 //! | all runs of the member in one container | `member.rs` |
 //! | what happens on the volume before each of them? | `member/volume_check.rs` |
 //! | can a backup be restored? | `verification.rs` |
-//! | how does the executor get files itself? | `download.rs` |
+//! | how is a restore staged, and replaced data exported? | `volume_jobs.rs`, `headroom.rs` |
+//! | which data that was set aside must stay? | `kept_data.rs` |
+//! | how does the executor get and send files itself? | `download.rs`, `upload.rs` |
 //! | how much free disk space is there? | `volume_room.rs` |
 //! | what does the scheduler want? | `spec_reading.rs` |
 //! | where do reports go? | `reporter.rs` |
@@ -35,6 +37,8 @@ pub mod data_signs;
 mod download;
 pub mod etcd_arguments;
 pub mod etcd_process;
+mod headroom;
+mod kept_data;
 pub mod log_in_memory;
 mod log_rotation;
 pub mod log_tail;
@@ -51,6 +55,8 @@ pub mod run_etcd;
 pub mod spec_reading;
 pub mod task_health;
 pub mod trial;
+mod upload;
 pub mod verification;
 pub mod volume;
+mod volume_jobs;
 pub mod volume_room;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_launch::verification::VerifyBackup;
+use etcd_launch::volume_jobs::VolumeRequest;
 use etcd_launch::{DRAIN_TIME, FORMAT, LaunchSpec, Phase, TrialAnswer, TrialRequest};
 use mesos_v1::{ExecutorEnvironment, ExecutorEvent, ExecutorHandle, ExecutorSession, v1};
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,7 +20,7 @@ use crate::spec_reading::read_spec;
 use crate::trial::Trials;
 use crate::verification;
 use crate::volume_room;
-use crate::{container_limits, log_rotation};
+use crate::{container_limits, log_rotation, volume_jobs};
 
 /// How long to wait until the agent has the last report. If the agent is away for longer,
 /// Mesos itself reports the end of the task.
@@ -109,6 +110,8 @@ async fn run_member(
     };
     let room = volume_room::tell(handle.clone(), spec.as_ref().ok(), sandbox, seen);
     let answers = answer_requests(handle.clone(), spec.as_ref().ok(), sandbox, requests);
+    let (job_sender, jobs) = watch::channel(VolumeRequest::default());
+    let jobs = volume_jobs::run(handle.clone(), spec.as_ref().ok(), sandbox, jobs);
     let listener = Listener {
         handle,
         reporter: &reporter,
@@ -116,6 +119,7 @@ async fn run_member(
         stop: stop_sender,
         requests: request_sender,
         certificates: certificate_sender,
+        jobs: job_sender,
         shutdown_grace,
     };
     let life = async {
@@ -140,6 +144,7 @@ async fn run_member(
         () = life => Ok(()),
         () = answers => Ok(()),
         () = room => Ok(()),
+        never = Box::pin(jobs) => match never {},
         // The listener runs until the last report is sent, since the session ends with
         // it.
         () = listener.listen(events, Duration::from_millis(grace)) => Ok(()),
@@ -231,6 +236,7 @@ struct Listener<'a> {
     stop: watch::Sender<Option<StopAsked>>,
     requests: mpsc::Sender<TrialRequest>,
     certificates: mpsc::Sender<SchedulerMessage>,
+    jobs: watch::Sender<VolumeRequest>,
     shutdown_grace: Duration,
 }
 
@@ -308,11 +314,13 @@ impl Listener<'_> {
 
     fn take_message(&self, data: &[u8]) {
         if let Ok(message) = serde_json::from_slice::<SchedulerMessage>(data) {
-            if matches!(message, SchedulerMessage::Drain) {
-                self.reporter.drain();
-            } else {
+            match message {
+                SchedulerMessage::Drain => drop(self.reporter.drain()),
+                SchedulerMessage::Volume(request) => {
+                    drop(self.jobs.send_replace(*request))
+                }
                 // One too many is dropped.
-                let _ = self.certificates.try_send(message);
+                message => drop(self.certificates.try_send(message)),
             }
             return;
         }

@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use etcd_admin::pages::Pages;
+use etcd_launch::volume_jobs::largest_staged;
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE,
 };
@@ -15,10 +16,7 @@ use crate::download::download_snapshot;
 use crate::etcd_arguments::etcd_arguments;
 use crate::etcd_process;
 use crate::lone_etcd::LoneEtcd;
-use crate::volume;
-
-/// The directory on the volume for data that is not finished.
-const UNFINISHED: &str = "restoring";
+use crate::volume::{self, UNFINISHED};
 
 /// From 3.6 on, `etcdctl` does not restore. It may say so, or do nothing.
 pub(crate) const MISSING_TOOL: &str = "etcdutl is missing. Add it to scheduler.etcd_dir";
@@ -31,7 +29,7 @@ const AS_FOR_ETCD: [&str; 4] = [
     "--initial-advertise-peer-urls=",
 ];
 
-/// Restores the snapshot in the sandbox and deletes it there, or the data of a former member.
+/// Restores a snapshot and deletes it, or the data of a former member.
 ///
 /// Must be awaited on the main thread, see [`etcd_process`].
 ///
@@ -44,22 +42,23 @@ pub async fn restore(
     sandbox: &Path,
 ) -> Result<(), String> {
     let data = sandbox.join(DATA_DIRECTORY);
-    let programs = sandbox.join(&spec.etcd.directory);
     let snapshot = match &spec.reseed_from {
         Some(owner) => {
             let former = volume::data_of(&data, owner);
             let former = former.ok_or("the volume has no data of the former member")?;
-            finish(spec, &former, &programs, sandbox).await?;
+            finish(spec, &former, sandbox).await?;
             former.join(volume::DATABASE)
         }
         None => {
-            let file = sandbox.join(SNAPSHOT_FILE);
+            // An agent that enforces disk limits allows the sandbox only `scheduler.executor_disk`.
+            let free = volume::free_space(&data, spec.history.volume_bytes, 1);
+            let fits = free.is_ok_and(|free| spec.restored_bytes <= largest_staged(free));
+            let file = match spec.snapshot_url.is_some() && fits {
+                true => data.join(volume::DOWNLOAD),
+                false => sandbox.join(SNAPSHOT_FILE),
+            };
             match &spec.snapshot_url {
-                Some(url) => {
-                    let downloaded = download_snapshot(url, &file).await;
-                    downloaded
-                        .map_err(|why| format!("cannot download the snapshot: {why}"))?;
-                }
+                Some(url) => download_snapshot(url, &file, |_| {}).await?,
                 None if !file.is_file() => {
                     return Err(format!("the archive does not contain {SNAPSHOT_FILE}"));
                 }
@@ -69,7 +68,28 @@ pub async fn restore(
             file
         }
     };
-    let unfinished = data.join(UNFINISHED);
+    build(spec, version, sandbox, &snapshot).await?;
+    volume::put_in_place(&data, &data.join(UNFINISHED))
+        .map_err(|error| error.to_string())?;
+    // It takes as much space as the database. Data of a former member is deleted once the
+    // new one votes.
+    if spec.reseed_from.is_none()
+        && let Err(error) = fs::remove_file(&snapshot)
+    {
+        tracing::warn!(%error, "cannot delete the snapshot");
+    }
+    Ok(())
+}
+
+/// Has `etcdutl` write the data directory of the member in `spec` to [`UNFINISHED`].
+pub(crate) async fn build(
+    spec: &LaunchSpec,
+    version: Option<EtcdVersion>,
+    sandbox: &Path,
+    snapshot: &Path,
+) -> Result<(), String> {
+    let programs = sandbox.join(&spec.etcd.directory);
+    let unfinished = sandbox.join(DATA_DIRECTORY).join(UNFINISHED);
     // An executor that ended in the middle has left it.
     let _ = fs::remove_dir_all(&unfinished);
     let mut arguments = ["snapshot", "restore"].map(str::to_owned).to_vec();
@@ -104,14 +124,6 @@ pub async fn restore(
             format!("cannot advance the raft index of the restored data: {why}")
         })?;
     }
-    volume::put_in_place(&data, &unfinished).map_err(|error| error.to_string())?;
-    // It takes as much of the sandbox as the database. Data of a former member is deleted once the
-    // new one votes.
-    if spec.reseed_from.is_none()
-        && let Err(error) = fs::remove_file(&snapshot)
-    {
-        tracing::warn!(%error, "cannot delete the snapshot in the sandbox");
-    }
     Ok(())
 }
 
@@ -144,13 +156,13 @@ async fn judge(spec: &LaunchSpec, snapshot: &Path) -> Result<(), String> {
 }
 
 /// Brings the database of a former member up to the end of its log. etcd writes the database later
-/// than the log.
-async fn finish(
+/// than the log. Returns its revision.
+pub(crate) async fn finish(
     spec: &LaunchSpec,
     former: &Path,
-    programs: &Path,
     sandbox: &Path,
-) -> Result<(), String> {
+) -> Result<i64, String> {
+    let programs = &sandbox.join(&spec.etcd.directory);
     let uncommitted = etcd_admin::commit_all(former).map_err(|why| why.to_string())?;
     tracing::info!(
         uncommitted,
@@ -165,10 +177,10 @@ async fn finish(
     arguments.push("--force-new-cluster".to_owned());
     let log = etcd_admin::log_end(former).map_err(|why| why.to_string())?;
     let mut etcd = LoneEtcd::start(programs, arguments, sandbox)?;
-    etcd.ready(log.commit.min(log.index)).await?;
+    let revision = etcd.ready(log.commit.min(log.index)).await?;
     etcd.process.terminate();
     etcd.process.ended().await;
-    Ok(())
+    Ok(revision)
 }
 
 fn is_for_both(argument: &str) -> bool {
@@ -204,7 +216,17 @@ pub(crate) async fn run(
             etcd_process::describe(ended.status)
         ));
     }
-    let said = String::from_utf8_lossy(&ended.stderr);
-    let last = said.lines().rfind(|line| !line.trim().is_empty());
-    Err(last.unwrap_or("etcdutl failed without output").to_owned())
+    Err(why_it_failed(&String::from_utf8_lossy(&ended.stderr)).to_owned())
+}
+
+/// A crash ends with a stack trace, and its cause comes before that.
+fn why_it_failed(stderr: &str) -> &str {
+    let is_crash =
+        |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
+    let last = || stderr.lines().rfind(|line| !line.trim().is_empty());
+    stderr
+        .lines()
+        .find(is_crash)
+        .or_else(last)
+        .unwrap_or("etcdutl failed without output")
 }

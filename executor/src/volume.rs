@@ -1,5 +1,5 @@
 //! The volume: the guard file, the marker, and data that was set aside. Only data that
-//! was set aside is ever deleted.
+//! was set aside or staged is ever deleted.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,14 +7,23 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use etcd_launch::guard::GUARD_FILE;
+use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{
-    ClusterId, FORMAT, Guard, INITIALIZED_MARKER, MemberId, Phase, SupersededIdentity,
+    ClusterId, FORMAT, Guard, INITIALIZED_MARKER, Identity, MemberId, Phase,
+    SupersededIdentity,
 };
+
+use crate::kept_data;
 
 /// The directory that etcd creates in its data directory.
 const MEMBER_DIRECTORY: &str = "member";
 /// Its database, in the data directory.
 pub const DATABASE: &str = "member/snap/db";
+/// The directory on the volume for restored data that is not finished.
+pub(crate) const UNFINISHED: &str = "restoring";
+/// The snapshot that it is made from.
+pub(crate) const DOWNLOAD: &str = "restoring.db";
+const STAGED_PREFIX: &str = "staged-";
 
 /// Reads the guard file. A guard that cannot be read is an error, and does not count as
 /// missing.
@@ -64,6 +73,15 @@ pub fn write_guard(data: &Path, guard: &Guard) -> io::Result<()> {
 /// Moves the data of a former member, guard file included, into a separate directory on
 /// the same volume.
 pub fn set_aside(data: &Path, owner: &SupersededIdentity) -> io::Result<PathBuf> {
+    set_aside_marked(data, owner, None)
+}
+
+/// The same for data that may have to be kept.
+pub(crate) fn set_aside_marked(
+    data: &Path,
+    owner: &SupersededIdentity,
+    kept: Option<KeptData>,
+) -> io::Result<PathBuf> {
     let mut number: u32 = 1;
     let aside = loop {
         let name = aside_name(owner.cluster_id, owner.member_id, number);
@@ -73,6 +91,9 @@ pub fn set_aside(data: &Path, owner: &SupersededIdentity) -> io::Result<PathBuf>
             Err(error) => return Err(error),
         }
     };
+    if let Some(kept) = kept {
+        kept_data::mark(&aside, &kept)?;
+    }
     for name in [INITIALIZED_MARKER, MEMBER_DIRECTORY] {
         rename_if_there(&data.join(name), &aside.join(name))?;
     }
@@ -91,6 +112,55 @@ pub fn put_in_place(data: &Path, restored: &Path) -> io::Result<()> {
     fs::rename(restored.join(MEMBER_DIRECTORY), data.join(MEMBER_DIRECTORY))?;
     sync_directory(data)?;
     fs::remove_dir_all(restored)
+}
+
+/// Where the finished data directory of a future member is.
+pub(crate) fn staged(data: &Path, member: &Identity) -> PathBuf {
+    data.join(format!(
+        "{STAGED_PREFIX}{}-{}",
+        member.cluster_id, member.member_id
+    ))
+}
+
+/// Declares the restored data complete.
+pub(crate) fn finish_staging(data: &Path, member: &Identity) -> io::Result<()> {
+    fs::rename(data.join(UNFINISHED), staged(data, member))?;
+    sync_directory(data)
+}
+
+/// Starts from staged data. Returns false if there is none for this member.
+pub(crate) fn use_staged(data: &Path, member: &Identity) -> io::Result<bool> {
+    let staged = staged(data, member);
+    if !staged.join(DATABASE).is_file() {
+        return Ok(false);
+    }
+    put_in_place(data, &staged).map(|()| true)
+}
+
+/// Deletes all staged data, finished or not.
+pub(crate) fn remove_staged(data: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(data)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name
+            .to_str()
+            .is_some_and(|it| it.starts_with(STAGED_PREFIX))
+        {
+            // A crash must not leave a part of it under this name.
+            let _ = fs::remove_dir_all(data.join(UNFINISHED));
+            fs::rename(entry.path(), data.join(UNFINISHED))?;
+        }
+    }
+    let is_left = |error: &io::Error| error.kind() != io::ErrorKind::NotFound;
+    let removed = [
+        fs::remove_file(data.join(DOWNLOAD)),
+        fs::remove_dir_all(data.join(UNFINISHED)),
+    ];
+    removed
+        .into_iter()
+        .filter_map(Result::err)
+        .find(is_left)
+        .map_or(Ok(()), Err)
 }
 
 fn aside_name(cluster_id: ClusterId, member_id: MemberId, number: u32) -> String {
@@ -152,17 +222,23 @@ pub fn delete_set_aside(aside: &Path) -> io::Result<()> {
 /// to hold so many `copies`.
 pub fn make_room(data: &Path, limit: u64, needed: u64, copies: u64) -> io::Result<()> {
     for aside in directories_set_aside(data)? {
-        let disk = rustix::fs::statvfs(data)?;
-        let mut free = disk.f_bavail.saturating_mul(disk.f_frsize) / copies;
-        if limit > 0 {
-            free = free.min(limit.saturating_sub(size_of(data)?));
-        }
-        if free < size_of(&aside)?.max(needed) {
+        let free = free_space(data, limit, copies)?;
+        if !kept_data::is_kept(&aside) && free < size_of(&aside)?.max(needed) {
             tracing::warn!(aside = %aside.display(), free, "deleting data that was set aside: the volume has no space for a second copy");
             delete_set_aside(&aside)?;
         }
     }
     Ok(())
+}
+
+/// How many bytes the volume can still take. `limit` and `copies` are as in [`make_room`].
+pub(crate) fn free_space(data: &Path, limit: u64, copies: u64) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(data)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize) / copies;
+    Ok(match limit {
+        0 => free,
+        _ => free.min(limit.saturating_sub(size_of(data)?)),
+    })
 }
 
 /// The size of etcd's files, in bytes.

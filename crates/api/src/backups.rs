@@ -114,3 +114,31 @@ pub struct BackupContent {
 /// What clients notice of a restore or reseed.
 pub const RESTORE_IMPACT: &str = "Clients are disconnected, and their watches fail as compacted. Restart clients that \
     cache data, such as kube-apiserver.";
+
+/// Whether a restore can be staged while the members serve.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Staging {
+    /// The volumes have space for a database of this size.
+    UpToBytes(u64),
+    /// Why not.
+    NotPossible(String),
+}
+
+impl Staging {
+    /// How long clients wait for the restore of a database, whose size may not be known yet.
+    pub fn outage(&self, database_bytes: Option<u64>) -> String {
+        let staged = "The backup is staged while the members serve, so clients wait for one restart";
+        let slow = "Members stop before they download the backup, so clients wait longer";
+        match (self, database_bytes) {
+            (Staging::NotPossible(why), _) => format!("{slow}: {why}."),
+            (Staging::UpToBytes(most), None) => {
+                format!("{staged}, unless it exceeds {} MB.", most >> 20)
+            }
+            (Staging::UpToBytes(most), Some(bytes)) if bytes > *most => {
+                format!("{slow}: the volumes can stage only {} MB.", most >> 20)
+            }
+            (Staging::UpToBytes(_), Some(_)) => format!("{staged}."),
+        }
+    }
+}

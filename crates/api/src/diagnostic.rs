@@ -6,7 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backups::Backup;
+use crate::backups::{Backup, Staging};
 use crate::tls::Certificate;
 
 /// The status of all members.
@@ -31,6 +31,9 @@ pub struct Diagnostic {
     pub certificates: Vec<Certificate>,
     /// What `restore latest` would restore, if the store answers.
     pub newest_backup: Option<Backup>,
+    /// Whether a restore could be staged while the members serve. Releases before 1.1.0 do not stage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staging: Option<Staging>,
 }
 
 /// Whether a member can read with a quorum.

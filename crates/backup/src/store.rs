@@ -319,6 +319,20 @@ impl Store {
         Ok(())
     }
 
+    /// Writes a small object, to see whether the store takes backups.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn try_writing(&self) -> Result<(), BackupError> {
+        let path = self.service.clone().join("write-test");
+        self.answer(SILENT_FOR, self.store.put(&path, "test".into()))
+            .await?;
+        // Some stores allow no deletion.
+        let _ = self.remove(path).await;
+        Ok(())
+    }
+
     /// Deletes a backup. The manifest goes first, so that half a backup is never listed.
     ///
     /// # Errors

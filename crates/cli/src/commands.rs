@@ -100,6 +100,7 @@ pub(crate) async fn carry_out(
             backup::save(&client()?, given, output).await
         }
         "restore" => restore::restore(&client()?, given, &waiting, output).await,
+        restore::DISCARD => restore::discard(&client()?, given, output).await,
         "backup keys" | "backup get" | "backup diff" => {
             keys::look(client, given, output).await
         }

@@ -46,6 +46,8 @@ pub enum SchedulerMessage {
     RenewCertificates,
     /// The member is about to be removed from the cluster, so its task has to become unhealthy.
     Drain,
+    /// The jobs to do on the volume.
+    Volume(Box<crate::volume_jobs::VolumeRequest>),
 }
 
 /// Certificates for one member, in PEM format.

@@ -12,6 +12,7 @@
 //! * [`certificates`] has the messages by which members get certificates.
 //! * `sealed_snapshot` has how a snapshot travels to an agent.
 //! * [`RoomReport`] is a message: how much free space the disk has.
+//! * [`volume_jobs`] has the messages by which a restore is staged, and replaced data is saved.
 //! * [`Guard`] is a file on the volume: whose data is there.
 //! * [`ids`] has the names of all these things.
 
@@ -29,6 +30,7 @@ pub mod status_labels;
 pub mod trial;
 pub mod verification;
 pub mod version;
+pub mod volume_jobs;
 
 pub use guard::Guard;
 pub use ids::{ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256};

@@ -28,6 +28,8 @@ pub enum ExecutorMessage {
     Room(RoomReport),
     /// A member needs certificates.
     Certificate(CertificateRequest),
+    /// The jobs on the volume, and the data that it keeps.
+    Volume(crate::volume_jobs::VolumeReport),
 }
 
 /// The free disk space under a member.

@@ -9,6 +9,8 @@
 //! The encryption is HPKE (RFC 9180). It numbers the pieces, so one that was changed, left out or moved is
 //! noticed. An empty piece is the end.
 //!
+//! An upload hides its secret path in the same way, and is encrypted for the scheduler's key.
+//!
 //! Executors of earlier releases take the key for a user. They ask for the secret path itself.
 
 use std::fmt;
@@ -82,6 +84,12 @@ impl SchedulerKey {
         url.replacen(&format!("{}@", self.public), "", 1)
     }
 
+    /// What decrypts the body of an upload.
+    #[must_use]
+    pub fn open_upload(&self, request: &SnapshotRequest) -> Opening {
+        Opening::new(&request.path, &self.secret)
+    }
+
     /// Reads a request from the last two parts of its URL. `None` if it is not for this key.
     #[must_use]
     pub fn read(&self, begin: &str, hidden: &str) -> Option<SnapshotRequest> {
@@ -131,6 +139,23 @@ impl SnapshotRequest {
 pub struct Sealing(Box<dyn HpkeSealer>);
 
 impl Sealing {
+    /// The URL to send an upload to, the first bytes of its body, and what encrypts the rest. `None` if
+    /// the URL has no key of a scheduler.
+    ///
+    /// # Errors
+    ///
+    /// If the key is not a good one.
+    pub fn upload(url: &str) -> Result<Option<(String, Vec<u8>, Self)>, SealError> {
+        let (Some((reader, _, path)), Some((hidden, _))) =
+            (parts(url), Opening::ask(url)?)
+        else {
+            return Ok(None);
+        };
+        let path = path.to_owned();
+        let (begin, sealing) = SnapshotRequest { path, reader }.answer()?;
+        Ok(Some((hidden, begin, sealing)))
+    }
+
     /// Encrypts what comes next.
     ///
     /// # Errors
@@ -206,6 +231,16 @@ impl fmt::Debug for Opening {
 }
 
 impl Opening {
+    fn new(path: &str, secret: &HpkePrivateKey) -> Self {
+        Opening {
+            path: path.to_owned(),
+            secret: secret.secret_bytes().to_vec().into(),
+            opener: None,
+            held: Vec::new(),
+            is_over: false,
+        }
+    }
+
     /// The URL to ask, and what decrypts the answer. `None` if the URL has no key of a scheduler.
     ///
     /// # Errors
@@ -227,18 +262,11 @@ impl Opening {
         let Some((public, before, path)) = parts(url) else {
             return Ok(None);
         };
-        let (reader, secret) = (&key.public.0, key.secret.secret_bytes().to_vec().into());
-        let request = [reader.as_slice(), path.as_bytes()].concat();
+        let request = [key.public.0.as_slice(), path.as_bytes()].concat();
         let (EncapsulatedSecret(begin), hidden) =
             HPKE.seal(REQUEST, &[], &request, &public)?;
         let (begin, hidden) = (hex::encode(begin), hex::encode(hidden));
-        let opening = Opening {
-            path: path.to_owned(),
-            secret,
-            opener: None,
-            held: Vec::new(),
-            is_over: false,
-        };
+        let opening = Opening::new(path, &key.secret);
         Ok(Some((format!("{before}/{begin}/{hidden}"), opening)))
     }
 

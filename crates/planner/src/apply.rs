@@ -76,6 +76,14 @@ impl Model {
             Event::Probed { pod, probe } => self.note_probe(pod, probe),
             Event::Tried(answer) => trial::note_answer(self, answer),
             Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
+            Event::VolumeTold(report) => restore::jobs::note_report(self, *report),
+            Event::ReplacedDataReceived {
+                cluster_id,
+                secret,
+                result,
+            } => {
+                restore::saving::note_received(self, cluster_id, &secret, result);
+            }
             Event::NewestBackup(newest) => self.observed.newest_backup = newest,
             Event::Hashed(round) => self.observed.hashes = Some(round),
             Event::CertificatesSeen { pod, seen } => {
@@ -145,6 +153,11 @@ impl Model {
             Event::ReseedAsked { pod, fenced, by } => {
                 restore::ask_member(&mut self.record, pod, fenced, by, now);
             }
+            Event::KeptDataDiscarded => self
+                .record
+                .replaced
+                .iter_mut()
+                .for_each(restore::saving::release),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }
         client_impact::note_addresses(&mut self.record);
@@ -378,6 +391,7 @@ impl Model {
             | Effect::Reconcile { .. }
             | Effect::TryRecipe { .. }
             | Effect::RenewCertificates { .. }
+            | Effect::AskVolume { .. }
             | Effect::ReconcileAll => {}
         }
     }
@@ -449,6 +463,9 @@ impl Model {
             }
             Effect::TryRecipe { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
+            }
+            Effect::AskVolume { pod, .. } => {
+                self.see(*pod, |it| it.volume_asked = Some(now))
             }
             Effect::RenewCertificates { pod, .. } => {
                 self.see(*pod, |it| it.renewal_asked = Some(now));

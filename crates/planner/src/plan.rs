@@ -85,9 +85,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     stopping::finish_stops(&mut draft);
     joining::change_one_member(&mut draft);
     by_hand::stop_former_members(&mut draft);
-    if !restore::holds_writes(&draft.record) {
-        alarms::disarm_those_of_former_members(&mut draft);
-    }
+    alarms::disarm_those_of_former_members(&mut draft);
     downgrade::cancel_if_unwanted(&mut draft);
     corruption::exchange_corrupt_members(&mut draft);
     stuck_learner::exchange_stuck_learners(&mut draft);

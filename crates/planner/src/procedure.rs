@@ -93,8 +93,8 @@ pub(crate) trait Procedure {
         DeployStrategy::Serial
     }
 
-    /// What it does before its first step.
-    fn preparing(&self, _: &Record) -> Option<WaitingReason> {
+    /// What it does before its first step, or after its last.
+    fn preparing(&self, _: &Model) -> Option<WaitingReason> {
         None
     }
 

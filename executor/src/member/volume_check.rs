@@ -1,6 +1,7 @@
 //! What happens on the volume before each start of etcd.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use etcd_admin::data_dir;
 use etcd_launch::{DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal};
@@ -9,11 +10,14 @@ use super::Member;
 use crate::data_gate::{self, Gate};
 use crate::log_in_memory;
 use crate::reporter::Reporter;
-use crate::{peer_comparison, restoring, volume, volume_room};
+use crate::{kept_data, peer_comparison, restoring, volume, volume_room};
 
 /// The limit for checks of the data directory. Each former member's data is set aside
 /// once. If that is not enough, moving data does not help.
 const GATE_ROUNDS: usize = 16;
+
+/// How often a member that waits for the space of kept data looks whether it is released.
+const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) fn unusable(why: impl Display) -> Refusal {
     let why = why.to_string();
@@ -49,8 +53,10 @@ impl<R: Reporter> Member<'_, R> {
             match data_gate::decide(identity, history, guard.as_ref(), &found) {
                 Gate::Refuse(refusal) => return Err(refusal),
                 Gate::SetAside(owner) => {
-                    let aside =
-                        volume::set_aside(&self.data, &owner).map_err(unusable)?;
+                    let kept = kept_data::wanted(self.spec, &self.data, owner)
+                        .map_err(unusable)?;
+                    let aside = volume::set_aside_marked(&self.data, &owner, kept)
+                        .map_err(unusable)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
                 }
                 Gate::Resume => return self.resume(history).await,
@@ -64,6 +70,7 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Goes on with the member's own data.
     async fn resume(&mut self, history: &DataHistory) -> Result<bool, Refusal> {
+        self.remove_leftovers();
         let Some(log) = self.unless_stopped(self.check_log()).await else {
             return Ok(false);
         };
@@ -87,31 +94,69 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Begins without data, or with what is restored.
     async fn start_fresh(&mut self, history: &DataHistory) -> Result<bool, Refusal> {
-        if history.superseded_can_go {
-            let needed = self.spec.restored_bytes;
-            let copies = match needed {
-                0 => 1,
-                _ => volume_room::copies_of_snapshot(self.sandbox).map_err(unusable)?,
-            };
-            volume::make_room(&self.data, history.volume_bytes, needed, copies)
-                .map_err(unusable)?;
+        let is_restored =
+            self.spec.restore_from.is_some() || self.spec.reseed_from.is_some();
+        let is_staged =
+            is_restored && volume::staged(&self.data, &self.spec.identity).is_dir();
+        if !is_staged {
+            self.remove_leftovers();
+            self.make_room(history)?;
         }
         self.write_guard(false)?;
-        if self.spec.restore_from.is_some() || self.spec.reseed_from.is_some() {
+        if is_restored
+            && !volume::use_staged(&self.data, &self.spec.identity).map_err(unusable)?
+        {
             self.reporter.report(Phase::Restoring);
-            let restored = restoring::restore(self.spec, self.version, self.sandbox);
+            let restored = async {
+                while self.make_room(history)? {
+                    tokio::time::sleep(LOOK_FOR_SPACE_EVERY).await;
+                }
+                let restored = restoring::restore(self.spec, self.version, self.sandbox);
+                restored.await.map_err(|why| Refusal::NotRestored { why })
+            };
             let Some(restored) = self.unless_stopped(restored).await else {
                 return Ok(false);
             };
-            restored.map_err(|why| Refusal::NotRestored { why })?;
-            // All have the same data, and none answers before the others.
-            self.compares = false;
+            restored?;
         }
+        // All have the same data, and none answers before the others.
+        self.compares &= !is_restored;
         self.reporter.report(Phase::EtcdStarted);
         // From now on, the loss of this volume must be noticed. So the agent has to store this
         // report before etcd can confirm any write.
         let settled = self.unless_stopped(self.reporter.settled());
         Ok(settled.await.is_some())
+    }
+
+    /// Deletes old data that is in the way, if that is allowed. Returns whether the space of kept data is
+    /// needed too.
+    fn make_room(&self, history: &DataHistory) -> Result<bool, Refusal> {
+        if !history.superseded_can_go {
+            return Ok(false);
+        }
+        let (data, limit, needed) =
+            (&self.data, history.volume_bytes, self.spec.restored_bytes);
+        let make = || -> std::io::Result<bool> {
+            let copies = match needed {
+                0 => 1,
+                _ => volume_room::copies_of_snapshot(self.sandbox)?,
+            };
+            let is_kept = volume::directories_set_aside(data)?
+                .iter()
+                .any(|it| kept_data::is_kept(it));
+            volume::make_room(data, limit, needed, copies)?;
+            Ok(is_kept && volume::free_space(data, limit, copies)? < needed)
+        };
+        make().map_err(unusable)
+    }
+
+    /// Deletes what an earlier executor has staged. Later starts may run beside this executor's staging.
+    fn remove_leftovers(&self) {
+        if !self.has_started
+            && let Err(error) = volume::remove_staged(&self.data)
+        {
+            tracing::warn!(%error, "cannot delete staged data");
+        }
     }
 
     /// Checks that the log on the volume has everything that the member had. Returns the

@@ -47,7 +47,7 @@ fn warning(published: &Published, alarm: &Alarm) -> String {
              `defragment --free-space`."
         }
         _ if *member_id == HOLDS_WRITES => {
-            ": clients cannot write while a restore saves the last data."
+            ": a restore by release 1.0.0 has blocked writes. The scheduler clears the alarm."
         }
         _ => "",
     };

@@ -1,21 +1,24 @@
-//! `/artifacts/<path of one launch>/<file>`: programs for Mesos' fetcher, and snapshots for executors.
+//! `/artifacts/<path of one launch>/<file>`: programs for Mesos' fetcher, and snapshots to and from executors.
 //! Snapshots are encrypted, and so is what executors ask for ([`etcd_launch::sealed_snapshot`]).
 
 use std::io;
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_launch::sealed_snapshot::SnapshotRequest;
 use etcd_planner::record::{Membership, RestoreSource};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use tokio::sync::mpsc;
 
 use super::ApiState;
 use super::backups::{Snapshot, unpacked};
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::controllers::backups::Upload;
 
 /// The backup that is being restored, if its snapshot is at this path. The path is valid until all
 /// members that begin with it have started.
@@ -30,7 +33,7 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     };
     let has_formed = published.record.cluster.is_formed();
     let mut pods = published.record.seats.values();
-    let is_needed = pods.any(
+    let is_needed = published.record.staging.is_some() || pods.any(
         |pod| matches!(&pod.membership, Membership::Founder(enrolled) if !enrolled.started),
     );
     (wanted == path && (!has_formed || is_needed)).then(|| id.clone())
@@ -137,4 +140,43 @@ pub(crate) async fn fetch(
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];
     (headers, Body::from_stream(program.stream())).into_response()
+}
+
+/// Takes the database of a replaced cluster. The planner learns from the backups how that has ended, not from
+/// the executor.
+pub(crate) async fn receive(
+    State(state): State<ApiState>,
+    Path((path, file)): Path<(String, String)>,
+    body: Body,
+) -> Response {
+    let request = state.artifacts.key.read(&path, &file);
+    let expected = request
+        .as_ref()
+        .and_then(|it| state.backups.expected_upload(&it.path));
+    let Some((request, expected)) = request.zip(expected) else {
+        return Refusal::NoSuchProgram.into_response();
+    };
+    let (sender, mut receiver) = mpsc::channel(1);
+    let upload = Upload {
+        data: stream::poll_fn(move |context| receiver.poll_recv(context)).boxed(),
+        length: None,
+    };
+    let saving = tokio::spawn(Arc::clone(&state.backups).receive(expected, upload));
+    let (mut body, mut opening) = (
+        body.into_data_stream(),
+        state.artifacts.key.open_upload(&request),
+    );
+    while let Some(piece) = body.next().await {
+        let piece = piece.map_err(|why| why.to_string());
+        let piece = piece.and_then(|it| opening.open(&it).map_err(|why| why.to_string()));
+        if sender.send(piece.map(Into::into)).await.is_err() {
+            // The store's reason has to reach the planner before the executor reports a broken connection.
+            let _ = saving.await;
+            return StatusCode::SERVICE_UNAVAILABLE.into_response();
+        }
+    }
+    if let Err(why) = opening.finish() {
+        let _ = sender.send(Err(why.to_string())).await;
+    }
+    StatusCode::ACCEPTED.into_response()
 }

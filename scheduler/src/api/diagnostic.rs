@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::response::Response;
 use etcd_admin::{CallLimits, Member, MemberClient, MemberStatus};
+use etcd_api::backups::Staging;
 use etcd_api::diagnostic::{
     Diagnostic, DiskLatency, EndpointHash, EndpointHealth, EndpointStatus, Header,
     KeysHash, ListedMember, LogEntry, MemberList, MemberStatus as Said, SilentMember,
@@ -19,6 +20,7 @@ use crate::adapters::members::probing::running_members;
 use crate::adapters::members::tls::for_url;
 use crate::controllers::backups::LATEST;
 use crate::state::clock;
+use crate::state::published::Published;
 
 const LIMITS: CallLimits = CallLimits {
     connect: Duration::from_secs(1),
@@ -34,6 +36,13 @@ struct Answers {
     status: Option<MemberStatus>,
     members: Vec<Member>,
     disk: DiskLatency,
+}
+
+pub(crate) fn staging(published: &Published) -> Staging {
+    match published.staging.clone() {
+        Ok(bytes) => Staging::UpToBytes(bytes),
+        Err(why) => Staging::NotPossible(why),
+    }
 }
 
 pub(crate) async fn show(State(state): State<ApiState>) -> Response {
@@ -83,6 +92,7 @@ pub(crate) async fn show(State(state): State<ApiState>) -> Response {
         hashes: hashes.collect(),
         certificates: certificates::all(&published),
         newest_backup: newest_backup.ok(),
+        staging: Some(staging(&published)),
         disks: answers.iter().map(|it| it.disk.clone()).collect(),
         health: answers.into_iter().map(|it| it.health).collect(),
     })

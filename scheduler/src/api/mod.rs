@@ -27,7 +27,7 @@ pub(crate) mod backups;
 mod certificates;
 pub(crate) mod configurations;
 mod debug;
-mod diagnostic;
+pub(crate) mod diagnostic;
 pub(crate) mod doctor;
 pub(crate) mod endpoints;
 pub(crate) mod events;
@@ -157,11 +157,13 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
     orders::beside(own)
 }
 
-/// Only what agents fetch. Mesos' fetcher cannot check the certificate of the API, so
+/// Only what agents fetch and send. Mesos' fetcher cannot check the certificate of the API, so
 /// programs are offered without TLS. Their paths are secret, and agents check the checksums.
 pub(crate) fn programs() -> Routes {
     let artifact = format!("{ARTIFACT_PATH}{{path}}/{{file}}");
-    Routes::new().get(&artifact, artifacts::fetch)
+    Routes::new()
+        .get(&artifact, artifacts::fetch)
+        .post(&artifact, artifacts::receive)
 }
 
 /// Reads the store beside the event loop, off the threads that serve others.

@@ -66,6 +66,7 @@ pub(crate) fn command(given: &Given) -> Result<Command, String> {
             without_saving: given.is("without-saving-present-data"),
             fenced,
         },
+        "backup discard-kept-data" => Command::DiscardKeptData,
         "reseed" => Command::Reseed { pod: pod?, fenced },
         "uninstall" => Command::Uninstall {
             service: given.text("service").to_owned(),

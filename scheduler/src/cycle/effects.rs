@@ -202,6 +202,22 @@ pub fn mesos_call(
             let data = serde_json::to_vec(&SchedulerMessage::RenewCertificates)?;
             Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
         }
+        Effect::AskVolume {
+            agent_id,
+            executor_id,
+            request,
+            ..
+        } => {
+            let mut request = request.clone();
+            if let Some(stage) = &mut request.stage {
+                stage.url.insert_str(0, &source.base_url);
+            }
+            if let Some(export) = &mut request.export {
+                export.url = format!("{}{ARTIFACT_PATH}{}", source.base_url, export.url);
+            }
+            let data = serde_json::to_vec(&SchedulerMessage::Volume(request))?;
+            Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
+        }
         Effect::AddLearner { .. }
         | Effect::ChangePeerUrl { .. }
         | Effect::Promote { .. }

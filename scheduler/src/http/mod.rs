@@ -15,6 +15,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 
+use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::api::refusal::Refusal;
 use crate::api::routes::Routes;
 use crate::api::{self, backups, programs};
@@ -110,7 +111,9 @@ async fn bound_and_count(
 ) -> Response {
     let method = request.method().clone();
     // A client may take its time to send all data. If it stops, the connection ends.
-    let is_upload = request.uri().path() == backups::IMPORT;
+    let path = request.uri().path();
+    let is_upload = path == backups::IMPORT
+        || method == Method::POST && path.starts_with(ARTIFACT_PATH);
     let limit = match is_upload {
         true => UPLOADED_WITHIN,
         false => ANSWER_WITHIN,

@@ -80,6 +80,8 @@ pub struct Published {
     pub users_refused: Option<String>,
     /// Options that are otherwise in the file of this start.
     pub set_since: Vec<String>,
+    /// The size in bytes of the largest backup that can be staged, or why none can.
+    pub staging: Result<u64, String>,
     /// What operators should know of members.
     pub notes: Vec<String>,
     /// For each waiting pod, the commands that must not be advised, and why.
@@ -136,6 +138,7 @@ impl Published {
                 .keys()
                 .map(|pod| (*pod, refused_advice(model, *pod)))
                 .collect(),
+            staging: etcd_planner::changes::restore::staging::capacity(model),
             plans: plans(model, &waiting),
             waiting,
             service_waiting,

@@ -13,6 +13,7 @@ use serde::Deserialize;
 use super::document::Frame;
 use super::quantities::with_code;
 use crate::api::access::judge_scope;
+use crate::api::diagnostic;
 use crate::api::refusal::Refusal;
 use crate::api::{ApiState, asking, orders};
 use crate::controllers::backups::derived::UNLEASED;
@@ -99,6 +100,17 @@ pub(super) async fn ask(
         Some(command) => asking::preview(&state, by, command.clone()).await,
         None => Ok(None),
     };
+    let mut outage = None;
+    if action.ask.words == "restore" {
+        let backup = state
+            .backups
+            .show(asked.on.trim_end_matches(UNLEASED))
+            .await;
+        outage = Some(
+            diagnostic::staging(&state.published())
+                .outage(backup.ok().map(|it| it.database_bytes)),
+        );
+    }
     let content = html! {
         h1 { (action.title) }
         p { (action.ask.summary()) }
@@ -109,7 +121,7 @@ pub(super) async fn ask(
             }
             Ok(said) => {
                 @if let Some(said) = said { p.panel { (with_code(said)) } }
-                @if action.ask.words == "restore" { (restore_impact(&asked.on, scope)) }
+                @if let Some(outage) = &outage { p.panel { (outage) } (restore_impact(&asked.on, scope)) }
                 (confirmation(&asked, &action))
             }
         }

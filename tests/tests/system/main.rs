@@ -46,6 +46,7 @@ mod previous_release;
 mod real_dcos;
 mod replace;
 mod restore_checks;
+mod restore_faults;
 mod roles;
 mod rolling;
 mod scale;

@@ -16,7 +16,7 @@ use crate::snapshot::{Writer, count_without_gap, read};
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Restores a backup, and waits until all members have it.
-async fn restore(service: &mut Service, id: &str) -> ServiceStatus {
+pub(crate) async fn restore(service: &mut Service, id: &str) -> ServiceStatus {
     let old = service.status().await.unwrap().cluster.cluster_id;
     let operator = service.command_line().unwrap();
     let command = format!("restore {id} --yes");
@@ -53,12 +53,12 @@ async fn nothing_acknowledged_is_lost(members: u8) {
     let list: BackupList = serde_json::from_str(&list).unwrap();
     let of_restore = |it: &&Backup| it.by.starts_with("the restore of");
     let before: Vec<_> = list.backups.iter().filter(of_restore).collect();
-    // The one from before the last writes is not needed any more.
     assert_eq!(before.len(), 1, "{list:?}");
     let status = restore(&mut service, &before[0].id).await;
     for pod in &status.pods {
         let (pairs, _) = read(pod.client_url.as_deref().unwrap()).await;
-        assert_eq!(count_without_gap(&pairs), acknowledged);
+        // The write that was cut off may have been committed.
+        assert!((acknowledged..=acknowledged + 1).contains(&count_without_gap(&pairs)));
     }
     // The members do not refuse writes any more.
     let started = Instant::now();

@@ -243,18 +243,24 @@ pub static ASKS: &[Ask] = {
         .answers(&[gives::<Backup>("202", "The backup, whose verification has begun."),
             refuses("409", "Another backup is being verified."), NO_BACKUP, NO_STORE]),
     ask("backup delete", "Delete a backup.").at(Delete, "/v1/backups/{id}", Writers).answers(BACKUP).with(&[ID]),
+    ask("backup discard-kept-data", "Delete the data from before a restore, which could not be saved as a backup.\n\n\
+            `status` names such data, and why it is not saved.")
+        .at(Delete, "/v1/kept-data", Writers).with(&[YES])
+        .answers(&[gives::<Message>("200", "The members delete it, or there is none.")])
+        .risk("The data from before the restore is permanently lost."),
     ask("restore", "Restore the cluster from a backup.\n\n\
-            The backup is checked first, and the current data is saved as another backup. Then all members \
-            stop and the cluster is re-bootstrapped. Clients cannot connect meanwhile.\n\n\
+            The backup is checked and staged while the members serve. Then all members restart on it, and \
+            clients cannot connect meanwhile. The previous data stays on the volumes until it is saved as \
+            another backup.\n\n\
             With --prefix, only some keys are restored, and the cluster serves meanwhile.")
         .at(Post, "/v1/plans/restore/start", Writers)
         .with(&[
             word("backup", "BACKUP", "For example latest, or an id from `backup list`. Also the file or URL \
                 of a snapshot.").sent(Variable),
             flag("delete-old-data", "Delete the current data of members whose volume cannot hold both. It is \
-                saved as a backup before. `plan stop restore` then cannot bring it back.").sent(Variable),
-            flag("without-saving-present-data", "Continue if the current data of members cannot be saved as a \
-                backup before. That data is lost.").sent(Variable).excludes("delete-old-data"),
+                saved as a backup while they are down. `plan stop restore` then cannot bring it back.").sent(Variable),
+            flag("without-saving-present-data", "For a cluster that is down: continue even if its current data \
+                cannot be saved. That data may be lost.").sent(Variable).excludes("delete-old-data"),
             flag("drop-leased-keys", "Leave out the backup's leases and their keys, so that no lock returns to a \
                 former owner.").sent(Variable),
             FENCED, DRY_RUN.local().excludes("wait"), YES, WAIT])
@@ -328,7 +334,7 @@ pub static ASKS: &[Ask] = {
             option("set", "OPTION=VALUE", "An option to change. Repeat it for several options. `OPTION=` clears it.")
                 .of(Pair).repeated().local(),
             flag("replace", "Replace all options that were set before. Without it, new options are merged \
-                into them."),
+                into them. On plain Mesos, the etcd version and the backup options of the scheduler's file stay."),
             parameter("previous", Switch, "The options before the last change. A body is ignored."),
             option("if-match", "ID", "Change options only if the target still has this id.").of(Text).local(),
             option("package-version", "VERSION", "Another version of the DC/OS package. Only for services \
@@ -447,6 +453,10 @@ pub static ASKS: &[Ask] = {
     api("Binaries that agents fetch for a launch.").at(Get, "/artifacts/{path}/{file}", Anyone)
         .with(&[parameter("path", Text, "The secret that a launch was given."), FILE_NAME])
         .answers(&[answer("200", "The file.", BYTES), refuses("404", "No such file, or its launch is long past.")]),
+    api("The encrypted database that an executor sends after a restore.").at(Post, "/artifacts/{path}/{file}", Anyone)
+        .takes(BYTES[0]).with(&[parameter("path", Text, "The secret that the executor was given."), FILE_NAME])
+        .answers(&[answer("202", "It was received.", &[]), refuses("404", "No such upload is expected."),
+            answer("503", "The backup store does not take it.", &[])]),
 
     api("Redirects to the web UI.").at(Get, "/", Anyone).answers(LEADS),
     api("The service in a browser.").reads("/page/", HTML),

@@ -27,6 +27,9 @@ use crate::output::{Output, Paint, one_line};
 /// The plan that restores data.
 const PLAN: &str = "restore";
 
+/// The command that `status` names when it warns of unsaved data.
+pub(crate) const DISCARD: &str = "backup discard-kept-data";
+
 /// Brings the cluster back to a backup, after a confirmation.
 pub(crate) async fn restore(
     client: &Client,
@@ -36,25 +39,39 @@ pub(crate) async fn restore(
 ) -> Result<(), Failure> {
     let wanted = given.text("backup");
     let is_elsewhere = is_elsewhere(wanted);
+    let is_shown = given.is("dry-run") || !given.is("yes");
+    let diagnostic = Request::get(&["v1", "diagnostic"]);
+    let outage = |left: &Diagnostic, bytes| {
+        let staging = left.staging.iter();
+        staging
+            .map(|it| it.outage(bytes) + "\n")
+            .collect::<String>()
+    };
     let (id, from, notes) = if is_elsewhere {
         let shown = etcd_config::hide_url_passwords(wanted);
+        let left: Option<Diagnostic> = match is_shown {
+            true => Some(client.read(&diagnostic).await?),
+            false => None,
+        };
         (
             shown.clone(),
             shown,
             format!(
-                "Leased keys {}.\n",
+                "{}Leased keys {}.\n",
+                left.map(|it| outage(&it, None)).unwrap_or_default(),
                 lease_impact(given.is("drop-leased-keys"))
             ),
         )
     } else {
         let backup: Backup = client.read(&Request::get(&path(wanted))).await?;
-        let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
-        let mut notes = preview(&backup, &left);
+        let left: Diagnostic = client.read(&diagnostic).await?;
+        let mut notes =
+            preview(&backup, &left) + &outage(&left, Some(backup.database_bytes));
         if wanted == "latest" {
             let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
             notes += &left_out(&list, &backup);
         }
-        if given.is("dry-run") || !given.is("yes") {
+        if is_shown {
             notes += &leased_keys(client, &backup.id, given.is("drop-leased-keys")).await;
         }
         (backup.id, utc::text(backup.begun_at_ms), notes)
@@ -65,7 +82,8 @@ pub(crate) async fn restore(
         match given.is("without-saving-present-data") {
             true =>
                 "IT IS LOST PERMANENTLY if the scheduler\ncannot save it as another backup.",
-            false => "The scheduler saves it as\nanother backup first.",
+            false =>
+                "It stays on the volumes\nuntil the scheduler has saved it as another backup.",
         }
     );
     if given.is("dry-run") {
@@ -88,10 +106,26 @@ pub(crate) async fn restore(
             "The members are being restored from backup {id}. See the progress with `plan watch restore`."
         )
     })?;
-    match given.is("wait") {
-        true => wait::until_complete(client, waiting).await,
-        false => Ok(()),
+    if given.is("wait") {
+        wait::until_complete(client, waiting).await?;
+        let status: ServiceStatus = client.read(&status_request()).await?;
+        let kept = status.warnings.iter().filter(|it| it.contains(DISCARD));
+        kept.for_each(|it| eprintln!("warning: {it}"));
     }
+    Ok(())
+}
+
+/// Deletes the data that could not be saved after a restore, after a confirmation.
+pub(crate) async fn discard(
+    client: &Client,
+    given: &Given,
+    output: &Output,
+) -> Result<(), Failure> {
+    if !given.is("yes") {
+        confirm(given.ask.risk, "Delete it?")?;
+    }
+    let told: Message = client.read(&Request::of(given)).await?;
+    output.data(&told, |it| it.message.clone())
 }
 
 fn lease_impact(drops: bool) -> &'static str {
@@ -122,7 +156,7 @@ async fn leased_keys(client: &Client, id: &str, drops: bool) -> String {
     }
 }
 
-/// Waits until the scheduler has checked the backup and saved the present data. If it cannot, nothing has
+/// Waits until the scheduler has checked and staged the backup. If it cannot, nothing has
 /// changed, and the command has failed.
 async fn until_members_stop(
     client: &Client,
@@ -169,7 +203,7 @@ async fn until_members_stop(
     })
 }
 
-/// Whether the backup is still checked, or the present data saved. Returns also what the restore waits for.
+/// Whether the backup is still checked or staged. Returns also what the restore waits for.
 fn preparing(status: &ServiceStatus) -> (bool, String) {
     let plan = status.plans.iter().find(|plan| plan.name == PLAN);
     let waiting = plan.and_then(|plan| plan.waiting.as_ref());

@@ -1,11 +1,10 @@
 //! Brings a running service back to the data of a backup.
 //!
-//! 1. The scheduler checks the backup, shuts out clients, and saves the present data. If that fails,
-//!    clients can write again, and nothing has changed.
+//! 1. The scheduler checks the backup, and the executors stage it ([`staging`]). If either fails,
+//!    nothing has changed.
 //! 2. All members stop, and the cluster is born again ([`crate::members::birth`]): all members
 //!    begin with the backup.
-//!
-//! The old data is set aside on the volumes, as for each new member.
+//! 3. The old data is kept on the volumes until it is in a backup ([`saving`]).
 //!
 //! After a loss of the quorum, the cluster can begin with the data of a member that is left. The
 //! others then join it.
@@ -13,11 +12,15 @@
 //! No member may be on an agent that Mesos does not reach: it could still serve clients, and the new
 //! cluster would wait for its end.
 
+pub(crate) mod jobs;
 mod judging;
+pub(crate) mod saving;
 pub(crate) mod sources;
+pub mod staging;
 
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 use judging::{may_bring_quorum_back, nobody_is_served, who_serves, why_unreachable};
+use staging::Verdict;
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -49,7 +52,8 @@ impl Procedure for Plan {
     }
 
     fn is_left(&self, model: &Model, record: &Record, index: PodIndex) -> Option<bool> {
-        lacks_data(model, record, index).then_some(true)
+        let saves = saving::first_attempt(model).is_some_and(|(pod, _)| pod == index);
+        (saves || lacks_data(model, record, index)).then_some(true)
     }
 
     fn judge(
@@ -73,14 +77,19 @@ impl Procedure for Plan {
         DeployStrategy::Parallel
     }
 
-    fn preparing(&self, record: &Record) -> Option<WaitingReason> {
-        let restore = record.restore.as_ref();
-        let restore = restore.filter(|it| it.stage == RestoreStage::Preparing)?;
-        let backup = restore.what.clone();
+    fn preparing(&self, model: &Model) -> Option<WaitingReason> {
+        let restore = model.record.restore.as_ref()?;
+        let stages = restore.source().is_some() && model.record.cluster.is_formed();
+        let doing = match staging::progress(model, restore).filter(|_| stages) {
+            Some(progress) => progress,
+            None if restore.stage == RestoreStage::Preparing => {
+                format!("checking backup {}", restore.what)
+            }
+            None => return saving::first_attempt(model).map(|(_, reason)| reason),
+        };
         Some(waits!(
             preparing_restore,
-            "checking backup {backup} and saving the current data. Nothing has \
-             stopped yet"
+            "{doing}. Nothing has stopped yet"
         ))
     }
 
@@ -215,15 +224,6 @@ fn is_to_stop(record: &Record, restore: &Restore) -> bool {
     }
 }
 
-/// Whether clients may be shut out, because all members will stop. An alarm for a member that does not
-/// exist does it. At other times such an alarm is cleared, also if a restore was broken off.
-pub(crate) fn holds_writes(record: &Record) -> bool {
-    let restore = record.restore.as_ref();
-    restore.is_some_and(|restore| {
-        restore.stage == RestoreStage::Preparing || is_to_stop(record, restore)
-    })
-}
-
 /// Whether there is a cluster with the restored data.
 fn has_formed(record: &Record, restore: &Restore) -> bool {
     record.cluster.is_formed()
@@ -338,18 +338,28 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
 pub(crate) fn go_on(draft: &mut Draft<'_>) {
     reseed_if_allowed(draft);
     explain_total_loss(draft);
+    staging::forget_unneeded(&mut draft.record);
+    advance(draft);
+    staging::forget_unneeded(&mut draft.record);
+    saving::go_on(draft);
+    jobs::ask(draft);
+}
+
+fn advance(draft: &mut Draft<'_>) {
     let Some(restore) = draft.record.restore.clone() else {
         return;
     };
     if restore.stage == RestoreStage::Preparing {
+        if let Some(why) = saving::why_all_is_fenced(&draft.record, &restore) {
+            return note_prepared(&mut draft.record, restore.since, Err(why));
+        }
         let prepares = |effect: &Effect| matches!(effect, Effect::PrepareRestore { .. });
         if !draft.model.is_in_flight(prepares) {
             draft.effects.push(Effect::PrepareRestore {
                 backup: restore.what,
-                must_save: restore.deletes_old && !restore.is_saved,
-                // A cluster that has not formed has acknowledged nothing since the last copy.
+                must_save: restore.deletes_old,
+                // A cluster that has not formed has acknowledged nothing.
                 without_saving: restore.without_saving
-                    || restore.is_saved
                     || !draft.record.cluster.is_formed(),
                 since: restore.since,
             });
@@ -402,8 +412,8 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
     let (started, others): (Vec<_>, Vec<_>) = founders.partition(|(_, it)| it.started);
     let majority = quorum::majority(started.len() + others.len());
     let failing = others.iter().filter_map(|(index, _)| {
-        let why = recipe::failing(draft, *index)?;
-        Some(format!("{index}: {why}"))
+        let why = recipe::failing(draft, *index).map(|why| format!("{index}: {why}"));
+        why.or_else(|| saving::why_no_space(&draft.record))
     });
     let failing: Vec<String> = failing.collect();
     let can_form = started.len() + others.len() - failing.len() >= majority;
@@ -455,27 +465,48 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         return;
     }
     let is_formed = draft.record.cluster.is_formed();
+    let replaced = saving::of_current_cluster(draft, &restore);
+    let is_kept = replaced.is_some() && !restore.without_saving;
+    let is_safe = is_kept || restore.is_saved;
+    // Staged data takes the space that the disks report as missing.
+    let has_room = draft.record.staging.is_some();
     let why = why_unreachable(draft.model, &[])
-        .or_else(|| why_no_room(draft.model, &restore))
-        .or_else(|| why_not_lost(draft.model, &restore));
-    if let Some(why) = why.filter(|_| is_formed) {
-        restore.stage = RestoreStage::Failed { why };
-    } else if let Some(pod) = may_bring_quorum_back(draft, &restore) {
-        draft.service_waiting = Some(waits!(
-            quorum_may_return,
-            "{pod} has just been started, and may bring the quorum back. The current \
-             data is not saved, so the restore waits some seconds"
-        ));
-        draft.wake_in(Duration::from_secs(1));
-    } else {
-        if is_formed && !restore.deletes_old {
-            restore.before = data_from_before(draft);
+        .or_else(|| why_no_room(draft.model, &restore).filter(|_| !has_room))
+        .or_else(|| {
+            saving::obstacle(draft, replaced.as_ref()?)
+                .filter(|_| is_kept && !restore.is_saved)
+        })
+        .or_else(|| why_not_lost(draft.model, &restore).filter(|_| !is_safe));
+    let verdict = match why.filter(|_| is_formed) {
+        Some(why) => Verdict::Fail(why),
+        // Release 1.0.0 has blocked the clients when it has saved their data.
+        None if is_kept && !restore.is_saved => staging::go_on(draft, &restore),
+        None => Verdict::Stop,
+    };
+    let returning = may_bring_quorum_back(draft, &restore).filter(|_| !is_safe);
+    match (verdict, returning) {
+        (Verdict::Fail(why), _) => restore.stage = RestoreStage::Failed { why },
+        (Verdict::Wait, _) => {}
+        (Verdict::Stop, Some(pod)) => {
+            draft.service_waiting = Some(waits!(
+                quorum_may_return,
+                "{pod} has just been started, and may bring the quorum back. The current \
+                 data is not saved, so the restore waits some seconds"
+            ));
+            draft.wake_in(Duration::from_secs(1));
         }
-        let why = format!("{} is restored", restore.what);
-        let incarnation = old;
-        draft.record.cluster = Cluster::Abandoning { incarnation, why };
-        for pod in draft.record.seats.values_mut() {
-            pod.failures = Failures::default();
+        (Verdict::Stop, None) => {
+            if is_formed {
+                restore.before = data_from_before(draft);
+            }
+            restore.is_saved = is_safe;
+            draft.record.replaced.extend(replaced);
+            let why = format!("{} is restored", restore.what);
+            let incarnation = old;
+            draft.record.cluster = Cluster::Abandoning { incarnation, why };
+            for pod in draft.record.seats.values_mut() {
+                pod.failures = Failures::default();
+            }
         }
     }
     draft.record.restore = Some(restore);
@@ -484,7 +515,6 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
 /// Members may have returned since the request, and clients may write again.
 fn why_not_lost(model: &Model, restore: &Restore) -> Option<String> {
     let members = match restore.source()? {
-        _ if restore.is_saved => None,
         RestoreSource::Backup { .. } => nobody_is_served(model, &restore.fenced).err(),
         // What only others have is lost, as an operator knows. Nobody may have more since.
         RestoreSource::Member { .. } => who_serves(model),

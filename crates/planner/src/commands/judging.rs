@@ -105,6 +105,8 @@ pub enum Command {
         /// Pods whose hosts never come back.
         fenced: Vec<PodIndex>,
     },
+    /// Give up the data that restores have replaced, and that is in no backup.
+    DiscardKeptData,
     /// Free a reservation that no service uses. The event loop only says whether it does.
     FreeReservation {
         /// Its id.
@@ -144,6 +146,7 @@ impl Command {
             Command::TellPlan { part, .. } => part.step,
             Command::Maintain { pod, .. } => *pod,
             Command::Restore { .. }
+            | Command::DiscardKeptData
             | Command::AgentGone { .. }
             | Command::DrainAgent { .. }
             | Command::MayDeleteHost { .. }
@@ -243,6 +246,7 @@ impl Command {
                 by,
             },
             Command::Reseed { pod, fenced } => Event::ReseedAsked { pod, fenced, by },
+            Command::DiscardKeptData => Event::KeptDataDiscarded,
             Command::FreeReservation { .. } | Command::MayDeleteHost { .. } => {
                 Event::Tick
             }
@@ -333,6 +337,13 @@ fn judge(model: &Model, asked: &Event) -> Result<Option<String>, CommandRefusal>
         Event::RestoreAsked { fenced, .. } => restore::judge(model, fenced)?,
         Event::ReseedAsked { pod, fenced, .. } => {
             restore::judge_member(model, *pod, fenced)?;
+        }
+        Event::KeptDataDiscarded => {
+            let said = match model.record.unsaved().next() {
+                Some(_) => "The members delete the data from before the restore.",
+                None => "No unsaved data is kept.",
+            };
+            return Ok(Some(said.to_owned()));
         }
         _ => {}
     }
@@ -440,6 +451,9 @@ impl fmt::Display for Command {
                 ..
             } => write!(f, "compact all but {keep} revisions and defragment"),
             Command::Restore { backup, .. } => write!(f, "restore backup {backup}"),
+            Command::DiscardKeptData => {
+                f.write_str("discard the data from before a restore")
+            }
             Command::Reseed { pod, .. } => {
                 write!(f, "re-bootstrap from the data of {pod}")
             }

@@ -95,6 +95,12 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
         return None;
     }
     let (model, record) = (draft.model, &draft.record);
+    if record.staging.is_some() {
+        return Some(waits!(
+            restore_is_staging,
+            "waiting for the restore, whose data the members are staging"
+        ));
+    }
     let busy = defragmenting::busy(model, record, draft.now());
     if let Some(busy) = busy.filter(|busy| *busy != index) {
         return Some(WaitingReason::OneAtATime { busy });

@@ -50,18 +50,21 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
         }
         return;
     }
-    let random = draft.names.next();
-    let token = ClusterToken(format!("{}-{random}", draft.model.target.token_prefix));
-    let founders: Vec<Founder> = pods
-        .iter()
-        .filter_map(|index| {
-            let peer_url = draft.peer_url(*index)?;
-            Some(Founder {
-                name: index.task_name(),
-                peer_url,
-            })
-        })
-        .collect();
+    let founders = as_founders(draft, &pods);
+    // The staged token is used once, and only if members that have to restore get the same data.
+    let etcd = &draft.model.target.program;
+    let has_same_etcd = draft
+        .record
+        .seats
+        .values()
+        .filter_map(|it| it.wish.recipe.as_ref())
+        .all(|it| it.program.has_same_etcd(etcd));
+    let (token, first_raft_index) = match draft.record.staging.take() {
+        Some(staged) if staged.founders == founders && has_same_etcd => {
+            (staged.token, staged.first_raft_index)
+        }
+        _ => (new_token(draft), first_raft_index(draft)),
+    };
     let identify = draft.turn.identify_founders;
     let (cluster_id, member_ids) = match identify(&token, &founders) {
         Ok(ids) => ids,
@@ -82,18 +85,36 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
             started: false,
         });
     }
-    let since = draft.now();
+    draft.record.cluster = Cluster::Forming(Incarnation {
+        first_raft_index,
+        token,
+        cluster_id,
+        since: draft.now(),
+    });
+}
+
+pub(crate) fn new_token(draft: &mut Draft<'_>) -> ClusterToken {
+    let random = draft.names.next();
+    ClusterToken(format!("{}-{random}", draft.model.target.token_prefix))
+}
+
+pub(crate) fn as_founders(draft: &Draft<'_>, pods: &[PodIndex]) -> Vec<Founder> {
+    let founder = |index: &PodIndex| {
+        Some(Founder {
+            name: index.task_name(),
+            peer_url: draft.peer_url(*index)?,
+        })
+    };
+    pods.iter().filter_map(founder).collect()
+}
+
+pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
     let target = &draft.model.target;
     let is_restored =
         draft.record.restore_source().is_some() || target.restore_from.is_some();
     // Authentication needs client certificates.
     let may_have_tokens = is_restored && target.tuning.client_cert_auth;
-    draft.record.cluster = Cluster::Forming(Incarnation {
-        first_raft_index: may_have_tokens.then_some(since.0 * RAFT_ENTRIES_PER_MS),
-        token,
-        cluster_id,
-        since,
-    });
+    may_have_tokens.then_some(draft.now().0 * RAFT_ENTRIES_PER_MS)
 }
 
 /// Who founds the cluster: all members at once, or the first one, and the others join as

@@ -1,9 +1,7 @@
 //! Launches pods on the places that they have.
 
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
-use etcd_launch::{
-    ClusterStart, DataHistory, FORMAT, Founder, LaunchSpec, NEW_REVISIONS, PodIndex,
-};
+use etcd_launch::{ClusterStart, DataHistory, FORMAT, Founder, LaunchSpec, PodIndex};
 
 use crate::floor::plan_order;
 use crate::health::{member_list, quorum};
@@ -11,7 +9,7 @@ use crate::members::{peer_url, recipe};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::record::{
-    Cluster, EndKind, Launch, Membership, Placement, RestoreSource,
+    Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource,
 };
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
@@ -267,21 +265,18 @@ fn launch_spec(
     // if it has a log.
     let is_new = start == ClusterStart::New;
     let deletes_old = (draft.record.restore.as_ref()).is_some_and(|it| it.deletes_old);
-    let number = draft.record.restore.as_ref().map_or(0, |it| it.number);
-    let mut new_revisions = u64::from(number) * NEW_REVISIONS;
+    let new_revisions = draft
+        .record
+        .restore
+        .as_ref()
+        .map_or(0, Restore::new_revisions);
     let mut restored_bytes = 0;
     let (restore_from, reseed_from) = match draft.record.restore_source() {
         _ if !is_new => (None, None),
         // The option may have come while several founders start. They must not differ.
         None if peers.len() > 1 => (None, None),
         None => (draft.model.target.restore_from.clone(), None),
-        Some(RestoreSource::Backup {
-            path,
-            newer_revisions,
-            bytes,
-            ..
-        }) => {
-            new_revisions += newer_revisions;
+        Some(RestoreSource::Backup { path, bytes, .. }) => {
             restored_bytes = *bytes;
             (Some(path.clone()), None)
         }
@@ -304,6 +299,7 @@ fn launch_spec(
         new_revisions,
         first_raft_index,
         restored_bytes,
+        kept_clusters: draft.record.unsaved().map(|it| it.cluster_id).collect(),
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.
             was_started: was_started && reseed_from.is_none(),

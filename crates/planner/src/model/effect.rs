@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use etcd_launch::volume_jobs::VolumeRequest;
 use etcd_launch::{LaunchSpec, MemberId, PodGeneration, PodIndex, Tuning};
 
 use crate::model::alarm::Alarm;
@@ -119,6 +120,17 @@ pub enum Effect {
         /// The pod's executor.
         executor_id: ExecutorId,
     },
+    /// Tell an executor which jobs to do on its volume.
+    AskVolume {
+        /// The pod.
+        pod: PodIndex,
+        /// The pod's agent.
+        agent_id: AgentId,
+        /// The pod's executor.
+        executor_id: ExecutorId,
+        /// The jobs. Their URLs lack the scheduler's address.
+        request: Box<VolumeRequest>,
+    },
     /// Clear an alarm.
     Disarm {
         /// The alarm.
@@ -166,11 +178,11 @@ pub enum Effect {
         /// The target of the update that the snapshot precedes.
         target: TargetId,
     },
-    /// Check a backup, and save the present data.
+    /// Check a backup before it is restored.
     PrepareRestore {
         /// The id of the backup.
         backup: String,
-        /// Whether the saved data is read once more, because the members delete theirs.
+        /// Whether the store has to take writes, because members may delete their data.
         must_save: bool,
         /// Whether the restore goes on if the present data cannot be saved.
         without_saving: bool,
@@ -305,6 +317,7 @@ impl Effect {
             | Effect::Reconcile { .. }
             | Effect::TryRecipe { .. }
             | Effect::RenewCertificates { .. }
+            | Effect::AskVolume { .. }
             | Effect::ReconcileAll => false,
         }
     }
@@ -375,6 +388,7 @@ impl Effect {
             Effect::RemoveMember { .. } => EffectKind::RemoveMember,
             Effect::ChangePeerUrl { .. } => EffectKind::ChangePeerUrl,
             Effect::RenewCertificates { .. } => EffectKind::RenewCertificates,
+            Effect::AskVolume { .. } => EffectKind::AskVolume,
             Effect::Disarm { .. } => EffectKind::Disarm,
             Effect::TryRecipe { .. } => EffectKind::TryRecipe,
             Effect::Defragment { .. } => EffectKind::Defragment,
@@ -431,6 +445,8 @@ named! {
         ChangePeerUrl = "change-peer-url",
         /// An executor is told to get new certificates.
         RenewCertificates = "renew-certificates",
+        /// An executor is told the jobs on its volume.
+        AskVolume = "ask-volume",
         /// An alarm is cleared.
         Disarm = "disarm",
         /// An executor checks new options.
@@ -507,6 +523,7 @@ impl fmt::Display for Effect {
             Effect::RenewCertificates { pod, .. } => {
                 write!(f, "renew the certificates of {pod}")
             }
+            Effect::AskVolume { pod, .. } => write!(f, "send the volume jobs of {pod}"),
             Effect::Disarm { alarm } => {
                 let (kind, member_id) = (alarm.kind.as_str(), alarm.member_id);
                 write!(f, "disarm {kind} of member {member_id}")

@@ -1,6 +1,7 @@
 //! Events: the complete list of what can change the model.
 
-use etcd_launch::{PodIndex, Report, RoomReport, TrialAnswer};
+use etcd_launch::volume_jobs::VolumeReport;
+use etcd_launch::{ClusterId, PodIndex, Report, RoomReport, TrialAnswer};
 
 use crate::model::adoption::NotAdopted;
 use crate::model::effect::{EffectId, Outcome};
@@ -69,6 +70,19 @@ pub enum Event {
     Tried(TrialAnswer),
     /// An executor reported the free disk space of its member's volume.
     RoomTold(RoomReport),
+    /// An executor reported the jobs on its volume.
+    VolumeTold(Box<VolumeReport>),
+    /// An upload of replaced data has ended.
+    ReplacedDataReceived {
+        /// The replaced cluster.
+        cluster_id: ClusterId,
+        /// The secret of the upload.
+        secret: String,
+        /// Whether it is a verified backup now, or why not.
+        result: Result<(), String>,
+    },
+    /// An operator gives up all replaced data that is in no backup.
+    KeptDataDiscarded,
     /// The newest backup is another one, or more is known of it.
     NewestBackup(crate::model::observed::NewestBackup),
     /// Members were asked for the hash of their data at one revision.
@@ -193,7 +207,7 @@ pub enum Event {
         since: Timestamp,
         /// What the cluster will begin with.
         from: RestoreSource,
-        /// Whether the present data was saved as a backup.
+        /// Whether clients are blocked and the present data is in a backup, so that members stop at once.
         is_saved: bool,
     },
     /// Agents cannot download the programs of a recipe.

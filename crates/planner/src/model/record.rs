@@ -27,6 +27,7 @@ mod launch;
 mod maintenance;
 mod membership;
 mod placement;
+mod replaced;
 mod restore;
 mod seat;
 mod seats;
@@ -44,13 +45,14 @@ pub use placement::{
     AbandonedPlacement, AvoidedAgent, Fate, Holds, PlaceNotes, Placement, PlacementStage,
     Resize, ResizeStage,
 };
+pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
 pub use restore::{Restore, RestoreSource, RestoreStage};
 pub use seat::{Reached, Seat};
 pub use seats::Seats;
 pub use wish::{KeptBack, Paused, Updating, Wish};
 
 /// The newest format of the record that this release writes.
-pub const RECORD_FORMAT: u32 = 3;
+pub const RECORD_FORMAT: u32 = 4;
 
 /// ZooKeeper, where the record can be stored, refuses values of 1 MB. A quarter of that
 /// leaves time to react when the record grows.
@@ -96,6 +98,12 @@ pub struct Record {
     /// The newest restore of a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
+    /// The cluster whose data that restore stages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staging: Option<Staging>,
+    /// The data of replaced clusters that volumes still keep, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<ReplacedData>,
     /// How many restores operators have asked for.
     #[serde(default)]
     pub restores: u32,
@@ -146,6 +154,8 @@ impl Record {
             maintenance: Maintenance::default(),
             snapshot: None,
             restore: None,
+            staging: None,
+            replaced: Vec::new(),
             restores: 0,
             authority: Authority::default(),
             authentication: false,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use etcd_launch::PodIndex;
+use etcd_launch::volume_jobs::VolumeReport;
 
 use crate::model::Model;
 use crate::model::observed::{
@@ -38,6 +39,10 @@ pub struct Seen {
     pub trial: Option<Trial>,
     /// What the executor last told of the disk.
     pub disk_room: Option<DiskRoom>,
+    /// The executor's newest report of the jobs on its volume, and when it came.
+    pub volume: Option<(Timestamp, VolumeReport)>,
+    /// When it was last sent those jobs.
+    pub volume_asked: Option<Timestamp>,
     /// The certificates that the member uses.
     pub certificates: Option<CertificatesSeen>,
     /// When the executor was last told to get new ones.

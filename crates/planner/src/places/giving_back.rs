@@ -47,6 +47,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         let reservation_id = &place.placement.reservation_id;
         if place.fate != Fate::GiveBack
             || has_not_left(draft, &place)
+            || draft.record.holds_unsaved(reservation_id)
             || is_being_given_back(draft, reservation_id)
         {
             kept.push(place);
@@ -188,10 +189,21 @@ fn note_what_can_be_missed(draft: &mut Draft<'_>) {
     if !is_unborn && !is_settled {
         return;
     }
+    let places = draft
+        .record
+        .abandoned
+        .iter()
+        .map(|it| &it.placement.reservation_id);
+    let unsaved: Vec<ReservationId> = places
+        .filter(|id| draft.record.holds_unsaved(id))
+        .cloned()
+        .collect();
     let (abandoned, pods) = (&mut draft.record.abandoned, &draft.record.seats);
     let mut kept_for = BTreeSet::new();
     // The newest place of a pod is last.
-    let undecided = |place: &&mut AbandonedPlacement| place.fate == Fate::Keep;
+    let undecided = |place: &&mut AbandonedPlacement| {
+        place.fate == Fate::Keep && !unsaved.contains(&place.placement.reservation_id)
+    };
     for place in abandoned.iter_mut().rev().filter(undecided) {
         let has_successor = pods.get(place.pod).is_some_and(Seat::votes);
         // Until a pod votes again, its newest old place is kept for it.

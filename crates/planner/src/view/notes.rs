@@ -1,5 +1,6 @@
 //! What operators should know of members, although nothing waits for it.
 
+use crate::changes::restore::saving;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::record::Seat;
@@ -7,7 +8,7 @@ use crate::places::placing;
 
 /// A sentence each, for `status`.
 pub fn notes(model: &Model) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes: Vec<String> = saving::notes(&model.record).collect();
     for (name, seat) in model.record.seats.iter() {
         notes.extend(lost_zone(model, seat));
         let Some(placement) = &seat.placement else {

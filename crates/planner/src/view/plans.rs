@@ -212,7 +212,7 @@ pub(crate) fn plan(
         status,
         waiting: interrupted
             .filter(|_| status == Status::Waiting)
-            .or_else(|| procedure.preparing(&model.record)),
+            .or_else(|| procedure.preparing(model)),
         phases,
         errors: procedure.errors(model),
         left_undone: left_undone::by(model, name),

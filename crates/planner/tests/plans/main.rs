@@ -26,6 +26,7 @@ mod resizing;
 mod restoring;
 mod seats;
 mod shut_out;
+mod staged_restore;
 mod stopped_restore;
 mod stopping;
 mod tls;

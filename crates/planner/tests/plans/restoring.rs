@@ -183,7 +183,8 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         (0..3).for_each(|pod| run.runs(pod));
         run.ends(0);
         let asked = run.now;
-        run.model.record.restore.as_mut().unwrap().since = asked;
+        let restore = run.model.record.restore.as_mut().unwrap();
+        (restore.since, restore.without_saving) = (asked, true);
         let two = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
         two.launch.as_mut().unwrap().issued = asked.plus(Duration::from_secs(launched));
         run.wait(seconds);
@@ -325,8 +326,7 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
     }
 }
 
-/// The alarm that shuts them out is for nobody. It stays no longer than the restore needs it, also if the
-/// scheduler was killed meanwhile.
+/// Release 1.0.0 blocked writes with an alarm for a member that does not exist.
 #[test]
 fn clients_can_write_again_if_the_members_do_not_stop() {
     let mut run = Run::new(|_| {});
@@ -343,10 +343,7 @@ fn clients_can_write_again_if_the_members_do_not_stop() {
     };
     assert!(is_disarmed(&run.model));
     run.model.apply(asked("1"), NOW);
-    assert!(!is_disarmed(&run.model));
-    let mut stopped = run.model.clone();
-    stopped.apply(prepared(NOW), NOW);
-    assert!(!is_disarmed(&stopped));
+    assert!(is_disarmed(&run.model));
     run.model.record.restore.as_mut().unwrap().stage =
         RestoreStage::Failed { why: "full".into() };
     assert!(is_disarmed(&run.model));

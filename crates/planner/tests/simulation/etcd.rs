@@ -23,6 +23,9 @@ pub(crate) struct Disk {
     pub(crate) wal: Option<Wal>,
     /// When etcd was last started with it, and how many members the cluster had then.
     pub(crate) started: (u64, usize),
+    /// The WALs of replaced clusters that are not released.
+    pub(crate) kept: Vec<Wal>,
+    pub(crate) staged: Option<etcd_launch::volume_jobs::Stage>,
 }
 
 #[derive(Clone, Debug)]

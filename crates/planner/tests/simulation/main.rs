@@ -406,6 +406,17 @@ suites! {
         service(3, 5),
         Faults { changes: 20, ..in_peace(200) };
 
+    /// Restores are staged, stopped and repeated while the store fails, members are replaced and the state is lost.
+    /// Replaced data is never deleted before a backup has all of it.
+    backups_are_restored [100]: |seed|
+        service(by_seed(seed / 2, &[3, 3, 5, 1]), 1),
+        Faults {
+            restores: 25,
+            replacements: by_seed(seed / 8, &[0, 40]),
+            lost_records: by_seed(seed / 2, &[0, 1, 0, 0]),
+            ..at_times(seed, faults(200, 40, 30))
+        };
+
     /// Databases are defragmented while targets change, and everything breaks.
     databases_are_defragmented: |seed|
         service(by_seed(seed, &[1, 3, 3, 5]), 5),

@@ -46,6 +46,7 @@ mod mesos;
 mod new_images;
 mod operator;
 mod power_cuts;
+mod restores;
 mod shut_out;
 mod year;
 
@@ -161,6 +162,8 @@ pub(crate) struct Faults {
     /// An operator changes the target or starts a rolling restart, once in so many
     /// ticks; 0 for never.
     pub(crate) changes: u64,
+    /// An operator restores a backup, or stops a restore, once in so many ticks; 0 for never.
+    pub(crate) restores: u64,
     /// An operator wants databases defragmented, once in so many ticks; 0 for never.
     pub(crate) maintenance: u64,
     /// An operator changes the resources of members, once in so many ticks; 0 for never.
@@ -195,6 +198,7 @@ impl Faults {
         replacements: 0,
         hands: 0,
         changes: 0,
+        restores: 0,
         maintenance: 0,
         resizes: 0,
         etcds: 0,
@@ -252,6 +256,7 @@ pub(crate) struct World {
     later: Vec<(u64, Event)>,
     operator: operator::Operator,
     shut_out: shut_out::ShutOut,
+    restores: restores::Restores,
     /// Whether the scheduler may be shut out, and an operator does what the status says.
     obeys: bool,
     /// Whether the operator does nothing else.
@@ -373,6 +378,7 @@ impl Shell for World {
         self.check_paused(&decision.record, command.as_ref())?;
         self.may_crash()?;
         if self.stored != decision.record {
+            self.note_replaced(&decision.record);
             self.stored = decision.record.clone();
         }
         self.check_stored()?;
@@ -480,6 +486,7 @@ impl World {
             later: Vec::new(),
             operator: operator::Operator::default(),
             shut_out,
+            restores: restores::Restores::default(),
             obeys,
             only_obeys: false,
             calls: 0,
@@ -548,10 +555,17 @@ impl World {
         }
         self.probe();
         self.tell_room();
+        self.remind_of_volumes();
         self.see_certificates();
         self.inbox.push(Event::Tick);
         self.tell_results();
         self.take_backups();
+        if self.faulty()
+            && self.faults.restores > 0
+            && self.chance.once_in(self.faults.restores)
+        {
+            self.restore_a_backup();
+        }
         self.operator_step();
         self.replace_hosts();
         if self.tick.is_multiple_of(50) {

@@ -97,21 +97,6 @@ pub(crate) fn can_be_taken(published: &Published, donors: Donors) -> bool {
     !sources(published, donors).is_empty()
 }
 
-/// Pods whose data may be left, even if their members are down.
-pub(crate) fn with_data(published: &Published) -> impl Iterator<Item = PodIndex> {
-    let pods = published.record.seats.iter();
-    let votes =
-        |it: &Membership| matches!(it, Membership::Founder(_) | Membership::Voter(_));
-    let pods =
-        pods.filter(move |(_, pod)| votes(&pod.membership) && !pod.notes().host_gone);
-    pods.map(|(index, _)| index)
-}
-
-/// Whether the data of any member is left.
-pub(crate) fn has_data(published: &Published) -> bool {
-    with_data(published).next().is_some()
-}
-
 /// Whether it is being defragmented, or about to be: it would not answer.
 fn is_maintained(published: &Published, pod: PodIndex) -> bool {
     let reason = published.waiting.get(&pod);

@@ -301,11 +301,11 @@ fn a_newer_record_is_refused() {
     // Of a newer format nothing but the place of the number is promised.
     put_raw(
         &directory,
-        &json!({"record": {"format": 4, "pods": "elsewhere"}}),
+        &json!({"record": {"format": 5, "pods": "elsewhere"}}),
     );
     let error = Store::open(directory.path()).err().unwrap();
     assert!(
-        matches!(error, StoreError::Newer { found: 4, .. }),
+        matches!(error, StoreError::Newer { found: 5, .. }),
         "{error}"
     );
     assert!(error.to_string().contains("newer release"), "{error}");

@@ -27,9 +27,13 @@ pub(super) struct Config {
     pub(super) verifies: bool,
 }
 
+/// The store on the scheduler's own disk.
+pub(super) fn own_url(state_dir: &Path) -> String {
+    format!("file://{}", state_dir.join(OWN_DIRECTORY).display())
+}
+
 impl Config {
     pub(super) fn new(backup: &BackupOptions, state_dir: &Path) -> Self {
-        let own_url = format!("file://{}", state_dir.join(OWN_DIRECTORY).display());
         let keep = match &backup.store {
             Some(_) => Keep {
                 last: backup.keep_last,
@@ -45,7 +49,7 @@ impl Config {
         };
         Config {
             options: backup.clone(),
-            url: backup.store.clone().unwrap_or(own_url),
+            url: backup.store.clone().unwrap_or_else(|| own_url(state_dir)),
             is_own_disk: backup.store.is_none(),
             credentials: backup.credentials.clone(),
             schedule: Schedule::new(&backup.schedule).ok(),

@@ -140,6 +140,13 @@ fn judge(
     }
 }
 
+fn imported() -> Manifest {
+    Manifest {
+        cluster_id: IMPORTED.to_owned(),
+        ..Manifest::default()
+    }
+}
+
 /// What is at a URL. The URL may have a password, so it is not repeated.
 async fn open_url(url: &str) -> Result<Upload, reqwest::Error> {
     let client = reqwest::Client::builder().read_timeout(SILENT_FOR);
@@ -166,9 +173,9 @@ impl Backups {
         let backup = self.enter(&format!("{IMPORTED} by {by}"))?;
         let this = Arc::clone(self);
         // It comes to an end also if nobody waits for it any more.
-        let imported = tokio::spawn(async move {
-            let copy = this.copy(&backup, upload, is_plain_copy);
-            let imported = this.follow_copy(&backup, copy).await;
+        let task = tokio::spawn(async move {
+            let copy = this.copy(&backup, upload, is_plain_copy, imported());
+            let imported = this.follow_copy(&backup, Box::pin(copy)).await;
             if let Err(why) = &imported
                 && !matches!(why, NoBackup::Canceled)
             {
@@ -177,7 +184,7 @@ impl Backups {
             }
             Ok(shown(imported?, &this.store().await?))
         });
-        imported.await.map_err(broken)?
+        task.await.map_err(broken)?
     }
 
     /// Fetches a snapshot in the background, and stores it as a backup.
@@ -195,18 +202,20 @@ impl Backups {
                     opened.map_err(|why| broken(why.without_url()))
                 };
                 let upload = this.in_time(upload).await?;
-                this.copy(&backup, upload, false).await
+                this.copy(&backup, upload, false, imported()).await
             };
-            this.follow_copy(&backup, copy).await
+            this.follow_copy(&backup, Box::pin(copy)).await
         });
         Ok(begun)
     }
 
-    async fn copy(
+    /// `known` has what the data itself does not tell.
+    pub(super) async fn copy(
         &self,
         backup: &Backup,
         upload: Upload,
         is_plain_copy: bool,
+        known: Manifest,
     ) -> Result<Manifest, NoBackup> {
         let store = self.store().await?;
         let mut source = self.in_time(Source::open(upload, is_plain_copy)).await?;
@@ -214,7 +223,7 @@ impl Backups {
         if let Some(directory) = store.directory() {
             judge_room(directory, length)?;
         }
-        let mut writing = store.begin(IMPORTED, backup.begun_at_ms, length)?;
+        let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         let (mut sum, mut pages) = (SnapshotSum::default(), Pages::default());
         let copied = async {
             while let Some(piece) = source.next().await? {
@@ -237,13 +246,15 @@ impl Backups {
             format: FORMAT,
             id: backup.id.clone(),
             service: self.service.clone(),
-            cluster_id: IMPORTED.to_owned(),
-            etcd_version: contents.cluster_version.unwrap_or_default(),
+            etcd_version: match known.etcd_version.is_empty() {
+                true => contents.cluster_version.unwrap_or_default(),
+                false => known.etcd_version,
+            },
             by: backup.by.clone(),
             begun_at_ms: backup.begun_at_ms,
             ended_at_ms: clock::now().0,
             database_bytes: length,
-            ..Manifest::default()
+            ..known
         };
         Ok(writing.finish(manifest).await?)
     }

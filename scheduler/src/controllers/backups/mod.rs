@@ -13,6 +13,7 @@
 //! | is one newer than the volumes that are left? | `newest.rs` |
 //! | can a backup be restored? | `verifying.rs` |
 //! | what comes before a restore? | `restoring.rs` |
+//! | how is the data saved that it replaces? | `replaced_data.rs` |
 //! | how are the keys of a backup or of the cluster read? | `looking.rs` |
 //! | how do the keys of a prefix come back? | `partial_restore.rs`, `writing_back.rs` |
 //! | which prefix fills the database? | `usage.rs` |
@@ -37,6 +38,7 @@ mod no_backup;
 mod no_keys;
 mod ownership;
 mod partial_restore;
+mod replaced_data;
 mod restoring;
 mod schedule;
 mod settings;
@@ -187,12 +189,11 @@ impl Backups {
         let state = &options.scheduler.state_dir;
         let state = std::path::absolute(state).unwrap_or_else(|_| state.clone());
         let own = state.join(OWN_DIRECTORY);
-        let own_url = format!("file://{}", own.display());
         let mut stores = Stores::read(&state);
         let read = state.join(listing::FILE);
         if backup.store.is_some() && own.is_dir() {
             // Backups from before the first store was set.
-            stores.note(&own_url, Found::Backups, clock::now().0);
+            stores.note(&config::own_url(&state), Found::Backups, clock::now().0);
         }
         Backups {
             service: options.service.name.as_str().to_owned(),

@@ -67,10 +67,10 @@ pub enum NoBackup {
         /// Why not.
         why: String,
     },
-    /// Only some of the data that clients have written could be saved, or nothing.
+    /// Members would delete data that the store does not take.
     #[error(
-        "the current data cannot be saved: {}. Nothing has changed. To restore without \
-         a copy of it, add --without-saving-present-data",
+        "the current data cannot be saved, so it must not be deleted: {}. Nothing has changed. Set a \
+         backup.store that takes writes, or raise node.disk and restore without --delete-old-data",
         .0.join("; ")
     )]
     NotSaved(Vec<String>),

@@ -1,8 +1,6 @@
-//! What comes before a restore, while all members run: the backup and the service are checked, and the
-//! present data is saved.
+//! What comes before a restore, while all members run: the backup and the service are checked.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use etcd_admin::MemberClient;
@@ -12,32 +10,30 @@ use etcd_api::What;
 use etcd_api::backups::Backup;
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store};
-use etcd_launch::{PodIndex, SNAPSHOT_FILE};
+use etcd_launch::SNAPSHOT_FILE;
 use etcd_planner::Target;
 use etcd_planner::alarms::megabytes;
 use etcd_planner::programs::{EtcdVersion, Programs};
 use etcd_planner::record::RestoreSource;
 use futures_util::TryStreamExt;
-use tokio::time::timeout;
+use futures_util::future::join_all;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::{BEFORE_RESTORE, Backups, LATEST, NoBackup, derived};
+use super::taking::judge_room;
+use super::{Backups, LATEST, NoBackup, derived};
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
-use crate::adapters::members::snapshots::{self, Donors, NO_FOLLOWER};
 use crate::controllers::certificates;
 use crate::controllers::options::etcd_choice;
 use crate::state::clock;
-use crate::state::published::Published;
 use crate::told::events::NewEvent;
-
-/// After a change of the leader or of the members, none is healthy for a moment.
-const MEMBERS_RETURN_WITHIN: Duration = Duration::from_secs(60);
+use crate::told::history::largest_database;
 
 impl Backups {
-    /// Checks a backup before it is restored, and saves the present data. Returns also whether that
-    /// was possible.
+    /// Checks a backup before it is restored. With `must_save` and not `without_saving`, the store also has
+    /// to take writes. The flag in the result says whether the current data is in a backup, and is false:
+    /// that data is saved after the members have stopped.
     ///
     /// # Errors
     ///
@@ -57,15 +53,18 @@ impl Backups {
         let (manifest, passed_over) = find_whole(self, &store, id).await?;
         let manifest = self.derive(manifest, suffix).await?;
         info!(id = manifest.id, "the backup can be restored");
-        let saved = save_present_data(self, &store, &manifest.id, must_save).await;
-        let is_saved = match saved {
-            Err(why) if without_saving && !must_save => {
-                warn!(%why, "the current data is not saved, as an operator has allowed");
-                false
-            }
-            saved => saved?,
-        };
-        let newest = self.state().known.iter().map(|it| it.revision).max();
+        if must_save && !without_saving {
+            let largest = largest_database(&self.published.borrow());
+            store
+                .directory()
+                .map_or(Ok(()), |it| judge_room(it, largest))?;
+            store
+                .try_writing()
+                .await
+                .map_err(|why| NoBackup::NotSaved(vec![why.to_string()]))?;
+        }
+        let of_backups = self.state().known.iter().map(|it| it.revision).max();
+        let newest = of_backups.max(current_revision(self).await);
         let newer = newest.unwrap_or_default() - manifest.revision;
         let chosen = What::RestoreBegins {
             id: manifest.id.clone(),
@@ -80,7 +79,7 @@ impl Backups {
             newer_revisions: u64::try_from(newer).unwrap_or_default(),
             bytes: manifest.database_bytes,
         };
-        Ok((source, is_saved))
+        Ok((source, false))
     }
 
     /// Reads an archive, and marks it if it is damaged.
@@ -236,70 +235,16 @@ pub(super) async fn check(
     Ok(contents.ok())
 }
 
-/// Takes a backup of what will be replaced. There is none only if no data is left.
-async fn save_present_data(
-    backups: &Arc<Backups>,
-    store: &Store,
-    id: &str,
-    must_save: bool,
-) -> Result<bool, NoBackup> {
-    let mut published = backups.published.clone();
-    let settled = published.wait_for(|published| {
-        snapshots::can_be_taken(published, Donors::Healthy)
-            || !snapshots::has_data(published)
+/// The highest revision that a member reports.
+async fn current_revision(backups: &Backups) -> Option<i64> {
+    let members = running_members(&backups.published.borrow());
+    let asked = members.into_iter().map(|(_, url)| async move {
+        let client = MemberClient::connect(&url, certificates::for_url(&url))
+            .await
+            .ok()?;
+        Some(client.status().await.ok()?.revision)
     });
-    // What is left then has to do.
-    let _ = timeout(MEMBERS_RETURN_WITHIN, settled).await;
-    if !must_save && !snapshots::has_data(&backups.published.borrow()) {
-        return Ok(false);
-    }
-    let saved = async {
-        if !snapshots::can_be_taken(&backups.published.borrow(), Donors::Left) {
-            return Err(NoBackup::NoSource(NO_FOLLOWER.to_owned()));
-        }
-        let by = format!("{BEFORE_RESTORE} {id}");
-        let first = save(backups, &by).await?;
-        let newest = hold_writes(backups).await?;
-        let last = match newest.is_some_and(|newest| newest > first.revision) {
-            true => save_again(backups, store, &by, first).await?,
-            false => first,
-        };
-        // The members delete what it has.
-        if must_save {
-            check(store, &last).await?;
-        }
-        Ok(newest.is_some())
-    };
-    let why = match saved.await {
-        // A member of a quorum has all that was acknowledged.
-        Ok(true) => return Ok(true),
-        Ok(false) => None,
-        Err(why) if must_save => return Err(why),
-        Err(why) => Some(why.to_string()),
-    };
-    let missing = not_saved(&backups.published.borrow(), why);
-    match missing.is_empty() {
-        true => Ok(true),
-        false => Err(NoBackup::NotSaved(missing)),
-    }
-}
-
-/// Members whose data is in no copy, and why. `why` tells why there is no copy at all. Without a quorum,
-/// the copy of one member does not have what others have acknowledged.
-fn not_saved(published: &Published, why: Option<String>) -> Vec<String> {
-    let restore = published.record.restore.as_ref();
-    let is_off = |pod: &PodIndex| restore.is_some_and(|it| it.fenced.contains(pod));
-    let pods = snapshots::with_data(published);
-    let pods = pods.filter(|pod| why.is_some() || !is_off(pod));
-    let silent = pods.filter_map(|pod| match published.probes.get(&pod) {
-        Some(probe) => Some(format!("{pod}: {}", probe.answer.as_ref().err()?.why)),
-        None => Some(format!("{pod} does not answer")),
-    });
-    let mut missing: Vec<String> = silent.collect();
-    // That says no more than the names.
-    let why = why.filter(|why| why != NO_FOLLOWER || missing.is_empty());
-    missing.extend(why);
-    missing
+    join_all(asked).await.into_iter().max()?
 }
 
 /// Takes a backup as soon as no other one is under way.
@@ -309,65 +254,8 @@ pub(super) async fn save(backups: &Backups, by: &str) -> Result<Manifest, NoBack
     Ok(manifest)
 }
 
-/// Shuts out clients, so that no write is acknowledged that is not saved. Gives the newest revision, or
-/// `None` without a quorum: then no write is acknowledged, either. The planner lets clients write again
-/// if the restore ends before the members have stopped, also after a crash of the scheduler.
-async fn hold_writes(backups: &Backups) -> Result<Option<i64>, NoBackup> {
-    let published = backups.published.borrow().clone();
-    let mut members = running_members(&published);
-    members.retain(|(pod, _)| published.healthy.contains(pod));
-    let mut last = None;
-    for (pod, url) in members {
-        let held = Box::pin(async {
-            let client = MemberClient::connect(&url, certificates::for_url(&url)).await?;
-            client.hold_writes().await
-        });
-        match held.await {
-            Ok(newest) => {
-                info!(newest, "clients cannot write any more");
-                return Ok(Some(newest));
-            }
-            Err(why) => last = Some(format!("{pod}: {why}")),
-        }
-    }
-    last.map_or(Ok(None), |why| {
-        let why = format!(
-            "client writes cannot be blocked before the last writes are saved: {why}"
-        );
-        Err(NoBackup::NoSource(why))
-    })
-}
-
-/// Saves also what clients have written during the first backup. That one has proved that the data can be
-/// saved, and is not needed any more.
-async fn save_again(
-    backups: &Backups,
-    store: &Store,
-    by: &str,
-    first: Manifest,
-) -> Result<Manifest, NoBackup> {
-    let last = match save(backups, by).await {
-        // The members still have all data.
-        Err(NoBackup::NoRoom { .. }) => {
-            store.delete(&first).await?;
-            save(backups, by).await?
-        }
-        last => {
-            // Without a better one, the first one stays.
-            if last.is_ok()
-                && let Err(why) = store.delete(&first).await
-            {
-                warn!(id = first.id, %why, "a backup that is not needed is left");
-            }
-            last?
-        }
-    };
-    backups.note_deleted(&first.id, "a newer backup for the same restore replaces it");
-    Ok(last)
-}
-
 /// Begins a backup as soon as no other one is under way.
-async fn enter_next(backups: &Backups, by: &str) -> Result<Backup, NoBackup> {
+pub(super) async fn enter_next(backups: &Backups, by: &str) -> Result<Backup, NoBackup> {
     loop {
         match backups.enter(by) {
             Err(NoBackup::Busy(id)) => {

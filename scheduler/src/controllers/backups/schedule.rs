@@ -27,7 +27,7 @@ struct Moment {
     failures: u32,
     /// How long ago the last one ended.
     since_last: Option<Duration>,
-    /// A restore saves the present data by itself.
+    /// A restore is about to replace the data, and saves it by itself.
     prepares_restore: bool,
 }
 
@@ -100,14 +100,16 @@ impl Backups {
             let state = self.state();
             (state.is_read, state.failures, state.last_ended)
         };
-        let restore = self.published.borrow().record.restore.clone();
+        let published = self.published.borrow().clone();
+        let restore = published.record.restore.as_ref();
         Moment {
             now_ms: clock::now().0,
             due_ms: self.due(newest).filter(|_| is_read),
             failures,
             since_last: ended.map(|ended| ended.elapsed()),
-            prepares_restore: restore
-                .is_some_and(|restore| restore.stage == RestoreStage::Preparing),
+            prepares_restore: published.record.staging.is_some()
+                || restore
+                    .is_some_and(|restore| restore.stage == RestoreStage::Preparing),
         }
     }
 

@@ -59,7 +59,9 @@ impl Backups {
         let is_same = self.cluster_id() == order.cluster_id;
         let record = &self.published.borrow().record;
         let stage = record.restore.as_ref().map(|it| &it.stage);
-        let ends = record.uninstall.is_some() || stage == Some(&RestoreStage::Preparing);
+        let ends = record.uninstall.is_some()
+            || record.staging.is_some()
+            || stage == Some(&RestoreStage::Preparing);
         (is_same && !ends).then_some(()).ok_or(NoKeys::OtherCluster)
     }
 

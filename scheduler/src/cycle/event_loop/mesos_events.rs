@@ -115,7 +115,15 @@ impl EventLoop {
                     return;
                 };
                 match executor_messages::read(&message.data) {
-                    Some(Told::Event(event)) => self.apply(event),
+                    Some(Told::Event(event)) => {
+                        if let Event::VolumeTold(report) = &event {
+                            self.note_recipient(
+                                &message.executor_id,
+                                &report.snapshot_key,
+                            );
+                        }
+                        self.apply(event);
+                    }
                     Some(Told::NeedsCertificates(request)) => {
                         self.certify(epoch, message, request);
                     }
@@ -128,6 +136,20 @@ impl EventLoop {
                 }
             }
             other => debug!(event = other.as_str_name(), "ignored a Mesos event"),
+        }
+    }
+
+    /// A member that stages a restore may have announced its key only to an earlier scheduler.
+    fn note_recipient(&self, executor: &v1::ExecutorId, key: &str) {
+        let mut launches = self
+            .model
+            .record
+            .seats
+            .values()
+            .filter_map(|it| it.running());
+        if let Some(launch) = launches.find(|it| it.executor_id.0 == executor.value) {
+            let recipients = &self.wiring.files.artifacts.recipients;
+            recipients.note(&launch.task_id.0, Some(key));
         }
     }
 

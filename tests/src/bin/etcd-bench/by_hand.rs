@@ -50,19 +50,21 @@ impl ByHand {
         Ok(cluster)
     }
 
-    /// The same with the data of a snapshot.
-    pub(crate) async fn restored(
-        service: &Service,
-        quota_mb: u64,
-        snapshot: &Path,
-    ) -> Result<Self> {
-        let mut cluster = Self::prepared(service, quota_mb)?;
-        let peer_url = |number: usize| format!("http://{}:2380", cluster.hosts[number]);
+    /// Stops all members at once, restores a snapshot for each of them in parallel, and starts them.
+    pub(crate) async fn restore(&mut self, snapshot: &Path) -> Result<()> {
+        // On SIGTERM, the leader would spend seconds looking for a successor.
+        self.running.clear();
+        for number in 0..FOUNDERS {
+            let data = self.directory.join(format!("data-{number}"));
+            let old = self.directory.join(format!("old-{number}"));
+            fs::rename(data, old)?;
+        }
+        let peer_url = |number: usize| format!("http://{}:2380", self.hosts[number]);
         let peers =
             (0..FOUNDERS).map(|number| format!("bare-{number}={}", peer_url(number)));
         let peers = peers.collect::<Vec<String>>().join(",");
         let restoring = (0..FOUNDERS).map(|number| {
-            Command::new(cluster.binaries.join("etcdutl"))
+            Command::new(self.binaries.join("etcdutl"))
                 .args(["snapshot", "restore"])
                 .arg(snapshot)
                 .arg(format!("--data-dir=data-{number}"))
@@ -73,7 +75,7 @@ impl ByHand {
                     peer_url(number)
                 ))
                 .arg("--initial-cluster-token=bare")
-                .current_dir(&cluster.directory)
+                .current_dir(&self.directory)
                 .stderr(Stdio::null())
                 .spawn()
         });
@@ -82,8 +84,7 @@ impl ByHand {
             let ended = child.wait()?;
             ensure!(ended.success(), "etcdutl: {ended}");
         }
-        cluster.found().await?;
-        Ok(cluster)
+        self.found().await
     }
 
     fn prepared(service: &Service, quota_mb: u64) -> Result<Self> {

@@ -1,24 +1,22 @@
 //! A restore of 1 GB, beside one with `etcdutl`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_api::backups::BackupList;
-use etcd_api::status::{ClusterState, ServiceStatus};
 use etcd_client::{Client, ConnectOptions};
 use etcd_tests::Service;
 use etcd_tests::command_line::CommandLine;
-use etcd_tests::service::is_healthy;
 use etcd_tests::witness::client_urls;
 
 use crate::backups::{large_service, save_by_hand};
 use crate::by_hand::ByHand;
-use crate::gaps::until;
 use crate::replacement::LARGE_QUOTA_MB;
-use crate::spent::{Spent, Stopwatch};
+use crate::writer::Writer;
 use crate::{Build, Goal, Row};
 
 const COUNTED: &str = "counted";
+const WRITES_BEFORE_AND_AFTER: Duration = Duration::from_secs(2);
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let (service, leader, follower) = large_service(build).await?;
@@ -26,46 +24,68 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let file = service.root().join("snapshot.db");
     save_by_hand(&follower, &file)?;
     operator.succeed("backup create").await?;
-    let ours = restore_and_go_back(&service, &operator, leader).await?;
-    let stopwatch = Stopwatch::start()?;
-    let _bare = ByHand::restored(&service, LARGE_QUOTA_MB, &file).await?;
-    let by_hand = stopwatch.spent()?;
-    let slower = ours.time.div_duration_f64(by_hand.time);
+    let (gap, total) = restore_and_go_back(&service, &operator, leader).await?;
+    let mut bare = ByHand::founded(&service, LARGE_QUOTA_MB).await?;
+    let by_hand = longest_gap(bare.urls(), bare.restore(&file)).await?;
+    let ratio = gap.div_duration_f64(by_hand);
     Ok(vec![Row {
         figure: format!(
-            "a restore of 1 GB, from the stop to three healthy members, {}",
+            "longest time without a write during a restore of 1 GB, {}",
             build.name
         ),
-        measured: format!("{ours}; by hand {by_hand}: {slower:.2} times"),
+        measured: format!(
+            "{gap:.1?}; by hand {by_hand:.1?}: {ratio:.2} times. With staging and the safety backup: {total:.1?}"
+        ),
         goal: Some(Goal {
-            text: "at most 1.5 times",
-            met: slower <= 1.5,
+            text: "no longer than by hand",
+            met: ratio <= 1.0,
         }),
     }])
 }
 
-/// Restores a backup while a client writes, and then what was there before. Gives how long the first
-/// way took. Fails if an acknowledged write is missing after the second.
+/// The longest time between two acknowledged writes while something is done.
+async fn longest_gap(
+    urls: Vec<String>,
+    work: impl Future<Output = Result<()>>,
+) -> Result<Duration> {
+    let writer = Writer::start(urls, 0);
+    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
+    work.await?;
+    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
+    writer.finish().await
+}
+
+/// Restores a backup while a client writes, and then what was there before. Gives the longest gap and
+/// the total time of the first way. Fails if an acknowledged write is missing after the second.
 async fn restore_and_go_back(
     service: &Service,
     operator: &CommandLine,
     leader: String,
-) -> Result<Spent> {
+) -> Result<(Duration, Duration)> {
     let writer = tokio::spawn(count_until_refused(leader));
-    let took = restore_from(service, operator, "latest").await?;
+    let mut total = Duration::ZERO;
+    let restore = async {
+        let started = Instant::now();
+        operator.succeed("restore latest --yes --wait").await?;
+        total = started.elapsed();
+        Ok(())
+    };
+    let gap = longest_gap(client_urls(&service.status().await?), restore).await?;
     let acknowledged = writer.await??;
     // What a restore has saved is not what `latest` means.
     let listed = operator.succeed("backup list --json").await?;
     let listed: BackupList = serde_json::from_str(&listed)?;
     let saved = listed.backups.last().context("nothing was saved")?;
-    restore_from(service, operator, &saved.id).await?;
+    operator
+        .succeed(&format!("restore {} --yes --wait", saved.id))
+        .await?;
     let mut client = Client::connect(client_urls(&service.status().await?), None).await?;
     let answer = client.get(COUNTED, None).await?;
     let held = answer.kvs().first().context("no write is there")?;
     let held: u64 = held.value_str()?.parse()?;
     eprintln!("{acknowledged} writes acknowledged, {held} there after both ways");
     ensure!(acknowledged > 0 && held >= acknowledged, "writes are lost");
-    Ok(took)
+    Ok((gap, total))
 }
 
 /// Gives the last number that was acknowledged.
@@ -80,26 +100,4 @@ async fn count_until_refused(url: String) -> Result<u64> {
             Err(_) => return Ok(acknowledged),
         }
     }
-}
-
-/// From the stop of the members on.
-async fn restore_from(
-    service: &Service,
-    operator: &CommandLine,
-    backup: &str,
-) -> Result<Spent> {
-    operator.succeed(&format!("restore {backup} --yes")).await?;
-    let has_stopped =
-        |status: &ServiceStatus| status.cluster.state != ClusterState::Formed;
-    until(service, "the members stop", has_stopped).await?;
-    let stopwatch = Stopwatch::start()?;
-    let all_serve = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 3;
-    until(service, "all members serve", all_serve).await?;
-    let took = stopwatch.spent()?;
-    let is_complete = |status: &ServiceStatus| {
-        let mut plans = status.plans.iter();
-        plans.any(|plan| plan.name == "restore" && plan.status == "COMPLETE")
-    };
-    until(service, "the restore is complete", is_complete).await?;
-    Ok(took)
 }

@@ -36,8 +36,9 @@ const CHANGES: [&[&str]; 7] = [
 ];
 
 /// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
-const NOT_REPEATED: [&str; 13] = [
+const NOT_REPEATED: [&str; 14] = [
     "agent",
+    "backup discard-kept-data",
     "plan force",
     "plan start",
     "plan stop",

@@ -46,8 +46,9 @@ pub enum RestoreRefusal {
     MayServe(String),
     /// Fencing cannot overrule what was seen.
     #[error(
-        "{0} served clients a moment ago, and what they have written would be lost. Let the scheduler save \
-         their data first: it must reach these members. If you have just switched their hosts off, try again in 1 min"
+        "{0} served clients a moment ago, and what they have written would be lost. Only a restore without \
+         --without-saving-present-data keeps their data, and the scheduler must reach these members for it. If \
+         you have just switched their hosts off, try again in 1 min"
     )]
     Serves(String),
     /// The request contradicts itself.
@@ -142,7 +143,7 @@ pub(super) fn may_bring_quorum_back(
     let (record, now) = (&draft.record, draft.now());
     // Launches that keep failing must not hold up a restore for ever.
     let is_late = now.since(restore.since) >= 3 * ELECTS_WITHIN;
-    if restore.is_saved || !record.cluster.is_formed() || is_late {
+    if !record.cluster.is_formed() || is_late {
         return None;
     }
     let mut voters = quorum::voters(record);

@@ -35,7 +35,11 @@ impl Record {
                 || matches!(end, Some(EndKind::TooLittleMemory { .. }))
         };
         match self.seats.values().any(is_new) {
-            _ if self.advances_raft_index() => RECORD_FORMAT,
+            // Earlier executors would delete the data.
+            _ if self.staging.is_some() || self.unsaved().next().is_some() => {
+                RECORD_FORMAT
+            }
+            _ if self.advances_raft_index() => 3,
             true => 2,
             false => 1,
         }

@@ -1,6 +1,6 @@
 //! The restore of a backup in a running service.
 
-use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
+use etcd_launch::{ClusterId, NEW_REVISIONS, PodIndex, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use crate::model::time::Timestamp;
@@ -21,7 +21,7 @@ pub struct Restore {
     /// Whether the restore goes on if the present data cannot be saved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_saving: bool,
-    /// Whether the present data was saved as a backup.
+    /// Whether the present data was saved as a backup, or is kept until it is.
     #[serde(default)]
     pub is_saved: bool,
     /// Pods whose hosts never come back, as the operator says.
@@ -46,7 +46,7 @@ pub struct Restore {
 /// How far a restore is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStage {
-    /// The backup is checked, and the present data is saved. Members serve.
+    /// The backup is checked. Members serve.
     Preparing,
     /// The cluster starts anew with the backup.
     Restoring {
@@ -73,7 +73,7 @@ pub enum RestoreSource {
         id: String,
         /// Where the agent fetches the archive: a path of the scheduler's API.
         path: String,
-        /// How many revisions the newest backup has more.
+        /// How many revisions the cluster, or its newest backup, has more.
         newer_revisions: u64,
         /// The size of the database.
         bytes: u64,
@@ -102,6 +102,17 @@ impl Restore {
             RestoreStage::Restoring { from, .. } => Some(from),
             _ => None,
         }
+    }
+
+    /// How many revisions the restored data skips.
+    pub(crate) fn new_revisions(&self) -> u64 {
+        let newer = match self.source() {
+            Some(RestoreSource::Backup {
+                newer_revisions, ..
+            }) => *newer_revisions,
+            _ => 0,
+        };
+        u64::from(self.number) * NEW_REVISIONS + newer
     }
 
     /// Whether it is not known what a new cluster has to begin with.

@@ -173,6 +173,7 @@ impl World {
             && record.authority.rotation.is_none()
             && !record.restore.as_ref().is_some_and(Restore::is_under_way)
             && nobody_else
+            && self.are_volumes_tidy()
             && (0..self.model.target.members).map(PodIndex).all(|index| {
                 record.seats.get(index).is_some_and(|pod| {
                     pod.deployed

@@ -82,6 +82,7 @@ impl World {
             self.end_task(id, TaskEnd::Failed, Some(Phase::Refused(refusal)));
             return Ok(());
         }
+        self.set_aside(id);
         let Some(disk) = self.agents[agent]
             .reserved
             .get_mut(&placement.reservation_id)
@@ -122,19 +123,6 @@ impl World {
         };
         if let Some(task) = self.tasks.get_mut(id) {
             task.spec.identity = identity.clone();
-        }
-        lost_record::reseed(disk, &spec);
-        let superseded = |found: &Identity| {
-            let former = &spec.history.superseded;
-            former.contains(&lost_record::ids(found))
-                || former.contains(&SupersededIdentity::ANY)
-        };
-        if disk
-            .guard
-            .as_ref()
-            .is_some_and(|(found, _)| *found != identity && superseded(found))
-        {
-            *disk = Disk::default();
         }
         let missing = match (&disk.guard, &disk.wal) {
             (None, _) => spec.history.was_started || seen_log.is_some(),

@@ -32,18 +32,6 @@ pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
     named.filter(is_its).or(own).cloned()
 }
 
-/// A cluster begins anew with the data of the member that was there.
-pub(super) fn reseed(disk: &mut Disk, spec: &LaunchSpec) {
-    let from = spec.reseed_from;
-    if let Some(wal) = disk.wal.as_mut()
-        && [Some(ids(&wal.identity)), Some(SupersededIdentity::ANY)].contains(&from)
-        && wal.identity != spec.identity
-    {
-        wal.identity = spec.identity.clone();
-        disk.guard = Some((spec.identity.clone(), true));
-    }
-}
-
 impl World {
     pub(super) fn framework_id(&self) -> FrameworkId {
         FrameworkId(format!("f{}", self.frameworks))
@@ -59,6 +47,7 @@ impl World {
         }
         self.stored = Record::new(self.model.target_id.clone());
         self.operator = operator::Operator::default();
+        self.restores.give_up();
         self.crash();
     }
 

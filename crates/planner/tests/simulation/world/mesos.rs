@@ -216,15 +216,10 @@ impl World {
     }
 
     /// A backup that can be restored.
-    fn prepare_restore(
-        &mut self,
-        since: Timestamp,
-        without_saving: bool,
-    ) -> Result<(), String> {
-        let is_saved = self.save_present_data(without_saving)?;
+    fn prepare_restore(&mut self, since: Timestamp) -> Result<(), String> {
         self.inbox.push(Event::RestorePrepared {
             since,
-            is_saved,
+            is_saved: false,
             from: RestoreSource::Backup {
                 id: "1".into(),
                 path: "/artifacts/1/etcd_snapshot.tar.gz".into(),
@@ -362,11 +357,11 @@ impl World {
             Effect::Compact { .. } => self.with_quorum(|_| Ok(())),
             Effect::Defragment { member_id, .. } => self.defragment(*member_id),
             Effect::TakeSnapshot { target } => self.take_snapshot(target),
-            Effect::PrepareRestore {
-                since,
-                without_saving,
-                ..
-            } => self.prepare_restore(*since, *without_saving),
+            Effect::PrepareRestore { since, .. } => self.prepare_restore(*since),
+            Effect::AskVolume { pod, request, .. } => {
+                self.ask_volume(*pod, request);
+                Ok(())
+            }
             // Nobody asks for it here.
             Effect::VerifyBackup { .. } => Ok(()),
             Effect::EnableDowngrade { to } => {
@@ -658,6 +653,12 @@ impl World {
         let is_kept = self.stored.uninstall.is_none();
         if is_kept && logs.any(|wal| is_of_a_member(&wal.identity)) {
             self.destroyed_data = Some(placement.hostname.to_string());
+        }
+        for disk in held.volumes.values().filter(|_| is_kept) {
+            disk.wal
+                .iter()
+                .chain(&disk.kept)
+                .for_each(|wal| self.check_deleted(wal));
         }
         Ok(())
     }

@@ -114,6 +114,7 @@ impl World {
             self.reset_older_copies();
             self.begin_anew();
             self.begin_without_data();
+            self.discard_what_cannot_be_saved();
             self.add_a_missing_agent();
             if self.model.target.needs.mem == Megabytes(MORE_THAN_THERE_IS) {
                 self.set_needs(1024, 2379, 5120, false);
@@ -392,7 +393,7 @@ impl World {
         }
     }
 
-    fn restore_a_backup(&mut self) {
+    pub(super) fn restore_a_backup(&mut self) {
         if restore::judge(&self.model, &[]).is_ok() {
             self.note(|| "restore a backup".to_owned());
             let (backup, by) = ("1".into(), "alice".into());

@@ -81,23 +81,12 @@ impl World {
     }
 
     /// Logs of the present cluster on hosts that are not lost for good.
-    fn logs_left(&self, cluster: ClusterId) -> impl Iterator<Item = &Wal> {
+    pub(super) fn logs_left(&self, cluster: ClusterId) -> impl Iterator<Item = &Wal> {
         let alive = self.agents.iter().filter(|it| !it.gone && !it.is_dead);
         let disks = alive.flat_map(|agent| agent.reserved.values());
         let disks = disks.flat_map(|held| held.volumes.values());
-        let logs = disks.filter_map(|disk| disk.wal.as_ref());
+        let logs = disks.flat_map(|disk| disk.wal.iter().chain(&disk.kept));
         logs.filter(move |wal| wal.identity.cluster_id == cluster)
-    }
-
-    /// Whether a restore can go on, and with a copy of the present data.
-    pub(super) fn save_present_data(&self, without_saving: bool) -> Result<bool, String> {
-        let present = self.stored.cluster.incarnation().map(|it| it.cluster_id);
-        let has_data = present.is_some_and(|it| self.logs_left(it).next().is_some());
-        match self.reaches_the_cluster() {
-            true => Ok(true),
-            false if without_saving || !has_data => Ok(false),
-            false => Err("the current data cannot be saved".into()),
-        }
     }
 
     /// What clients were promised is in the new cluster, in a backup, or on no disk any more.

@@ -1,5 +1,6 @@
 use std::fs;
 use std::io::Write;
+use std::time::Duration;
 
 use etcd_admin::pages::sample::{PAGE, database};
 use etcd_launch::TlsStage;
@@ -8,10 +9,12 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
 use sha2::{Digest, Sha256};
+use tokio::time::timeout;
 
 use super::super::Upload;
 use super::*;
 use crate::samples;
+use crate::state::published::Published;
 
 /// For example one that the schedule has begun.
 #[tokio::test]
@@ -187,7 +190,6 @@ async fn damaged_ones_give_way(credentials: &str) {
         let archive = fs::read(file(damaged)).unwrap();
         fs::write(file(damaged), &archive[..archive.len() / 2]).unwrap();
     }
-    let started = std::time::Instant::now();
     let refused = backups.prepare_restore(&all[3].id, false, false).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains(&all[3].id), "{refused}");
@@ -202,7 +204,7 @@ async fn damaged_ones_give_way(credentials: &str) {
     assert!(!is_told());
     let (source, is_saved) = backups.prepare_restore(LATEST, false, false).await.unwrap();
     assert!(matches!(source, RestoreSource::Backup { id, .. } if id == all[0].id));
-    assert!(!is_saved && started.elapsed() < MEMBERS_RETURN_WITHIN / 2);
+    assert!(!is_saved);
     assert!(is_told());
     // Operators see it.
     let warnings = backups.warnings().join("; ");
@@ -227,50 +229,27 @@ async fn an_encrypted_one_does_so_too() {
     damaged_ones_give_way(&format!("AGE_SECRET_KEY={key}")).await;
 }
 
-/// For example since etcd's own users were switched on by hand: clients are still served.
+/// The old data stays on the volumes then, unless members may delete it.
 #[tokio::test]
-async fn silence_does_not_mean_that_no_data_is_left() {
+async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_data() {
     let state = tempfile::tempdir().unwrap();
-    let mut published = samples::published(&samples::healthy_model());
-    published.healthy.clear();
-    for probe in published.probes.values_mut() {
-        probe.answer = Err("permission denied".into());
-    }
-    published.probes.remove(&PodIndex(2));
-    let backups = samples::backups(state.path(), published);
+    let backups = samples::backups(state.path(), without_data());
     let all = write_good_backups(&backups, 1).await;
-    for must_save in [false, true] {
-        let refused = backups
-            .prepare_restore(&all[0].id, must_save, must_save)
-            .await;
-        let refused = refused.unwrap_err().to_string();
-        let names_all = refused.contains("etcd-0: permission denied; etcd-1: ")
-            && refused.contains("etcd-2 does not answer")
-            && refused.contains("--without-saving-present-data");
-        assert!(names_all || must_save, "{refused}");
-    }
-    let allowed = backups.prepare_restore(&all[0].id, false, true).await;
-    assert!(!allowed.unwrap().1);
-}
-
-/// One member has given its data, and there is no quorum.
-#[test]
-fn a_copy_of_one_member_is_not_enough() {
-    let mut published = samples::published(&samples::healthy_model());
-    assert_eq!(not_saved(&published, None), [""; 0]);
-    published.probes.remove(&PodIndex(1));
-    published.probes.remove(&PodIndex(2));
-    let silent = ["etcd-1 does not answer", "etcd-2 does not answer"];
-    assert_eq!(not_saved(&published, None), silent);
-    // Its host is gone for good.
-    published
-        .record
-        .seats
-        .get_mut(PodIndex(1))
-        .unwrap()
-        .note(|place| place.host_gone = true);
-    assert_eq!(not_saved(&published, None), silent[1..]);
-    assert_eq!(not_saved(&published, Some(NO_FOLLOWER.into())), silent[1..]);
-    let full = ["etcd-2 does not answer", "the disk is full"];
-    assert_eq!(not_saved(&published, Some(full[1].into())), full);
+    backups
+        .prepare_restore(&all[0].id, true, false)
+        .await
+        .unwrap();
+    let store = backups.store().await.unwrap();
+    // Not even root can write a file where a directory is.
+    fs::create_dir_all(store.directory().unwrap().join("write-test/in-the-way")).unwrap();
+    backups
+        .prepare_restore(&all[0].id, false, false)
+        .await
+        .unwrap();
+    let refused = backups.prepare_restore(&all[0].id, true, false).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(
+        refused.ends_with("restore without --delete-old-data"),
+        "{refused}"
+    );
 }

@@ -1,0 +1,132 @@
+//! What an executor does on its volume beside a running member: it stages the data of a restore, and
+//! exports the data that a restore has replaced.
+//!
+//! Mesos can lose messages. The scheduler therefore repeats a request that lists all wanted jobs, and
+//! the executor answers each one with a report.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{ClusterId, PodGeneration, PodIndex};
+use crate::spec::{Founder, Identity, LogPosition, SupersededIdentity};
+
+/// Space that staging leaves for the new WAL and for the writes of the running member.
+const RESERVED_BYTES: u64 = 256 << 20;
+
+/// The largest snapshot that can be staged in this much free space. `etcdutl` reads one copy and writes
+/// another.
+pub fn largest_staged(free_bytes: u64) -> u64 {
+    free_bytes.saturating_sub(RESERVED_BYTES) / 2
+}
+
+/// The jobs that are wanted now. One that is no longer listed is cancelled.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeRequest {
+    /// The data directory to build.
+    pub stage: Option<Stage>,
+    /// The data to send to the scheduler.
+    pub export: Option<Export>,
+    /// Replaced clusters whose data may be deleted.
+    pub released: Vec<ClusterId>,
+}
+
+/// Builds the data directory that the pod's next member starts on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stage {
+    /// Names the attempt in reports.
+    pub id: String,
+    /// Where the snapshot is.
+    pub url: String,
+    /// Its size.
+    pub bytes: u64,
+    /// The next member.
+    pub identity: Identity,
+    /// All initial members of its cluster.
+    pub peers: Vec<Founder>,
+    /// As in [`crate::LaunchSpec`].
+    pub new_revisions: u64,
+    /// As in [`crate::LaunchSpec`].
+    pub first_raft_index: Option<u64>,
+}
+
+/// Applies the WAL of kept data to its database, and uploads that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Export {
+    /// Names the attempt in reports.
+    pub id: String,
+    /// Where to upload. The executor appends the database's revision as the last path segment.
+    pub url: String,
+    /// The former member.
+    pub owner: SupersededIdentity,
+}
+
+/// The state of a volume and its jobs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeReport {
+    /// See [`crate::FORMAT`].
+    pub format: u32,
+    /// The pod of the executor.
+    pub pod: PodIndex,
+    /// The generation of the launch.
+    pub generation: PodGeneration,
+    /// As [`crate::status_labels::SNAPSHOT_KEY`], which Mesos does not repeat to a restarted scheduler.
+    pub snapshot_key: String,
+    /// All kept data. `None` while a former member's data may still be in place.
+    pub kept: Option<Vec<KeptData>>,
+    /// The staging job.
+    pub stage: Option<Job>,
+    /// The export job.
+    pub export: Option<Job>,
+}
+
+/// Data of a replaced cluster that stays on the volume until the scheduler releases it. This is also the
+/// content of the marker file in its directory, so fields can only be added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptData {
+    /// The former member.
+    pub owner: SupersededIdentity,
+    /// The last entry of its WAL when it stopped.
+    pub log_end: LogPosition,
+}
+
+/// One attempt of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// The id from the request.
+    pub id: String,
+    /// How far it is.
+    pub state: JobState,
+}
+
+/// How far a job is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobState {
+    /// The snapshot is being downloaded or uploaded.
+    Transferring {
+        /// How much of it is done.
+        percent: u8,
+    },
+    /// `etcdutl` or a temporary etcd works on the data.
+    Processing,
+    /// It has succeeded.
+    Done,
+    /// It was cancelled, since the member would have run out of memory or disk space.
+    NoCapacity(String),
+    /// It has failed for this reason.
+    Failed(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemberId;
+
+    #[test]
+    fn the_marker_of_kept_data_stays_readable() {
+        let frozen = r#"{"owner":{"cluster_id":"c1","member_id":"b1"},"log_end":{"term":2,"index":9}}"#;
+        let read: KeptData = serde_json::from_str(frozen).unwrap();
+        assert_eq!(
+            (read.owner.member_id, read.log_end.index),
+            (MemberId(0xb1), 9)
+        );
+    }
+}

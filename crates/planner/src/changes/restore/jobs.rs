@@ -1,0 +1,95 @@
+//! Tells executors which jobs to do on their volumes, and takes in their reports.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
+
+use super::{saving, staging};
+use crate::model::Model;
+use crate::model::effect::Effect;
+use crate::model::record::Cluster;
+use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
+
+/// Executors report changes by themselves, so this only makes up for lost messages.
+const ASK_AGAIN: Duration = Duration::from_secs(2);
+
+/// Sends a request to each executor that has, or should have, a job.
+pub(super) fn ask(draft: &mut Draft<'_>) {
+    // Staged data has to outlive the executor that built it.
+    if matches!(draft.record.cluster, Cluster::Abandoning { .. }) {
+        return;
+    }
+    for pod in draft.seat_names() {
+        let request = VolumeRequest {
+            stage: draft
+                .record
+                .cluster
+                .is_formed()
+                .then(|| staging::job(draft, pod))
+                .flatten(),
+            export: saving::job(&draft.record, pod),
+            released: saving::released(draft, pod),
+        };
+        let has_job = report(draft.model, pod)
+            .is_some_and(|it| it.stage.is_some() || it.export.is_some());
+        let is_needed = has_job
+            || request != VolumeRequest::default()
+            || saving::awaits_report(&draft.record, pod);
+        let launch = draft
+            .seat(pod)
+            .running()
+            .filter(|it| is_needed && !it.paused);
+        let Some(launch) =
+            launch.filter(|_| draft.model.task(pod).is_some() && draft.is_reachable(pod))
+        else {
+            continue;
+        };
+        let effect = Effect::AskVolume {
+            pod,
+            agent_id: launch.agent_id.clone(),
+            executor_id: launch.executor_id.clone(),
+            request: Box::new(request),
+        };
+        match draft
+            .model
+            .seen(pod)
+            .volume_asked
+            .map(|at| at.plus(ASK_AGAIN))
+        {
+            Some(next) if next > draft.now() => draft.wake_at(next),
+            _ => draft.effects.push(effect),
+        }
+    }
+}
+
+pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
+    let pod = model.record.seat_of_executor(report.pod, report.generation);
+    let Some(pod) = pod.filter(|pod| model.runs(*pod)) else {
+        return;
+    };
+    if let Some(kept) = &report.kept {
+        saving::note_kept(model, pod, kept);
+    }
+    let now = model.clock;
+    model.see(pod, |seen| seen.volume = Some((now, report)));
+}
+
+/// The newest report of the pod's current executor.
+pub(super) fn report(model: &Model, pod: PodIndex) -> Option<&VolumeReport> {
+    let (_, report) = model.seen(pod).volume.as_ref()?;
+    model
+        .record
+        .is_present(pod, report.generation)
+        .then_some(report)
+}
+
+/// How long an executor that was first asked at `since` has not answered this scheduler.
+pub(super) fn silence(draft: &Draft<'_>, pod: PodIndex, since: Timestamp) -> Duration {
+    let heard = draft.model.seen(pod).volume.as_ref().map(|(at, _)| *at);
+    let connected = draft.model.session().map(|it| it.since);
+    draft
+        .now()
+        .since(heard.max(connected).unwrap_or(since).max(since))
+}

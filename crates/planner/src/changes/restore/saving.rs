@@ -1,0 +1,514 @@
+//! Saves the data that a restore has replaced.
+//!
+//! Stopped members acknowledge nothing, so their volumes have every acknowledged write. Executors keep
+//! that data and report where each WAL ends. As in a Raft election, a WAL that is at least as new as a
+//! read quorum of them is complete. Its executor uploads it, and only a verified backup releases the
+//! copies.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use etcd_launch::volume_jobs::{Export, JobState, KeptData};
+use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
+
+use super::jobs;
+use crate::health::serving::{self, Serving};
+use crate::health::{alarms, quorum};
+use crate::model::Model;
+use crate::model::offer::ReservationId;
+use crate::model::record::{
+    Cluster, DataCopy, Failures, PlacementStage, Record, ReplacedData, Restore,
+    RestoreSource, Seat, Upload,
+};
+use crate::turn::draft::Draft;
+use crate::words::WaitingReason;
+
+/// Executors report within seconds of their launch. Later, the copies that are known have to do.
+const REPORTS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Members that wait for the space of the old data give up after this many failed attempts to save it.
+const ATTEMPTS_WHILE_DOWN: u32 = 3;
+
+/// The data that restoring a backup would replace now. `None` if no voter has any.
+pub(super) fn of_current_cluster(
+    draft: &Draft<'_>,
+    restore: &Restore,
+) -> Option<ReplacedData> {
+    let (model, record) = (draft.model, &draft.record);
+    let (Cluster::Formed(old), Some(RestoreSource::Backup { id, .. })) =
+        (&record.cluster, restore.source())
+    else {
+        return None;
+    };
+    let has_data = |(pod, seat): &(PodIndex, &Seat)| {
+        let serves = matches!(serving::of_member(model, *pod), Serving::Seen(_));
+        let is_gone = seat.notes().host_gone || restore.fenced.contains(pod);
+        let is_empty = model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log);
+        // A promotion may be under way.
+        let is_member = seat.votes() || seat.membership.is_learner();
+        is_member && (serves || !is_gone && !is_empty)
+    };
+    let copies = record
+        .seats
+        .iter()
+        .filter(has_data)
+        .filter_map(|(pod, seat)| {
+            Some(DataCopy {
+                reservation_id: record.reservation_of(pod)?.clone(),
+                is_voter: seat.votes(),
+                reached: seat.reached().map_or(0, |it| it.index),
+                is_corrupt: quorum::fresh_answer(model, pod)
+                    .is_some_and(alarms::is_corrupt),
+                found: None,
+            })
+        });
+    let data = unsaved(
+        old.cluster_id,
+        quorum::voters(record).len(),
+        copies.collect(),
+    );
+    let has_voter = data.copies.iter().any(|it| it.is_voter);
+    has_voter.then(|| ReplacedData {
+        replaced_by: Some(id.clone()),
+        ..data
+    })
+}
+
+fn unsaved(cluster_id: ClusterId, voters: usize, copies: Vec<DataCopy>) -> ReplacedData {
+    ReplacedData {
+        cluster_id,
+        replaced_by: None,
+        read_quorum: voters + 1 - quorum::majority(voters),
+        copies,
+        is_released: false,
+        upload: None,
+        failures: Failures::default(),
+    }
+}
+
+/// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
+pub(super) fn obstacle(draft: &Draft<'_>, data: &ReplacedData) -> Option<String> {
+    let pods = data
+        .copies
+        .iter()
+        .filter_map(|it| pod_with(&draft.record, &it.reservation_id));
+    let (read, unread): (Vec<PodIndex>, Vec<PodIndex>) = pods.partition(|pod| {
+        !pod.is_leaving()
+            && draft.model.target.wants(*pod)
+            && draft.seat(*pod).wish.paused.is_none()
+    });
+    let pod = unread
+        .first()
+        .filter(|_| read.len() < data.copies_to_read())?;
+    Some(format!(
+        "the current data cannot be saved: {pod} is paused or leaving, and may have the newest writes. \
+         Nothing has changed. Resume the pod or let it leave first. If the cluster is down and that data \
+         is not needed, add --without-saving-present-data"
+    ))
+}
+
+/// Fencing says that hosts are off, and not that all data may be given up.
+pub(super) fn why_all_is_fenced(record: &Record, restore: &Restore) -> Option<String> {
+    let with_data = record
+        .seats
+        .iter()
+        .filter(|(_, it)| it.votes() && !it.notes().host_gone);
+    let pods: Vec<PodIndex> = with_data.map(|(pod, _)| pod).collect();
+    let is_asked = record.cluster.is_formed() && !restore.without_saving;
+    (is_asked && !pods.is_empty() && pods.iter().all(|it| restore.fenced.contains(it))).then(|| {
+        "the current data cannot be saved: all members that have it are fenced. Nothing has changed. To \
+         restore without a copy of it, add --without-saving-present-data"
+            .to_owned()
+    })
+}
+
+fn pod_with(record: &Record, id: &ReservationId) -> Option<PodIndex> {
+    record
+        .seats
+        .names()
+        .find(|pod| record.reservation_of(*pod) == Some(id))
+}
+
+/// Takes in which data a volume keeps.
+pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
+    let record = &mut model.record;
+    // A member that is being stopped has not set its own data aside.
+    let is_stopping = matches!(record.cluster, Cluster::Abandoning { .. });
+    let Some(id) = record.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
+        return;
+    };
+    let unread = |reservation_id: &ReservationId| DataCopy {
+        reservation_id: reservation_id.clone(),
+        is_voter: true,
+        reached: 0,
+        is_corrupt: false,
+        found: None,
+    };
+    // After the loss of the state store, only the volumes know of it.
+    for cluster_id in kept.iter().map(|it| it.owner.cluster_id) {
+        if record.replaced.iter().all(|it| it.cluster_id != cluster_id) {
+            let volumes = record
+                .seats
+                .names()
+                .filter_map(|pod| record.reservation_of(pod));
+            let data = unsaved(
+                cluster_id,
+                model.target.members.into(),
+                volumes.map(unread).collect(),
+            );
+            record.replaced.push(data);
+        }
+    }
+    for data in &mut record.replaced {
+        let here = kept
+            .iter()
+            .find(|it| it.owner.cluster_id == data.cluster_id);
+        let known = data.copies.iter().position(|it| it.reservation_id == id);
+        let found = here.map(|it| (it.owner.member_id, it.log_end));
+        match (known, found) {
+            (Some(at), Some(_)) => data.copies[at].found = found,
+            (None, Some(_)) => data.copies.push(DataCopy {
+                found,
+                is_voter: false,
+                ..unread(&id)
+            }),
+            (Some(at), None) => drop(data.copies.remove(at)),
+            (None, None) => {}
+        }
+    }
+    rank_for_rollback(record);
+}
+
+/// A rollback loses no write if it starts from the newest WAL.
+fn rank_for_rollback(record: &mut Record) {
+    let (Some(restore), Some(data)) = (&mut record.restore, record.replaced.last())
+    else {
+        return;
+    };
+    let end = |source: &RestoreSource| {
+        let RestoreSource::Member { identity, .. } = source else {
+            return None;
+        };
+        let mut found = data.copies.iter().filter_map(|it| it.found);
+        let (_, end) = found.find(|(member, _)| *member == identity.member_id)?;
+        Some((end.term, end.index))
+    };
+    if restore.before.iter().all(|it| end(it).is_some()) {
+        restore.before.sort_by_key(|it| Reverse(end(it)));
+    }
+}
+
+/// Takes in how an upload has ended. A backup counts even if its attempt was given up.
+pub(crate) fn note_received(
+    model: &mut Model,
+    cluster_id: ClusterId,
+    secret: &str,
+    result: Result<(), String>,
+) {
+    let mut all = model.record.replaced.iter_mut();
+    let Some(data) = all.find(|it| it.cluster_id == cluster_id) else {
+        return;
+    };
+    match result {
+        Ok(()) => release(data),
+        Err(why) if data.upload.take_if(|it| it.secret == secret).is_some() => {
+            data.failures.note(&why, model.clock);
+        }
+        Err(_) => {}
+    }
+}
+
+pub(crate) fn release(data: &mut ReplacedData) {
+    (data.is_released, data.upload) = (true, None);
+}
+
+/// The next step for all replaced data.
+pub(super) fn go_on(draft: &mut Draft<'_>) {
+    forget_deleted(&mut draft.record);
+    // One upload at a time, the newest data first.
+    let uploads = draft
+        .record
+        .replaced
+        .iter()
+        .position(|it| it.upload.is_some());
+    let mut all = std::mem::take(&mut draft.record.replaced);
+    if let Some(at) = uploads {
+        follow_upload(draft, &mut all[at]);
+    } else if may_upload(draft) {
+        for data in all.iter_mut().rev().filter(|it| !it.is_released) {
+            begin_upload(draft, data);
+            if data.upload.is_some() {
+                break;
+            }
+        }
+    }
+    draft.record.replaced = all;
+    let is_deleted = draft.record.unsaved().next().is_none();
+    if let Some(restore) = &mut draft.record.restore
+        && restore.deletes_old
+        && is_deleted
+        && matches!(restore.source(), Some(RestoreSource::Backup { .. }))
+    {
+        restore.before.clear();
+    }
+}
+
+/// Forgets copies whose volume is gone, and data without copies.
+fn forget_deleted(record: &mut Record) {
+    let mut all = std::mem::take(&mut record.replaced);
+    for data in &mut all {
+        data.copies.retain(|copy| {
+            let current = record.seats.values().filter_map(|it| it.placement.as_ref());
+            let mut places =
+                current.chain(record.abandoned.iter().map(|it| &it.placement));
+            places.any(|it| {
+                it.reservation_id == copy.reservation_id
+                    && it.stage != PlacementStage::GivenUp
+            })
+        });
+    }
+    for data in all.extract_if(.., |it| it.copies.is_empty()) {
+        let was_known = data.cluster_id != ClusterId(0);
+        let restore = record.restore.as_mut().filter(|it| !it.without_saving);
+        if let Some(restore) = restore.filter(|_| was_known && !data.is_released) {
+            let why = "the data from before the restore was not saved, and no volume has it any more";
+            restore.refused.get_or_insert_with(|| why.to_owned());
+        }
+    }
+    record.replaced = all;
+}
+
+/// An export would slow the start of the new members, unless they wait for the space.
+fn may_upload(draft: &Draft<'_>) -> bool {
+    let record = &draft.record;
+    match &record.cluster {
+        Cluster::Formed(new) => {
+            let is_restoring = record.restore.as_ref().is_some_and(Restore::is_under_way);
+            record.staging.is_none()
+                && (!is_restoring || draft.now().since(new.since) >= REPORTS_WITHIN)
+        }
+        Cluster::Forming(_) => waits_for_space(record),
+        Cluster::Unborn | Cluster::Abandoning { .. } => false,
+    }
+}
+
+/// Whether initial members may be unable to start before the old data is deleted.
+fn waits_for_space(record: &Record) -> bool {
+    let mut members = record
+        .seats
+        .values()
+        .filter_map(|it| it.membership.enrolled());
+    record.restore.as_ref().is_some_and(|it| it.deletes_old)
+        && matches!(record.restore_source(), Some(RestoreSource::Backup { .. }))
+        && members.any(|it| !it.started)
+}
+
+/// Why initial members that wait for space will not get it.
+pub(super) fn why_no_space(record: &Record) -> Option<String> {
+    let data = record
+        .unsaved()
+        .last()
+        .filter(|_| waits_for_space(record))?;
+    let why = data
+        .failures
+        .last
+        .as_ref()
+        .filter(|_| data.failures.in_a_row >= ATTEMPTS_WHILE_DOWN)?;
+    Some(format!(
+        "the current data cannot be saved before it is deleted: {why}"
+    ))
+}
+
+/// The pod whose executor can read this volume now.
+fn reader(draft: &Draft<'_>, id: &ReservationId) -> Option<PodIndex> {
+    let pod = pod_with(&draft.record, id)?;
+    let runs = draft.seat(pod).running().is_some_and(|it| !it.paused);
+    (runs && draft.is_reachable(pod)).then_some(pod)
+}
+
+fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
+    let now = draft.now();
+    if let Some(at) = data.failures.retry_at.filter(|at| *at > now) {
+        return draft.wake_at(at);
+    }
+    let born = draft.record.cluster.incarnation().map(|it| it.since);
+    let since = born
+        .max(draft.model.session().map(|it| it.since))
+        .unwrap_or(now);
+    let is_early = now.since(since) < REPORTS_WITHIN;
+    let is_readable = |copy: &DataCopy| reader(draft, &copy.reservation_id).is_some();
+    if is_early
+        && data
+            .copies
+            .iter()
+            .any(|it| it.found.is_none() && is_readable(it))
+    {
+        return;
+    }
+    let mut sources = complete_copies(data);
+    sources.retain(|it| is_readable(it));
+    if sources.iter().any(|it| !it.is_corrupt) {
+        sources.retain(|it| !it.is_corrupt);
+    }
+    // The last attempt may have failed because of its copy.
+    let turn = (data.failures.in_a_row as usize).checked_rem(sources.len());
+    match turn.map(|turn| sources[turn].reservation_id.clone()) {
+        Some(from) => {
+            let secret = draft.names.next();
+            data.upload = Some(Upload {
+                from,
+                secret,
+                since: now,
+            });
+        }
+        None if is_early => {}
+        None => data
+            .failures
+            .note("no running pod is known to have all of it", now),
+    }
+}
+
+/// The copies that have every acknowledged write that any volume still has, the newest first.
+fn complete_copies(data: &ReplacedData) -> Vec<&DataCopy> {
+    let end = |copy: &DataCopy| copy.found.map(|(_, end)| (end.term, end.index));
+    // A WAL that has lost entries says nothing about what its member acknowledged.
+    let counts =
+        |copy: &&DataCopy| copy.found.is_none_or(|(_, end)| end.index >= copy.reached);
+    let ends: Vec<_> = data.copies.iter().filter(counts).map(end).collect();
+    let needed = data.copies_to_read().min(ends.len());
+    let is_complete = |copy: &&DataCopy| {
+        let covered = ends
+            .iter()
+            .filter(|other| other.is_some() && **other <= end(copy));
+        copy.found.is_some() && covered.count() >= needed
+    };
+    let mut complete: Vec<&DataCopy> = data.copies.iter().filter(is_complete).collect();
+    complete.sort_by_key(|it| Reverse(end(it)));
+    complete
+}
+
+fn follow_upload(draft: &Draft<'_>, data: &mut ReplacedData) {
+    let Some(upload) = &data.upload else {
+        return;
+    };
+    // Its URL was for an earlier scheduler.
+    if draft
+        .model
+        .session()
+        .is_some_and(|it| it.since > upload.since)
+    {
+        data.upload = None;
+        return;
+    }
+    let why = match reader(draft, &upload.from) {
+        None => "the task that uploaded it has ended or is unreachable".to_owned(),
+        Some(pod) => match state(draft.model, pod, upload) {
+            Some(JobState::Failed(why) | JobState::NoCapacity(why)) => {
+                format!("{pod}: {why}")
+            }
+            _ if jobs::silence(draft, pod, upload.since) >= REPORTS_WITHIN => {
+                format!("the executor of {pod} does not answer")
+            }
+            _ => return,
+        },
+    };
+    data.upload = None;
+    data.failures.note(&why, draft.now());
+}
+
+fn state<'m>(model: &'m Model, pod: PodIndex, upload: &Upload) -> Option<&'m JobState> {
+    let job = jobs::report(model, pod)?.export.as_ref()?;
+    (job.id == upload.since.0.to_string()).then_some(&job.state)
+}
+
+/// The upload that a pod's executor has to do. The scheduler completes its URL.
+pub(super) fn job(record: &Record, pod: PodIndex) -> Option<Export> {
+    let id = record.reservation_of(pod)?;
+    record.replaced.iter().find_map(|data| {
+        let upload = data.upload.as_ref().filter(|it| it.from == *id)?;
+        let (member_id, _) = data
+            .copies
+            .iter()
+            .find(|it| it.reservation_id == *id)?
+            .found?;
+        Some(Export {
+            id: upload.since.0.to_string(),
+            url: upload.secret.clone(),
+            owner: SupersededIdentity {
+                cluster_id: data.cluster_id,
+                member_id,
+            },
+        })
+    })
+}
+
+/// The released data that a pod's volume still keeps.
+pub(super) fn released(draft: &Draft<'_>, pod: PodIndex) -> Vec<ClusterId> {
+    let id = draft.record.reservation_of(pod);
+    let is_here =
+        |copy: &DataCopy| Some(&copy.reservation_id) == id && copy.found.is_some();
+    let all = draft.record.replaced.iter();
+    all.filter(|it| it.is_released && it.copies.iter().any(is_here))
+        .map(|it| it.cluster_id)
+        .collect()
+}
+
+/// Whether a pod's executor has yet to say which unsaved data its volume has.
+pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
+    let mut copies = record.unsaved().flat_map(|it| &it.copies);
+    copies.any(|it| {
+        it.found.is_none() && Some(&it.reservation_id) == record.reservation_of(pod)
+    })
+}
+
+/// The pod whose step of the plan stands for the first attempt to save the data, and how far that is.
+/// After a failure the data counts as kept, and the plan does not wait for further attempts.
+pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> {
+    let record = &model.record;
+    let data = record
+        .unsaved()
+        .filter(|it| it.failures.in_a_row == 0)
+        .last()?;
+    let upload = data.upload.as_ref();
+    let uploader = upload.and_then(|it| Some((pod_with(record, &it.from)?, it)));
+    let progress = match uploader.map(|(pod, upload)| (pod, state(model, pod, upload))) {
+        None => "it is kept on the volumes until the members have reported it".to_owned(),
+        Some((pod, Some(JobState::Transferring { percent }))) => {
+            format!("{pod} has sent {percent}%")
+        }
+        Some((_, Some(JobState::Done))) => "storing and verifying the backup".to_owned(),
+        Some((pod, _)) => format!("{pod} applies the WAL"),
+    };
+    let pod = uploader
+        .map(|(pod, _)| pod.successor())
+        .filter(|pod| model.target.wants(*pod));
+    let reason = waits!(
+        saving_replaced_data,
+        "saving the data from before the restore: {progress}"
+    );
+    Some((pod.unwrap_or(PodIndex(0)), reason))
+}
+
+/// Names unsaved data and where it is, for `status`.
+pub(crate) fn notes(record: &Record) -> impl Iterator<Item = String> {
+    record.unsaved().map(|data| {
+        let current = record.seats.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
+        let places = current.chain(record.abandoned.iter().map(|it| (it.pod, &it.placement)));
+        let volumes: Vec<String> = places
+            .filter(|(_, place)| data.copies.iter().any(|it| it.reservation_id == place.reservation_id))
+            .map(|(pod, place)| format!("{pod} on {}", place.hostname))
+            .collect();
+        let (id, volumes) = (data.cluster_id, volumes.join(", "));
+        let kept = format!(
+            "The data from before a restore (cluster {id}) is in no backup yet. It is kept on the volumes \
+             of {volumes}"
+        );
+        match &data.failures.last {
+            None => kept,
+            Some(why) => format!(
+                "{kept}. The scheduler keeps trying to save it: {why}. To delete it instead, run `backup \
+                 discard-kept-data`"
+            ),
+        }
+    })
+}

@@ -1,0 +1,187 @@
+//! Builds the data directories of a restore while the members serve.
+//!
+//! Staging only shortens the outage. An initial member that finds no directory with its own ids
+//! downloads and restores the backup when it starts.
+
+use std::time::Duration;
+
+use etcd_launch::volume_jobs::{JobState, Stage, largest_staged};
+use etcd_launch::{Identity, PodIndex};
+
+use super::jobs;
+use crate::floor::stopping;
+use crate::health::alarms::megabytes;
+use crate::health::quorum;
+use crate::members::birth;
+use crate::model::Model;
+use crate::model::record::{Record, Restore, RestoreSource, Staging};
+use crate::turn::draft::Draft;
+
+/// An executor answers within seconds, whatever its job does.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(120);
+
+/// Whether the members may stop for a restore.
+pub(super) enum Verdict {
+    Wait,
+    /// The data is staged, or cannot be.
+    Stop,
+    Fail(String),
+}
+
+/// The size in bytes of the largest backup that can be staged now.
+///
+/// # Errors
+///
+/// Why none can.
+pub fn capacity(model: &Model) -> Result<u64, String> {
+    let (record, target) = (&model.record, &model.target);
+    if let Some(pod) = record
+        .seats
+        .names()
+        .find(|pod| pod.is_leaving() || !target.wants(*pod))
+    {
+        return Err(format!("{pod} is leaving the cluster"));
+    }
+    let mut largest = u64::MAX;
+    for pod in (0..target.members).map(PodIndex) {
+        let runs =
+            record.cluster.is_formed() && !stopping::runs_no_etcd(model, record, pod);
+        let seat = record
+            .seats
+            .get(pod)
+            .filter(|it| runs && it.votes() && !it.is_told_to_stop());
+        let Some((seat, place)) = seat.and_then(|it| Some((it, it.placement.as_ref()?)))
+        else {
+            return Err(format!("{pod} is not running"));
+        };
+        // Its executor and its etcdutl would write the data for other ones.
+        let is_current = seat.launched_recipe() == Some(&target.recipe(target.tls));
+        if !is_current || seat.has_moved() || record.runs_as_found(seat) {
+            return Err(format!("{pod} does not run with the current options"));
+        }
+        let room = model.seen(pod).disk_room;
+        let database = quorum::fresh_answer(model, pod).map(|it| it.db_size_bytes);
+        let used = database
+            .max(room.map(|it| it.data_bytes))
+            .unwrap_or_default();
+        let free = (place.volume_size().0 << 20).saturating_sub(used);
+        largest = largest.min(largest_staged(
+            room.map_or(free, |it| it.free_bytes.min(free)),
+        ));
+    }
+    Ok(largest)
+}
+
+/// Forgets the staged cluster of a restore that has ended or was rolled back.
+pub(super) fn forget_unneeded(record: &mut Record) {
+    let restore = record.restore.as_ref();
+    let restore =
+        restore.filter(|it| matches!(it.source(), Some(RestoreSource::Backup { .. })));
+    let number = restore.map(|it| it.number);
+    record.staging.take_if(|it| Some(it.restore) != number);
+}
+
+/// Begins or follows the staging of a backup.
+pub(super) fn go_on(draft: &mut Draft<'_>, restore: &Restore) -> Verdict {
+    let Some(RestoreSource::Backup { bytes, .. }) = restore.source() else {
+        return Verdict::Stop;
+    };
+    let Some(staging) = &draft.record.staging else {
+        if !capacity(draft.model).is_ok_and(|largest| *bytes <= largest) {
+            return Verdict::Stop;
+        }
+        let pods: Vec<PodIndex> = draft.wanted_pods().collect();
+        draft.record.staging = Some(Staging {
+            restore: restore.number,
+            since: draft.now(),
+            founders: birth::as_founders(draft, &pods),
+            first_raft_index: birth::first_raft_index(draft),
+            token: birth::new_token(draft),
+        });
+        return Verdict::Wait;
+    };
+    let mut verdict = Verdict::Stop;
+    for pod in pods(staging) {
+        let launch = draft.record.seats.get(pod).and_then(|it| it.running());
+        if launch.is_none_or(|it| it.issued > staging.since) {
+            return Verdict::Fail(format!("the task of {pod} ended during staging"));
+        }
+        match state(draft.model, staging, pod) {
+            Some(JobState::Done) => {}
+            Some(JobState::Failed(why)) => return Verdict::Fail(format!("{pod}: {why}")),
+            Some(JobState::NoCapacity(_)) => {}
+            _ if jobs::silence(draft, pod, staging.since) >= ANSWERS_WITHIN => {
+                let seconds = ANSWERS_WITHIN.as_secs();
+                return Verdict::Fail(format!(
+                    "the executor of {pod} has not answered for {seconds} s"
+                ));
+            }
+            _ => verdict = Verdict::Wait,
+        }
+    }
+    verdict
+}
+
+fn pods(staging: &Staging) -> impl Iterator<Item = PodIndex> + use<> {
+    (0..).map(PodIndex).take(staging.founders.len())
+}
+
+/// A restarted scheduler serves the snapshot with another key, so its attempts have other ids.
+fn attempt(model: &Model, staging: &Staging) -> Option<String> {
+    Some(format!("{}-{}", staging.restore, model.session()?.since.0))
+}
+
+fn state<'m>(model: &'m Model, staging: &Staging, pod: PodIndex) -> Option<&'m JobState> {
+    let job = jobs::report(model, pod)?.stage.as_ref()?;
+    (Some(&job.id) == attempt(model, staging).as_ref()).then_some(&job.state)
+}
+
+/// The job that a pod's executor has to do.
+pub(super) fn job(draft: &Draft<'_>, pod: PodIndex) -> Option<Stage> {
+    let (staging, restore) = (
+        draft.record.staging.as_ref()?,
+        draft.record.restore.as_ref()?,
+    );
+    let RestoreSource::Backup { path, bytes, .. } = restore.source()? else {
+        return None;
+    };
+    let position = pods(staging).position(|it| it == pod)?;
+    let (cluster_id, members) =
+        (draft.turn.identify_founders)(&staging.token, &staging.founders).ok()?;
+    Some(Stage {
+        id: attempt(draft.model, staging)?,
+        url: path.clone(),
+        bytes: *bytes,
+        identity: Identity {
+            token: staging.token.clone(),
+            cluster_id,
+            member_id: *members.get(position)?,
+        },
+        peers: staging.founders.clone(),
+        new_revisions: restore.new_revisions(),
+        first_raft_index: staging.first_raft_index,
+    })
+}
+
+/// How far each pod is, for operators.
+pub(super) fn progress(model: &Model, restore: &Restore) -> Option<String> {
+    let staging = model.record.staging.as_ref()?;
+    let RestoreSource::Backup { bytes, .. } = restore.source()? else {
+        return None;
+    };
+    let of_pod = |pod| match state(model, staging, pod) {
+        None => format!("{pod} starting"),
+        Some(JobState::Transferring { percent }) => format!("{pod} {percent}%"),
+        Some(JobState::Processing) => format!("{pod} restoring"),
+        Some(JobState::Done) => format!("{pod} ready"),
+        Some(JobState::NoCapacity(why) | JobState::Failed(why)) => {
+            format!("{pod} not staged ({why})")
+        }
+    };
+    let pods: Vec<String> = pods(staging).map(of_pod).collect();
+    Some(format!(
+        "staging {} MB while members serve: {}",
+        megabytes(*bytes),
+        pods.join(", ")
+    ))
+}

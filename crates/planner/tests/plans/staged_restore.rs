@@ -1,0 +1,347 @@
+//! A restore is staged while members serve, and the data that it replaces is saved afterwards.
+
+use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
+use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
+use etcd_planner::record::{
+    AbandonedPlacement, Fate, Paused, RestoreSource, RestoreStage,
+};
+use etcd_planner::view::notes::notes;
+use etcd_planner::{Decision, Effect};
+
+use super::resizing::Run;
+use super::*;
+
+const MB: u64 = 1 << 20;
+
+impl Run {
+    /// Three members with volumes of 5120 MB, and a checked backup of this size.
+    fn restoring(bytes: u64, change: impl FnOnce(&mut Model)) -> Self {
+        let mut run = Run::new(|_| {});
+        change(&mut run.model);
+        let asked = Event::RestoreAsked {
+            backup: "1".into(),
+            deletes_old: false,
+            without_saving: false,
+            fenced: Vec::new(),
+            by: "alice".into(),
+        };
+        let from = RestoreSource::Backup {
+            id: "1".into(),
+            path: "/artifacts/1/x".into(),
+            newer_revisions: 1,
+            bytes,
+        };
+        run.model.apply(asked, NOW);
+        run.model.apply(
+            Event::RestorePrepared {
+                since: NOW,
+                from,
+                is_saved: false,
+            },
+            NOW,
+        );
+        run
+    }
+
+    fn decides(&mut self) -> Decision {
+        let turn = Turn {
+            identify_founders: |_, founders| {
+                Ok((
+                    ClusterId(2),
+                    (0..).map(MemberId).skip(20).take(founders.len()).collect(),
+                ))
+            },
+            ..turn_at(self.now)
+        };
+        let decision = plan(&self.model, &turn);
+        self.model.absorb(decision.clone(), self.now);
+        decision
+    }
+
+    /// What each executor is asked next.
+    fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
+        self.wait(2);
+        let asked =
+            self.decides()
+                .effects
+                .into_iter()
+                .filter_map(|effect| match effect {
+                    Effect::AskVolume { pod, request, .. } => Some((pod.0, *request)),
+                    _ => None,
+                });
+        asked.collect()
+    }
+
+    fn reports(&mut self, pod: u16, change: impl FnOnce(&mut VolumeReport)) {
+        let mut report = VolumeReport {
+            format: FORMAT,
+            pod: PodIndex(pod),
+            generation: self.model.record.seats[PodIndex(pod)].generation,
+            snapshot_key: String::new(),
+            kept: None,
+            stage: None,
+            export: None,
+        };
+        change(&mut report);
+        self.model
+            .apply(Event::VolumeTold(Box::new(report)), self.now);
+    }
+
+    /// The pod's volume keeps data of cluster 1, whose WAL ends at this term and index.
+    fn keeps(&mut self, pod: u16, (term, index): (u64, u64)) {
+        let owner = SupersededIdentity {
+            cluster_id: ClusterId(1),
+            member_id: member_id(pod),
+        };
+        let log_end = LogPosition { term, index };
+        self.reports(pod, |it| it.kept = Some(vec![KeptData { owner, log_end }]));
+    }
+
+    /// The restore is complete, and cluster 1 is not saved yet.
+    fn restored() -> Self {
+        let mut run = Run::restoring(5000 * MB, |_| {});
+        let before = run.model.record.clone();
+        let mut record = run.decides().record;
+        (record.seats, record.cluster) = (before.seats, before.cluster);
+        record.restore.as_mut().unwrap().stage = RestoreStage::Complete;
+        run.model.record = record;
+        run
+    }
+
+    fn outcome(&mut self) -> String {
+        let decision = self.decides();
+        let kills = decision
+            .effects
+            .iter()
+            .any(|it| matches!(it, Effect::Kill { .. }));
+        match decision.record.restore.unwrap().stage {
+            _ if kills => "stops".to_owned(),
+            RestoreStage::Failed { why } => why,
+            _ => self.restore_plan().waiting.unwrap().to_string(),
+        }
+    }
+
+    fn restore_plan(&self) -> etcd_planner::plans::PlanView {
+        let plans = plans(&self.model, &BTreeMap::new());
+        plans.into_iter().find(|it| it.name == "restore").unwrap()
+    }
+
+    fn exporter(&mut self) -> Option<u16> {
+        let mut requests = self.requests().into_iter();
+        requests.find_map(|(pod, request)| request.export.map(|_| pod))
+    }
+
+    fn upload_ends(&mut self, result: Result<(), String>) {
+        let secret = self.model.record.replaced[0].upload.clone().unwrap().secret;
+        let cluster_id = ClusterId(1);
+        self.model.apply(
+            Event::ReplacedDataReceived {
+                cluster_id,
+                secret,
+                result,
+            },
+            self.now,
+        );
+    }
+}
+
+#[test]
+fn members_stop_only_when_staging_has_ended_everywhere() {
+    for (last, expected) in [
+        (
+            JobState::Transferring { percent: 40 },
+            "etcd-0 ready, etcd-1 ready, etcd-2 40%. Nothing has stopped",
+        ),
+        (JobState::Done, "stops"),
+        (JobState::NoCapacity("memory".into()), "stops"),
+        (
+            JobState::Failed("panic: bad page".into()),
+            "etcd-2: panic: bad page",
+        ),
+    ] {
+        let mut run = Run::restoring(1000 * MB, |_| {});
+        for (pod, request) in run.requests() {
+            let state = if pod == 2 {
+                last.clone()
+            } else {
+                JobState::Done
+            };
+            let id = request.stage.unwrap().id;
+            run.reports(pod, |it| it.stage = Some(Job { id, state }));
+        }
+        assert_eq!(run.model.record.oldest_format(), 4);
+        let outcome = run.outcome();
+        assert!(outcome.contains(expected), "{outcome}");
+        if matches!(last, JobState::Failed(_)) {
+            let cancels = run.requests().into_values().filter(|it| it.stage.is_none());
+            assert_eq!((cancels.count(), run.model.record.oldest_format()), (3, 1));
+        }
+    }
+}
+
+#[test]
+fn a_silent_or_ended_executor_ends_the_restore() {
+    let mut run = Run::restoring(MB, |_| {});
+    drop(run.decides());
+    run.wait(120);
+    assert_eq!(
+        run.outcome(),
+        "the executor of etcd-0 has not answered for 120 s"
+    );
+    let mut run = Run::restoring(MB, |_| {});
+    drop(run.decides());
+    run.ends(1);
+    assert_eq!(run.outcome(), "the task of etcd-1 ended during staging");
+}
+
+#[test]
+fn no_other_plan_stops_a_member_that_stages() {
+    let mut run = Run::restoring(MB, |_| {});
+    drop(run.decides());
+    run.model
+        .apply(Event::RestartAsked { pod: PodIndex(1) }, NOW);
+    assert_eq!(
+        run.decides().waiting[&PodIndex(1)].code(),
+        "restore_is_staging"
+    );
+}
+
+#[test]
+fn without_space_or_a_running_member_all_stop_first() {
+    fn seat(model: &mut Model, pod: u16) -> &mut Seat {
+        model.record.seats.get_mut(PodIndex(pod)).unwrap()
+    }
+    assert!(
+        Run::restoring(2400 * MB, |_| {})
+            .outcome()
+            .starts_with("staging 2400 MB")
+    );
+    assert_eq!(Run::restoring(2500 * MB, |_| {}).outcome(), "stops");
+    assert_eq!(
+        Run::restoring(MB, |model| seat(model, 1).launch = None).outcome(),
+        "stops"
+    );
+    // Their executors would not read the old data.
+    let paused = Run::restoring(MB, |model| {
+        for pod in [1, 2] {
+            seat(model, pod).wish.paused = Some(Paused {
+                since: NOW,
+                by: "bob".into(),
+            });
+        }
+    })
+    .outcome();
+    assert!(
+        paused.starts_with("the current data cannot be saved: etcd-1 is paused"),
+        "{paused}"
+    );
+}
+
+#[test]
+fn only_a_wal_that_would_win_an_election_is_saved() {
+    for (ends, reached, expected) in [
+        ([Some((2, 9)), Some((2, 11)), Some((2, 10))], 0, Some(1)),
+        // Entries of an earlier term were never committed.
+        ([Some((2, 30)), Some((2, 11)), Some((3, 12))], 0, Some(2)),
+        ([Some((2, 9)), None, Some((2, 10))], 0, Some(2)),
+        ([Some((2, 9)), None, None], 0, None),
+        // etcd-0 has lost entries, so etcd-1 may be the only one with a write.
+        ([Some((2, 9)), None, Some((2, 10))], 20, None),
+    ] {
+        let mut run = Run::restored();
+        run.model.record.replaced[0].copies[0].reached = reached;
+        for (pod, end) in (0..).zip(ends) {
+            end.into_iter().for_each(|end| run.keeps(pod, end));
+        }
+        assert_eq!(run.exporter(), expected, "{ends:?}");
+    }
+}
+
+#[test]
+fn a_learner_may_have_been_promoted() {
+    let mut run = Run::restored();
+    let data = &mut run.model.record.replaced[0];
+    (data.read_quorum, data.copies[2].is_voter) = (1, false);
+    // Of two voters, either would have every write.
+    run.keeps(0, (2, 9));
+    run.wait(60);
+    assert_eq!(run.exporter(), None);
+    run.keeps(2, (2, 11));
+    run.wait(60);
+    assert_eq!(run.exporter(), Some(2));
+}
+
+#[test]
+fn data_is_kept_and_named_until_a_backup_has_it() {
+    let mut run = Run::restored();
+    (0..3).for_each(|pod| run.keeps(pod, (2, 9)));
+    assert_eq!(run.exporter(), Some(0));
+    assert_eq!(
+        run.restore_plan().waiting.unwrap().code(),
+        "saving_replaced_data"
+    );
+    assert!(run.restore_plan().is_active());
+
+    run.upload_ends(Err("the store is read-only".into()));
+    assert!(!run.restore_plan().is_active() && run.restore_plan().errors.is_empty());
+    let note = notes(&run.model).join("; ");
+    assert!(
+        note.contains("etcd-2 on 10.0.0.2") && note.contains("the store is read-only"),
+        "{note}"
+    );
+    let requests = run.requests();
+    assert!(requests.values().all(|it| it.released.is_empty()));
+    assert!(
+        requests[&1].export.is_some(),
+        "the next attempt uses another copy"
+    );
+
+    run.upload_ends(Ok(()));
+    let released: Vec<_> = run.requests().into_values().map(|it| it.released).collect();
+    assert_eq!(released, [[ClusterId(1)]; 3]);
+    (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
+    assert_eq!(run.decides().record.replaced, []);
+    assert!(notes(&run.model).is_empty() && run.restore_plan().errors.is_empty());
+}
+
+#[test]
+fn data_that_no_volume_has_is_an_error() {
+    let mut run = Run::restored();
+    (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
+    drop(run.decides());
+    assert!(run.restore_plan().errors[0].contains("no volume has it any more"));
+}
+
+#[test]
+fn kept_data_is_found_after_the_loss_of_the_state_store() {
+    let mut run = Run::new(|_| {});
+    run.keeps(0, (2, 9));
+    assert_eq!(run.exporter(), None);
+    run.keeps(1, (2, 10));
+    assert_eq!(run.exporter(), Some(1));
+}
+
+#[test]
+fn a_former_volume_with_unsaved_data_is_not_destroyed() {
+    let mut run = Run::restored();
+    let mut old = run.model.record.seats[PodIndex(0)]
+        .placement
+        .clone()
+        .unwrap();
+    old.reservation_id = ReservationId("former".into());
+    run.model.record.replaced[0].copies[0].reservation_id = old.reservation_id.clone();
+    run.model.record.abandoned.push(AbandonedPlacement::new(
+        PodIndex(0),
+        old,
+        NOW,
+        "replaced",
+        Fate::Keep,
+    ));
+    (0..3).for_each(|pod| {
+        run.model
+            .see(PodIndex(pod), |it| it.healthy_since = Some(Timestamp(1)))
+    });
+    assert_eq!(run.decides().record.abandoned[0].fate, Fate::Keep);
+    run.model.apply(Event::KeptDataDiscarded, run.now);
+    assert_eq!(run.decides().record.abandoned[0].fate, Fate::GiveBack);
+}

@@ -1,0 +1,307 @@
+//! Stand-ins for the jobs of executors and for the backup store during a restore, and the property that
+//! replaced data is deleted only after it is saved.
+
+use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
+
+use super::*;
+
+/// Executors remind the scheduler of kept and staged data every so many ticks.
+const REMINDS_EVERY: u64 = 30;
+
+#[derive(Default)]
+pub(super) struct Restores {
+    /// Each task's jobs.
+    jobs: BTreeMap<TaskId, [Option<Job>; 2]>,
+    /// Replaced clusters whose writes must not be lost, and how many of them a safety backup has.
+    protected: BTreeMap<ClusterId, u64>,
+}
+
+impl Restores {
+    /// The operator has accepted the loss, or the scheduler no longer knows of the restore.
+    pub(super) fn give_up(&mut self) {
+        self.protected.clear();
+    }
+}
+
+impl World {
+    /// Notes the cluster that a decision stops for a backup.
+    pub(super) fn note_replaced(&mut self, next: &Record) {
+        let restore = next.restore.as_ref().filter(|it| !it.without_saving);
+        if let (Cluster::Formed(old), Cluster::Abandoning { .. }) =
+            (&self.stored.cluster, &next.cluster)
+            && matches!(
+                restore.and_then(Restore::source),
+                Some(RestoreSource::Backup { .. })
+            )
+        {
+            self.restores.protected.insert(old.cluster_id, 0);
+        }
+    }
+
+    /// Fails if a WAL that has just been deleted had acknowledged writes that nothing else has.
+    pub(super) fn check_deleted(&mut self, wal: &Wal) {
+        let cluster = wal.identity.cluster_id;
+        let Some(saved) = self.restores.protected.get(&cluster) else {
+            return;
+        };
+        let left = self
+            .logs_left(cluster)
+            .map(|it| it.log)
+            .fold(*saved, u64::max);
+        if left < wal.log {
+            self.broken = Some(format!(
+                "{left} of {} writes of {cluster} are left after a deletion",
+                wal.log
+            ));
+        }
+    }
+
+    fn disk_of(&mut self, id: &TaskId) -> Option<&mut Disk> {
+        let task = self.tasks.get(id)?;
+        let held = self.agents[task.agent]
+            .reserved
+            .get_mut(&task.placement.reservation_id)?;
+        held.volumes.get_mut(&task.placement.volume_id)
+    }
+
+    /// What the data gate does with a former member's data, and with staged data, before the first start.
+    pub(super) fn set_aside(&mut self, id: &TaskId) {
+        let spec = self.tasks[id].spec.clone();
+        let is_first = self.tasks[id].seen_log.is_none();
+        let Some(disk) = self.disk_of(id).filter(|_| !spec.paused && is_first) else {
+            return;
+        };
+        let former = &spec.history.superseded;
+        let is_former = |found: &Identity| {
+            let is_named = [lost_record::ids(found), SupersededIdentity::ANY]
+                .iter()
+                .any(|it| former.contains(it));
+            is_named
+                && !spec.identity.is_unknown()
+                && lost_record::ids(found) != lost_record::ids(&spec.identity)
+        };
+        let staged = disk.staged.take().filter(|it| it.identity == spec.identity);
+        let mut old = None;
+        if disk.guard.take_if(|(found, _)| is_former(found)).is_some() {
+            old = disk.wal.take();
+        }
+        let is_source = |wal: &&Wal| {
+            spec.reseed_from.is_some_and(|from| {
+                [lost_record::ids(&wal.identity), SupersededIdentity::ANY].contains(&from)
+            })
+        };
+        let source = old
+            .iter()
+            .chain(disk.kept.iter().rev())
+            .find(is_source)
+            .cloned();
+        if let Some(wal) = source.filter(|_| disk.wal.is_none()) {
+            disk.wal = Some(Wal {
+                identity: spec.identity.clone(),
+                ..wal
+            });
+            disk.guard = Some((spec.identity.clone(), true));
+        }
+        let is_kept = |wal: &mut Wal| {
+            [wal.identity.cluster_id, ClusterId(0)]
+                .iter()
+                .any(|it| spec.kept_clusters.contains(it))
+        };
+        disk.kept.extend(old.take_if(is_kept));
+        if let Some(wal) = old {
+            self.check_deleted(&wal);
+        }
+        let differs = |it: &etcd_launch::volume_jobs::Stage| {
+            (
+                &it.peers,
+                it.new_revisions,
+                it.first_raft_index,
+                Some(&it.url),
+            ) != (
+                &spec.peers,
+                spec.new_revisions,
+                spec.first_raft_index,
+                spec.restore_from.as_ref(),
+            )
+        };
+        if spec.restore_from.is_some() && staged.is_some_and(|it| differs(&it)) {
+            self.broken = Some(format!(
+                "{} starts on other data than its launch names",
+                spec.pod
+            ));
+        }
+    }
+
+    /// An executor gets a request. Each one takes its jobs a step further.
+    pub(super) fn ask_volume(&mut self, pod: PodIndex, request: &VolumeRequest) {
+        let launch = self.stored.seats.get(pod).and_then(|it| it.running());
+        let Some(id) = launch
+            .map(|it| it.task_id.clone())
+            .filter(|id| self.answers(id))
+        else {
+            return;
+        };
+        let [stage, export] = self.restores.jobs.remove(&id).unwrap_or_default();
+        let had_stage = stage.is_some();
+        let stage = request
+            .stage
+            .as_ref()
+            .map(|it| self.next_step(stage, &it.id).0);
+        let is_staged = stage.as_ref().is_some_and(|it| it.state == JobState::Done);
+        let export = request.export.as_ref().map(|it| {
+            let (job, has_ended) = self.next_step(export, &it.id);
+            if has_ended {
+                self.receive(&id, it.owner, &it.url);
+            }
+            job
+        });
+        self.restores.jobs.insert(id.clone(), [stage, export]);
+        let mut released = Vec::new();
+        if let Some(disk) = self.disk_of(&id) {
+            if had_stage || is_staged {
+                disk.staged = request.stage.clone().filter(|_| is_staged);
+            }
+            released.extend(
+                disk.kept.extract_if(.., |it| {
+                    request.released.contains(&it.identity.cluster_id)
+                }),
+            );
+        }
+        released.iter().for_each(|wal| self.check_deleted(wal));
+        self.report_volume(&id);
+    }
+
+    fn answers(&self, id: &TaskId) -> bool {
+        self.tasks.get(id).is_some_and(|task| {
+            let is_started =
+                matches!(task.phase, TaskPhase::Up { .. } | TaskPhase::Crashed(_));
+            is_started
+                && self.agents[task.agent].down_until <= self.tick
+                && !self.is_deaf()
+        })
+    }
+
+    /// The job after one more step, and whether that has completed it.
+    fn next_step(&mut self, job: Option<Job>, id: &str) -> (Job, bool) {
+        let before = job.filter(|it| it.id == id).map(|it| it.state);
+        let state = match before.clone() {
+            None => JobState::Processing,
+            Some(JobState::Processing) if self.faulty() && self.chance.once_in(20) => {
+                JobState::Failed("I/O error".into())
+            }
+            Some(JobState::Processing) if self.faulty() && self.chance.once_in(20) => {
+                JobState::NoCapacity("memory".into())
+            }
+            Some(JobState::Processing) if self.chance.once_in(2) => JobState::Done,
+            Some(same) => same,
+        };
+        let has_ended = state == JobState::Done && before != Some(JobState::Done);
+        (
+            Job {
+                id: id.to_owned(),
+                state,
+            },
+            has_ended,
+        )
+    }
+
+    /// The scheduler gets an upload, and the store may refuse it.
+    fn receive(&mut self, id: &TaskId, owner: SupersededIdentity, secret: &str) {
+        let kept = self.disk_of(id).and_then(|it| {
+            it.kept
+                .iter()
+                .find(|it| lost_record::ids(&it.identity) == owner)
+        });
+        let log = kept
+            .map(|it| it.log)
+            .filter(|_| !self.faulty() || !self.chance.once_in(2));
+        if let Some((saved, log)) =
+            self.restores.protected.get_mut(&owner.cluster_id).zip(log)
+        {
+            *saved = log.max(*saved);
+        }
+        self.inbox.push(Event::ReplacedDataReceived {
+            cluster_id: owner.cluster_id,
+            secret: secret.to_owned(),
+            result: log.map(drop).ok_or_else(|| "the store is down".to_owned()),
+        });
+    }
+
+    fn report_volume(&mut self, id: &TaskId) {
+        let spec = &self.tasks[id].spec;
+        let (pod, generation, own) = (spec.pod, spec.generation, spec.identity.clone());
+        let disk = self
+            .disk_of(id)
+            .filter(|it| it.guard.as_ref().is_some_and(|(found, _)| *found == own));
+        let kept = disk.map(|disk| {
+            let kept = disk.kept.iter().map(|wal| KeptData {
+                owner: lost_record::ids(&wal.identity),
+                log_end: LogPosition {
+                    term: 1,
+                    index: wal.log,
+                },
+            });
+            kept.collect()
+        });
+        let [stage, export] = self.restores.jobs.get(id).cloned().unwrap_or_default();
+        self.inbox.push(Event::VolumeTold(Box::new(VolumeReport {
+            format: FORMAT,
+            pod,
+            generation,
+            snapshot_key: String::new(),
+            kept,
+            stage,
+            export,
+        })));
+    }
+
+    pub(super) fn remind_of_volumes(&mut self) {
+        if !self.tick.is_multiple_of(REMINDS_EVERY) {
+            return;
+        }
+        for id in self.tasks.keys().cloned().collect::<Vec<_>>() {
+            let has_data = self
+                .disk_of(&id)
+                .is_some_and(|it| it.staged.is_some() || !it.kept.is_empty());
+            if has_data && self.answers(&id) {
+                self.report_volume(&id);
+            }
+        }
+    }
+
+    /// Whether no running member's volume has staged or kept data, and none waits to be saved.
+    pub(super) fn are_volumes_tidy(&self) -> bool {
+        let is_tidy = |task: &Task| {
+            let held = self.agents[task.agent]
+                .reserved
+                .get(&task.placement.reservation_id);
+            let mut disks = held.into_iter().flat_map(|it| it.volumes.values());
+            disks.all(|it| it.staged.is_none() && it.kept.is_empty())
+        };
+        self.stored.unsaved().next().is_none() && self.tasks.values().all(is_tidy)
+    }
+
+    /// The operator gives up data only if `status` has long said that the hosts with it are gone.
+    pub(super) fn discard_what_cannot_be_saved(&mut self) {
+        let is_hopeless = |data: &etcd_planner::record::ReplacedData| {
+            let is_seat = |id| {
+                self.stored
+                    .seats
+                    .names()
+                    .any(|pod| self.stored.reservation_of(pod) == Some(id))
+            };
+            data.failures.in_a_row > 6
+                && data
+                    .failures
+                    .last
+                    .as_ref()
+                    .is_some_and(|it| it.contains("no running pod"))
+                && !data.copies.iter().all(|it| is_seat(&it.reservation_id))
+        };
+        if self.stored.unsaved().any(is_hopeless) {
+            self.note(|| "discard the kept data".into());
+            self.restores.give_up();
+            self.inbox.push(Event::KeptDataDiscarded);
+        }
+    }
+}

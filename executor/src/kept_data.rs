@@ -1,0 +1,60 @@
+//! Data of a replaced cluster that is in no backup yet. A marker file in its directory keeps it from being
+//! deleted, whatever later launch specs say, so it also outlives the loss of the scheduler's state.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use etcd_launch::volume_jobs::KeptData;
+use etcd_launch::{ClusterId, LaunchSpec, LogPosition, SupersededIdentity};
+
+const MARKER: &str = "kept.json";
+
+/// What to mark the data in place with, if the launch spec wants it kept.
+pub(crate) fn wanted(
+    spec: &LaunchSpec,
+    data: &Path,
+    owner: SupersededIdentity,
+) -> io::Result<Option<KeptData>> {
+    let is_wanted = [owner.cluster_id, ClusterId(0)]
+        .iter()
+        .any(|it| spec.kept_clusters.contains(it));
+    if !is_wanted {
+        return Ok(None);
+    }
+    // An export or a rollback appends to the WAL later.
+    let end = etcd_admin::log_end(data).map_err(io::Error::other)?;
+    let log_end = LogPosition {
+        term: end.term,
+        index: end.index,
+    };
+    Ok((end.index > 0).then_some(KeptData { owner, log_end }))
+}
+
+/// Marks a directory before the data is moved there.
+pub(crate) fn mark(aside: &Path, kept: &KeptData) -> io::Result<()> {
+    let new = aside.join(format!("{MARKER}.new"));
+    let mut file = File::create(&new)?;
+    file.write_all(&serde_json::to_vec(kept)?)?;
+    file.sync_all()?;
+    fs::rename(new, aside.join(MARKER))?;
+    File::open(aside)?.sync_all()
+}
+
+/// Whether a directory must not be deleted. In doubt it stays.
+pub(crate) fn is_kept(aside: &Path) -> bool {
+    aside.join(MARKER).try_exists().unwrap_or(true)
+}
+
+/// The marker of a directory, if it has one.
+pub(crate) fn read(aside: &Path) -> io::Result<Option<KeptData>> {
+    match fs::read(aside.join(MARKER)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => Ok(Some(serde_json::from_slice(&text?)?)),
+    }
+}
+
+/// From now on the directory is deleted like any other that was set aside.
+pub(crate) fn release(aside: &Path) -> io::Result<()> {
+    fs::remove_file(aside.join(MARKER))
+}

@@ -1,0 +1,52 @@
+//! Sends a database to the scheduler, encrypted for its key.
+
+use std::path::Path;
+
+use anyhow::Context;
+use etcd_launch::sealed_snapshot::Sealing;
+use futures_util::{StreamExt, stream};
+use tokio::fs::File;
+use tokio::io::AsyncReadExt;
+
+use crate::download::client_for;
+
+const READ_AT_ONCE: usize = 1 << 20;
+
+/// `progress` gets the bytes sent and the size of the file. The scheduler cancels an upload that stands
+/// still. Errors never contain the URL, which is secret.
+pub(crate) async fn upload(
+    url: &str,
+    file: &Path,
+    progress: impl Fn(u64, u64) + Send + 'static,
+) -> anyhow::Result<()> {
+    let (url, begin, sealing) =
+        Sealing::upload(url)?.context("the scheduler has sent no key")?;
+    let file = File::open(file).await?;
+    let (length, mut sent) = (file.metadata().await?.len(), 0);
+    let pieces =
+        stream::try_unfold((file, Some(sealing)), async |(mut file, sealing)| {
+            let Some(mut sealing) = sealing else {
+                return anyhow::Ok(None);
+            };
+            let mut piece = Vec::with_capacity(READ_AT_ONCE);
+            Ok(Some(match file.read_buf(&mut piece).await? {
+                0 => (sealing.finish()?, (file, None)),
+                _ => (sealing.seal(&piece)?, (file, Some(sealing))),
+            }))
+        });
+    let body = stream::iter([Ok(begin)])
+        .chain(pieces)
+        .inspect(move |piece| {
+            sent += piece.as_ref().map_or(0, Vec::len) as u64;
+            progress(sent, length);
+        });
+    let request = client_for(&url, None)?
+        .post(url)
+        .body(reqwest::Body::wrap_stream(body));
+    let response = request
+        .send()
+        .await
+        .and_then(reqwest::Response::error_for_status);
+    response.map_err(reqwest::Error::without_url)?;
+    Ok(())
+}

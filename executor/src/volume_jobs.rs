@@ -1,0 +1,289 @@
+//! Does the jobs of [`etcd_launch::volume_jobs`] beside the member, and reports them.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use etcd_launch::room::TOLD_EVERY;
+use etcd_launch::volume_jobs::{
+    Export, Job, JobState, KeptData, Stage, VolumeReport, VolumeRequest, largest_staged,
+};
+use etcd_launch::{
+    ClusterId, DATA_DIRECTORY, ExecutorMessage, FORMAT, LaunchSpec, SupersededIdentity,
+};
+use mesos_v1::ExecutorHandle;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tracing::{debug, info, warn};
+
+use crate::container_limits::ContainerLimits;
+use crate::upload::upload;
+use crate::{download, headroom, kept_data, program_check, restoring, volume};
+
+/// The state of one kind of job.
+#[derive(Clone, Default)]
+struct Progress(watch::Sender<Option<Job>>);
+
+impl Progress {
+    fn set(&self, state: JobState) {
+        self.0.send_if_modified(|job| {
+            job.as_mut()
+                .is_some_and(|job| std::mem::replace(&mut job.state, state) != job.state)
+        });
+    }
+
+    fn transferred(&self, bytes: u64, total: u64) {
+        let percent = (bytes * 100 / total.max(1)).min(100) as u8;
+        self.set(JobState::Transferring { percent });
+    }
+}
+
+struct Worker<'a> {
+    spec: &'a LaunchSpec,
+    sandbox: &'a Path,
+    data: PathBuf,
+    stage: Progress,
+    export: Progress,
+    /// The revision of kept data whose WAL is applied, so that another attempt only uploads.
+    applied: Cell<Option<(SupersededIdentity, i64)>>,
+}
+
+/// Never returns. Must be awaited on the main thread, see [`crate::etcd_process`].
+pub(crate) async fn run(
+    handle: ExecutorHandle,
+    spec: Option<&LaunchSpec>,
+    sandbox: &Path,
+    requests: watch::Receiver<VolumeRequest>,
+) -> Infallible {
+    let Some(spec) = spec else {
+        return std::future::pending().await;
+    };
+    let worker = Worker {
+        spec,
+        sandbox,
+        data: sandbox.join(DATA_DIRECTORY),
+        stage: Progress::default(),
+        export: Progress::default(),
+        applied: Cell::default(),
+    };
+    let stages = follow(
+        requests.clone(),
+        |it| it.stage.clone().map(|job| (job.id.clone(), job)),
+        &worker.stage,
+        async |job| worker.stage(job).await,
+        async || worker.remove_staged().await,
+    );
+    let exports = follow(
+        requests.clone(),
+        |it| it.export.clone().map(|job| (job.id.clone(), job)),
+        &worker.export,
+        async |job| worker.export(job).await,
+        async || {},
+    );
+    tokio::select! {
+        never = Box::pin(stages) => never,
+        never = Box::pin(exports) => never,
+        never = worker.keep_reporting(&handle, requests) => never,
+    }
+}
+
+/// Runs each attempt of a job once, until it ends or is no longer wanted.
+async fn follow<Wanted>(
+    mut requests: watch::Receiver<VolumeRequest>,
+    pick: impl Fn(&VolumeRequest) -> Option<(String, Wanted)>,
+    progress: &Progress,
+    work: impl AsyncFn(Wanted) -> Result<(), JobState>,
+    clean_up: impl AsyncFn(),
+) -> Infallible {
+    loop {
+        let wanted = pick(&requests.borrow_and_update());
+        let id = wanted.as_ref().map(|(id, _)| id.clone());
+        let attempt = async {
+            match wanted {
+                Some((id, job)) => {
+                    progress.0.send_replace(Some(Job {
+                        id,
+                        state: JobState::Processing,
+                    }));
+                    let ended = work(job).await;
+                    info!(?ended, "a job on the volume has ended");
+                    if ended.is_err() {
+                        clean_up().await;
+                    }
+                    progress.set(ended.err().unwrap_or(JobState::Done));
+                }
+                None if progress.0.borrow().is_some() => {
+                    clean_up().await;
+                    progress.0.send_replace(None);
+                }
+                None => {}
+            }
+            std::future::pending::<Infallible>().await
+        };
+        let is_other = |request: &VolumeRequest| pick(request).map(|(id, _)| id) != id;
+        let replaced = async { requests.wait_for(is_other).await.is_ok() };
+        tokio::select! {
+            never = attempt => match never {},
+            true = replaced => {}
+        }
+    }
+}
+
+impl Worker<'_> {
+    async fn stage(&self, job: Stage) -> Result<(), JobState> {
+        let next = Box::new(LaunchSpec {
+            identity: job.identity,
+            peers: job.peers,
+            snapshot_url: Some(job.url.clone()),
+            reseed_from: None,
+            new_revisions: job.new_revisions,
+            first_raft_index: job.first_raft_index,
+            ..self.spec.clone()
+        });
+        if volume::staged(&self.data, &next.identity).is_dir() {
+            return Ok(());
+        }
+        self.remove_staged().await;
+        let limit = self.spec.history.volume_bytes;
+        if volume::free_space(&self.data, limit, 1)
+            .is_ok_and(|free| largest_staged(free) < job.bytes)
+        {
+            return Err(JobState::NoCapacity(
+                "the volume has no space for two more copies".to_owned(),
+            ));
+        }
+        let file = self.data.join(volume::DOWNLOAD);
+        let mut growing = vec![self.data.join(volume::UNFINISHED).join(volume::DATABASE)];
+        // Without a limit, the download may be deleted before it ever reaches the disk.
+        growing.extend(ContainerLimits::read().memory.map(|_| file.clone()));
+        let staging = async {
+            let version = program_check::check_programs(self.spec, self.sandbox).await;
+            let version = version.map_err(|why| why.to_string())?;
+            download::download_snapshot(&job.url, &file, |bytes| {
+                self.stage.transferred(bytes, job.bytes)
+            })
+            .await?;
+            self.stage.set(JobState::Processing);
+            restoring::build(&next, version, self.sandbox, &file).await?;
+            tokio::fs::remove_file(&file)
+                .await
+                .map_err(|why| why.to_string())?;
+            volume::finish_staging(&self.data, &next.identity)
+                .map_err(|why| why.to_string())
+        };
+        tokio::select! {
+            ended = headroom::guarded(Box::pin(staging), &self.data, limit) => ended,
+            never = headroom::keep_flushing(&growing) => match never {},
+        }
+    }
+
+    async fn remove_staged(&self) {
+        let data = self.data.clone();
+        if let Ok(Err(error)) = spawn_blocking(move || volume::remove_staged(&data)).await
+        {
+            warn!(%error, "cannot delete staged data");
+        }
+    }
+
+    async fn export(&self, job: Export) -> Result<(), JobState> {
+        let former = volume::data_of(&self.data, &job.owner);
+        let former = former.ok_or_else(|| {
+            JobState::Failed("the volume no longer has the data".to_owned())
+        })?;
+        let revision = match self.applied.get() {
+            Some((owner, revision)) if owner == job.owner => revision,
+            _ => {
+                let applying = restoring::finish(self.spec, &former, self.sandbox);
+                headroom::guarded(
+                    Box::pin(applying),
+                    &self.data,
+                    self.spec.history.volume_bytes,
+                )
+                .await?
+            }
+        };
+        self.applied.set(Some((job.owner, revision)));
+        let (url, progress) = (format!("{}/{revision}", job.url), self.export.clone());
+        let database = former.join(volume::DATABASE);
+        let sent = upload(&url, &database, move |bytes, total| {
+            progress.transferred(bytes, total)
+        })
+        .await;
+        sent.map_err(|why| JobState::Failed(format!("cannot upload the data: {why:#}")))
+    }
+
+    /// Reports after each request and each change. Without either, it reminds the scheduler of what takes
+    /// space on the volume.
+    async fn keep_reporting(
+        &self,
+        handle: &ExecutorHandle,
+        mut requests: watch::Receiver<VolumeRequest>,
+    ) -> Infallible {
+        let (mut stages, mut exports) =
+            (self.stage.0.subscribe(), self.export.0.subscribe());
+        loop {
+            let is_reminder = tokio::select! {
+                Ok(()) = requests.changed() => false,
+                Ok(()) = stages.changed() => false,
+                Ok(()) = exports.changed() => false,
+                () = tokio::time::sleep(TOLD_EVERY) => true,
+            };
+            let (data, released) =
+                (self.data.clone(), requests.borrow().released.clone());
+            let own = self.spec.identity.clone();
+            let kept = spawn_blocking(move || {
+                // The guard file is ours once all former data is set aside.
+                let guard = volume::read_guard(&data)?;
+                let is_settled = guard.is_some_and(|it| {
+                    own.is_unknown() || it.identity.member_id == own.member_id
+                });
+                is_settled
+                    .then(|| release_and_list(&data, &released))
+                    .transpose()
+            });
+            let kept = kept
+                .await
+                .map_err(io::Error::other)
+                .flatten()
+                .unwrap_or_else(|error| {
+                    warn!(%error, "cannot read which data the volume keeps");
+                    None
+                });
+            let report = VolumeReport {
+                format: FORMAT,
+                pod: self.spec.pod,
+                generation: self.spec.generation,
+                snapshot_key: download::public_key(),
+                kept,
+                stage: stages.borrow_and_update().clone(),
+                export: exports.borrow_and_update().clone(),
+            };
+            if is_reminder
+                && report.stage.is_none()
+                && report.kept.as_ref().is_none_or(Vec::is_empty)
+            {
+                continue;
+            }
+            // This is plain data with string keys, so creating the JSON cannot fail.
+            let text =
+                serde_json::to_vec(&ExecutorMessage::Volume(report)).unwrap_or_default();
+            if let Err(error) = handle.message(text).await {
+                debug!(%error, "a report of the volume is lost; the scheduler asks again");
+            }
+        }
+    }
+}
+
+fn release_and_list(data: &Path, released: &[ClusterId]) -> io::Result<Vec<KeptData>> {
+    let mut all = Vec::new();
+    for aside in volume::directories_set_aside(data)? {
+        match kept_data::read(&aside)? {
+            Some(kept) if released.contains(&kept.owner.cluster_id) => {
+                kept_data::release(&aside)?
+            }
+            kept => all.extend(kept),
+        }
+    }
+    Ok(all)
+}

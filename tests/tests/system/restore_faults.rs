@@ -1,0 +1,360 @@
+//! A restore under a writing client while something fails: until the members stop, clients notice nothing,
+//! and afterwards every acknowledged write is in the safety backup or in kept data.
+
+use std::fs;
+use std::path::PathBuf;
+
+use etcd_api::backups::{Backup, BackupList};
+use etcd_api::status::ServiceStatus;
+use etcd_local::cluster::{ClusterOptions, Isolation};
+use etcd_tests::service::{is_healthy, task_ids};
+use etcd_tests::{Service, etcd};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::restore_checks::restore;
+use crate::shell::Shell;
+use crate::snapshot::{Writer, count_without_gap, read};
+
+async fn run(service: &Service, command: &str) -> String {
+    service
+        .command_line()
+        .unwrap()
+        .succeed(command)
+        .await
+        .unwrap()
+}
+
+async fn safety_backups(service: &Service) -> Vec<Backup> {
+    let list: BackupList =
+        serde_json::from_str(&run(service, "backup list --json").await).unwrap();
+    let is_one =
+        |it: &Backup| it.by.starts_with("the restore of") && it.content.is_some();
+    list.backups.into_iter().filter(is_one).collect()
+}
+
+/// How often members have downloaded a backup. A verification would count too.
+fn downloads(service: &Service) -> usize {
+    let log = fs::read_to_string(service.scheduler_log()).unwrap();
+    log.matches("sending a backup to an agent").count()
+}
+
+fn keeps_data(status: &ServiceStatus) -> bool {
+    status
+        .warnings
+        .iter()
+        .any(|it| it.contains("It is kept on the volumes"))
+}
+
+/// The entries of all volumes whose names begin with this.
+fn on_volumes(service: &Service, prefix: &str) -> usize {
+    let entries =
+        (0..3).flat_map(|agent| fs::read_dir(service.volume_on(agent).unwrap()).unwrap());
+    entries
+        .filter(|it| {
+            it.as_ref()
+                .unwrap()
+                .file_name()
+                .to_string_lossy()
+                .starts_with(prefix)
+        })
+        .count()
+}
+
+/// Waits for the safety backup, restores it, and finds every write there.
+async fn check_saved(service: &mut Service, acknowledged: u64) {
+    let is_saved = |status: &ServiceStatus| {
+        let has_work = status.plans.iter().any(|it| it.has_work());
+        is_healthy(status) && !has_work && !keeps_data(status)
+    };
+    service
+        .wait_for("the safety backup", is_saved)
+        .await
+        .unwrap();
+    let saved = safety_backups(service).await.pop().unwrap();
+    let status = restore(service, &saved.id).await;
+    let (mut pairs, _) = read(status.pods[0].client_url.as_deref().unwrap()).await;
+    pairs.retain(|(key, _)| key.starts_with("key-"));
+    assert!(
+        count_without_gap(&pairs) >= acknowledged,
+        "{} of {acknowledged}",
+        pairs.len()
+    );
+    let is_tidy = |_: &str| on_volumes(service, "aside-") == 0;
+    Shell::for_service(service, "").wait_for("true", is_tidy);
+}
+
+/// A backup, and a client that has written since.
+async fn backup_under_writer(service: &mut Service) -> (ServiceStatus, Writer) {
+    let status = service.wait_until_healthy().await.unwrap();
+    let writer = Writer::start(&status).await;
+    run(service, "backup create").await;
+    writer.wait_for_more(50).await;
+    (status, writer)
+}
+
+/// Lets the store refuse new backups of the current cluster, even those of root, and returns the file
+/// that is in their way. The existing backup is read from another folder.
+fn block_store(service: &Service, status: &ServiceStatus) -> PathBuf {
+    let folder = service
+        .root()
+        .join("store/etcd")
+        .join(status.cluster.cluster_id.as_ref().unwrap());
+    fs::write(&folder, "").unwrap();
+    folder
+}
+
+/// A service under a writer, with an imported snapshot as its only backup.
+async fn with_imported_backup(
+    mut service: Service,
+) -> (Service, ServiceStatus, Writer, String) {
+    let store = service.root().join("store");
+    fs::create_dir(&store).unwrap();
+    service.set_option(
+        "backup",
+        "store",
+        json!(format!("file://{}", store.display())),
+    );
+    service.start_scheduler(None).unwrap();
+    let status = service.wait_until_healthy().await.unwrap();
+    let writer = Writer::start(&status).await;
+    let file = service.root().join("etcd.db").display().to_string();
+    run(&service, &format!("snapshot save {file}")).await;
+    let imported: Backup = serde_json::from_str(
+        &run(&service, &format!("backup import {file} --json")).await,
+    )
+    .unwrap();
+    writer.wait_for_more(50).await;
+    (service, status, writer, imported.id)
+}
+
+/// A database whose meta pages name the root page as the freelist. Its pages pass the scheduler's checks.
+fn with_damaged_freelist(mut database: Vec<u8>) -> Vec<u8> {
+    database.truncate(database.len() - 32);
+    for meta in [16, 16 + 4096] {
+        database.copy_within(meta + 16..meta + 24, meta + 32);
+        let fnv = database[meta..meta + 56]
+            .iter()
+            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+                (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+            });
+        database[meta + 56..meta + 64].copy_from_slice(&fnv.to_le_bytes());
+    }
+    database
+}
+
+#[tokio::test]
+async fn a_bad_database_stops_nothing_and_a_bad_store_loses_nothing() {
+    let (mut service, before, writer, id) =
+        with_imported_backup(Service::on_agents(3).await.unwrap()).await;
+    let operator = service.command_line().unwrap();
+    let file = service.root().join("etcd.db");
+    fs::write(&file, with_damaged_freelist(fs::read(&file).unwrap())).unwrap();
+    let import = format!("backup import {} --plain-copy --json", file.display());
+    let damaged: Backup = serde_json::from_str(&run(&service, &import).await).unwrap();
+    let refused = operator
+        .run(&format!("restore {} --yes --wait", damaged.id))
+        .await
+        .unwrap();
+    assert!(
+        refused.code == 1 && refused.error.contains("panic: "),
+        "{refused:?}"
+    );
+    writer.wait_for_more(50).await;
+    assert_eq!(
+        task_ids(&service.status().await.unwrap()),
+        task_ids(&before)
+    );
+
+    let preview = run(&service, &format!("restore {id} --dry-run")).await;
+    assert!(
+        preview.contains("clients wait for one restart"),
+        "{preview}"
+    );
+    let (in_the_way, earlier) = (block_store(&service, &before), downloads(&service));
+    let restored = operator
+        .run(&format!("restore {id} --yes --wait"))
+        .await
+        .unwrap();
+    assert!(
+        restored.code == 0 && restored.error.contains("is in no backup yet"),
+        "{restored:?}"
+    );
+    let acknowledged = writer.cut_off().await;
+    assert_eq!(downloads(&service) - earlier, 3, "only staging downloads");
+    // A new executor keeps it too.
+    run(&service, "pod restart etcd-0 --wait").await;
+    assert!(keeps_data(&service.status().await.unwrap()));
+    assert_eq!(
+        (on_volumes(&service, "aside-"), on_volumes(&service, "stag")),
+        (3, 0)
+    );
+
+    fs::remove_file(in_the_way).unwrap();
+    check_saved(&mut service, acknowledged).await;
+}
+
+#[tokio::test]
+async fn the_scheduler_is_killed_at_each_step() {
+    let mut service = Service::deployed().await.unwrap();
+    for failpoint in [
+        "after-prepare-restore:1",
+        "after-ask-volume:2",
+        "after-kill:1",
+        "after-launch:1",
+        "after-ask-volume:4",
+        "after-ask-volume:7",
+        "after-ask-volume:8",
+    ] {
+        service.kill_scheduler().unwrap();
+        service.start_scheduler(Some(failpoint)).unwrap();
+        let (before, writer) = backup_under_writer(&mut service).await;
+        let _asking = service
+            .command_line()
+            .unwrap()
+            .start("restore latest --yes")
+            .unwrap();
+        service.wait_until_crash(failpoint).await.unwrap();
+        if ["after-prepare-restore:1", "after-ask-volume:2"].contains(&failpoint) {
+            writer.wait_for_more(200).await;
+        }
+        service.start_scheduler(None).unwrap();
+        let acknowledged = writer.cut_off().await;
+        let is_new = |it: &ServiceStatus| {
+            is_healthy(it) && it.cluster.cluster_id != before.cluster.cluster_id
+        };
+        service.wait_for(failpoint, is_new).await.unwrap();
+        check_saved(&mut service, acknowledged).await;
+        let mut client = etcd::client(&service.status().await.unwrap())
+            .await
+            .unwrap();
+        client
+            .delete(
+                "key-",
+                Some(etcd_client::DeleteOptions::new().with_prefix()),
+            )
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
+    let (mut service, before, writer, id) =
+        with_imported_backup(Service::on_agents(3).await.unwrap()).await;
+    writer.finish().await;
+    service.give_lead_to("etcd-0").await.unwrap();
+    let client = etcd::client_at(vec![before.pods[0].client_url.clone().unwrap()]).await;
+    let writer = Writer::with(client.unwrap());
+    let agent = service.agent_of(&before, "etcd-2").unwrap();
+    let executor = service.process_on("etcd-executor", agent).unwrap();
+    service.signal(executor, Signal::STOP).unwrap();
+    let operator = service.command_line().unwrap();
+    let _asking = operator.start(&format!("restore {id} --yes")).unwrap();
+    let others_are_ready = |it: &ServiceStatus| {
+        it.plans
+            .iter()
+            .flat_map(|it| &it.waiting)
+            .any(|it| it.text.contains("etcd-0 ready, etcd-1 ready"))
+    };
+    service
+        .wait_for("two members have staged", others_are_ready)
+        .await
+        .unwrap();
+    service.signal(executor, Signal::KILL).unwrap();
+    let shell = Shell::for_service(&service, "");
+    shell.wait_for("dcos-etcd plan status restore || true", |it| {
+        it.contains("etcd-2 ended during staging")
+    });
+    shell.wait_for("true", |_| on_volumes(&service, "stag") == 0);
+    service.wait_until_healthy().await.unwrap();
+    writer.wait_for_more(50).await;
+
+    let in_the_way = block_store(&service, &before);
+    run(&service, &format!("restore {id} --yes --wait")).await;
+    let acknowledged = writer.cut_off().await;
+    for agent in 0..3 {
+        service
+            .signal(
+                service.process_on("etcd-executor", agent).unwrap(),
+                Signal::KILL,
+            )
+            .unwrap();
+    }
+    fs::remove_file(in_the_way).unwrap();
+    check_saved(&mut service, acknowledged).await;
+}
+
+/// Writes so many MB.
+async fn fill(status: &ServiceStatus, megabytes: u32) {
+    let mut client = etcd::client(status).await.unwrap();
+    for number in 0..megabytes * 10 {
+        client
+            .put(format!("filling/{number}"), vec![b'x'; 100 << 10], None)
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn data_in_the_way_is_deleted_only_after_it_is_saved() {
+    let mut service = Service::on_agents(3).await.unwrap();
+    service.set_option("backup", "verify", json!(false));
+    service.set_option("node", "disk", json!(620));
+    service.set_option("etcd", "quota", json!(220));
+    service.start_scheduler(None).unwrap();
+    fill(&service.wait_until_healthy().await.unwrap(), 180).await;
+    let (_, writer) = backup_under_writer(&mut service).await;
+    let preview = run(&service, "restore latest --delete-old-data --dry-run").await;
+    assert!(preview.contains("so clients wait longer"), "{preview}");
+    run(&service, "restore latest --delete-old-data --yes --wait").await;
+    let acknowledged = writer.cut_off().await;
+    let saved = safety_backups(&service).await.pop().unwrap();
+    let formed = service.status().await.unwrap();
+    let keys = run(
+        &service,
+        &format!("backup get {} key-{acknowledged:08}", saved.id),
+    )
+    .await;
+    assert_eq!(keys.trim(), acknowledged.to_string());
+    assert!(is_healthy(&formed) && !keeps_data(&formed));
+    let log = fs::read_to_string(service.scheduler_log()).unwrap();
+    let (stored, sent) = (
+        log.rfind("the backup is complete"),
+        log.rfind("sending a backup to an agent"),
+    );
+    assert!(
+        stored < sent,
+        "a member has made space before its data was saved"
+    );
+}
+
+/// The database is larger than a container's memory, and than its sandbox.
+#[tokio::test]
+async fn staging_and_saving_stay_within_the_limits_of_a_member() {
+    let options = ClusterOptions::with_agents(3).isolation(Isolation::Linux);
+    let mut service = Service::on(options).await.unwrap();
+    service.set_option("backup", "verify", json!(false));
+    service.set_option("etcd", "quota", json!(1_024));
+    service.set_option("node", "mem", json!(384));
+    service.set_option("node", "disk", json!(3_000));
+    service.start_scheduler(None).unwrap();
+    fill(&service.wait_until_healthy().await.unwrap(), 450).await;
+    let (_, writer) = backup_under_writer(&mut service).await;
+    let earlier = downloads(&service);
+    run(&service, "restore latest --yes --wait").await;
+    let acknowledged = writer.cut_off().await;
+    let status = service.wait_until_healthy().await.unwrap();
+    assert!(
+        status.pods.iter().all(|it| it.failures.in_a_row == 0) && !keeps_data(&status),
+        "{status:?}"
+    );
+    assert_eq!(downloads(&service) - earlier, 3, "only staging downloads");
+    let saved = safety_backups(&service).await.pop().unwrap();
+    let value = run(
+        &service,
+        &format!("backup get {} key-{acknowledged:08}", saved.id),
+    )
+    .await;
+    assert_eq!(value.trim(), acknowledged.to_string());
+}
