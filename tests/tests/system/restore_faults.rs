@@ -289,10 +289,14 @@ async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
 async fn fill(status: &ServiceStatus, megabytes: u32) {
     let mut client = etcd::client(status).await.unwrap();
     for number in 0..megabytes * 10 {
-        client
-            .put(format!("filling/{number}"), vec![b'x'; 100 << 10], None)
-            .await
-            .unwrap();
+        // A member with little memory restarts once when clients write large values.
+        let (key, value) = (format!("filling/{number}"), vec![b'x'; 100 << 10]);
+        let mut tries = 0;
+        while let Err(why) = client.put(key.clone(), value.clone(), None).await {
+            tries += 1;
+            assert!(tries < 300, "{why}");
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
     }
 }
 

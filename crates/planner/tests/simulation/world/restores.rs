@@ -64,11 +64,11 @@ impl World {
         held.volumes.get_mut(&task.placement.volume_id)
     }
 
-    /// What the data gate does with a former member's data, and with staged data, before the first start.
+    /// What the data gate does with a former member's data, and before the first start with staged data.
     pub(super) fn set_aside(&mut self, id: &TaskId) {
         let spec = self.tasks[id].spec.clone();
         let is_first = self.tasks[id].seen_log.is_none();
-        let Some(disk) = self.disk_of(id).filter(|_| !spec.paused && is_first) else {
+        let Some(disk) = self.disk_of(id).filter(|_| !spec.paused) else {
             return;
         };
         let former = &spec.history.superseded;
@@ -80,7 +80,8 @@ impl World {
                 && !spec.identity.is_unknown()
                 && lost_record::ids(found) != lost_record::ids(&spec.identity)
         };
-        let staged = disk.staged.take().filter(|it| it.identity == spec.identity);
+        let staged = disk.staged.take_if(|_| is_first);
+        let staged = staged.filter(|it| it.identity == spec.identity);
         let mut old = None;
         if disk.guard.take_if(|(found, _)| is_former(found)).is_some() {
             old = disk.wal.take();
@@ -95,7 +96,7 @@ impl World {
             .chain(disk.kept.iter().rev())
             .find(is_source)
             .cloned();
-        if let Some(wal) = source.filter(|_| disk.wal.is_none()) {
+        if let Some(wal) = source.filter(|_| is_first && disk.wal.is_none()) {
             disk.wal = Some(Wal {
                 identity: spec.identity.clone(),
                 ..wal
@@ -276,7 +277,8 @@ impl World {
                 .reserved
                 .get(&task.placement.reservation_id);
             let mut disks = held.into_iter().flat_map(|it| it.volumes.values());
-            disks.all(|it| it.staged.is_none() && it.kept.is_empty())
+            let is_down = self.agents[task.agent].down_until > self.tick;
+            is_down || disks.all(|it| it.staged.is_none() && it.kept.is_empty())
         };
         self.stored.unsaved().next().is_none() && self.tasks.values().all(is_tidy)
     }
