@@ -344,7 +344,10 @@ async fn staging_and_saving_stay_within_the_limits_of_a_member() {
     service.set_option("node", "disk", json!(3_000));
     service.start_scheduler(None).unwrap();
     fill(&service.wait_until_healthy().await.unwrap(), 450).await;
-    let (_, writer) = backup_under_writer(&mut service).await;
+    service.wait_until_healthy().await.unwrap();
+    run(&service, "backup create").await;
+    let writer = Writer::start(&service.wait_until_healthy().await.unwrap()).await;
+    writer.wait_for_more(50).await;
     let earlier = downloads(&service);
     run(&service, "restore latest --yes --wait").await;
     let acknowledged = writer.cut_off().await;
