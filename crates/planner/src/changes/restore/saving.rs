@@ -29,7 +29,7 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
 
-/// The data that restoring a backup would replace now. `None` if no voter has any.
+/// The data that restoring a backup would replace now. `None` if no member has any.
 pub(super) fn of_current_cluster(
     draft: &Draft<'_>,
     restore: &Restore,
@@ -44,8 +44,9 @@ pub(super) fn of_current_cluster(
         let serves = matches!(serving::of_member(model, *pod), Serving::Seen(_));
         let is_gone = seat.notes().host_gone || restore.fenced.contains(pod);
         let is_empty = model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log);
-        // A promotion may be under way.
-        let is_member = seat.votes() || seat.membership.is_learner();
+        // A learner may be being promoted, or have the last copy.
+        let is_started = seat.membership.enrolled().is_some_and(|it| it.started);
+        let is_member = seat.votes() || is_started;
         is_member && (serves || !is_gone && !is_empty)
     };
     let copies = record
@@ -67,8 +68,7 @@ pub(super) fn of_current_cluster(
         quorum::voters(record).len(),
         copies.collect(),
     );
-    let has_voter = data.copies.iter().any(|it| it.is_voter);
-    has_voter.then(|| ReplacedData {
+    (!data.copies.is_empty()).then(|| ReplacedData {
         replaced_by: Some(id.clone()),
         ..data
     })

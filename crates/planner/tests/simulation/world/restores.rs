@@ -44,6 +44,11 @@ impl World {
         let Some(saved) = self.restores.protected.get(&cluster) else {
             return;
         };
+        // The volume of a member that was removed before the restore has its own rules.
+        let members = self.etcd.clusters.get(&cluster).map(|it| &it.members);
+        if members.is_some_and(|it| !it.contains_key(&wal.identity.member_id)) {
+            return;
+        }
         let left = self
             .logs_left(cluster)
             .map(|it| it.log)
