@@ -21,7 +21,7 @@ pub struct Restore {
     /// Whether the restore goes on if the present data cannot be saved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_saving: bool,
-    /// Whether the present data was saved as a backup, or is kept until it is.
+    /// Whether the current data was saved as a backup, or is kept until it is.
     #[serde(default)]
     pub is_saved: bool,
     /// Pods whose hosts never come back, as the operator says.
