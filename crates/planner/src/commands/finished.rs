@@ -33,9 +33,12 @@ fn note_restarted(draft: &mut Draft<'_>) {
         changes::is_done(draft.model, &draft.record, plan, index)
             && quorum::is_healthy_voter_seen(draft.model, index)
     };
+    // A scale-down can be taken back until its members are removed.
+    let surplus = decommission::surplus(&draft.record, &draft.model.target);
     let asked = draft.record.rolling_restart.as_ref();
     if asked.is_some_and(|asked| !asked.is_complete)
         && draft.wanted_pods().all(is_done)
+        && surplus.into_iter().all(is_done)
         && let Some(asked) = &mut draft.record.rolling_restart
     {
         asked.is_complete = true;
