@@ -16,7 +16,9 @@ fn the_only_voter_needs_no_older_data() {
     assert_eq!(sandbox.get("owner"), "", "a new member knows nothing");
     let aside = sandbox.data().join(aside_name(&old.identity));
     wait_until("the old data is deleted", || !aside.exists());
-    assert!(executor.log().contains("data set aside is deleted"));
+    wait_until("that is logged", || {
+        executor.log().contains("data set aside is deleted")
+    });
     sandbox.put("still", "there");
     executor.stop();
     let guard = sandbox.guard().unwrap();
