@@ -435,6 +435,14 @@ section! {
         /// `CRON_TZ=Europe/Berlin` work too. Empty for never.
         schedule: String = String::new(), Kind::Text(text::SCHEDULE), BACKUP;
 
+        /// Whether every change is also written to the store, within about 10 seconds, so that the
+        /// data of any moment can be restored.
+        continuous: bool = false, Kind::Switch, BACKUP;
+
+        /// How far back the continuous backup reaches, such as `7d` or `36h`. The full backups that
+        /// this needs are kept, whatever `backup.keep_*` says.
+        continuous_window: String = "7d".to_owned(), Kind::Text(text::WINDOW), BACKUP;
+
         /// How many of the newest backups are kept. A backup is kept if any of the options
         /// `backup.keep_*` keeps it. If all of them are 0, all backups are kept.
         keep_last: u64 = 7, KEEP, BACKUP;

@@ -160,6 +160,14 @@ pub(crate) const BACKUP_STORE: TextRule = TextRule {
     },
 };
 
+pub(crate) const WINDOW: TextRule =
+    string("a duration of at least 1m, such as 7d or 36h", |text| {
+        #[cfg(feature = "load")]
+        return humantime::parse_duration(text).is_ok_and(|it| it.as_secs() >= 60);
+        #[cfg(not(feature = "load"))]
+        !text.contains(char::is_control)
+    });
+
 pub(crate) const SCHEDULE: TextRule = string(
     "a number of seconds from 60 to 31536000, or a cron pattern such as 0 3 * * *",
     |text| {

@@ -113,6 +113,8 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("backup.restore_from", "\"http://x/y.db\"", "free"),
     ("backup.store", "\"s3://x/y\"", "scheduler"),
     ("backup.credentials", "\"/x\"", "scheduler"),
+    ("backup.continuous", "true", "scheduler"),
+    ("backup.continuous_window", "\"36h\"", "scheduler"),
     ("backup.take_over", "[\"89f0003e1ba6391a\"]", "scheduler"),
     ("backup.schedule", "\"3600\"", "scheduler"),
     ("scheduler.masters", "\"127.0.0.2:5050\"", "scheduler"),

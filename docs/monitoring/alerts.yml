@@ -49,6 +49,15 @@ groups:
           summary: "{{ $labels.service }} has no backup of the last two days."
           description: Run `dcos-etcd status` for the reason. Without backup.schedule, no backups are taken.
 
+      - alert: EtcdContinuousBackupBehind
+        expr: etcd_scheduler_continuous_backup_lag_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.service }} would lose the last {{ $value | humanizeDuration }} of writes with its members."
+          description: Run `dcos-etcd status` for the reason.
+
       - alert: EtcdAlarm
         expr: etcd_scheduler_alarm > 0
         for: 1m

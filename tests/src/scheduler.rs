@@ -89,6 +89,13 @@ impl Scheduler {
         self.options[section][option] = value;
     }
 
+    /// Leaves an option out of the next start.
+    pub fn remove_option(&mut self, section: &str, option: &str) {
+        if let Some(options) = self.options[section].as_object_mut() {
+            options.remove(option);
+        }
+    }
+
     /// A variable of the environment for the next starts of the scheduler.
     pub fn set_variable(&mut self, name: &str, value: String) {
         self.variables.push((name.to_owned(), value));

@@ -245,6 +245,7 @@ fn samples(row: &OptionRow) -> Vec<Value> {
                 "zk://a:1,b:2/c",
                 "s3://bucket/folder",
                 "0 3 * * *",
+                "36h",
                 "/a \"b\"\\",
                 "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",
             ];

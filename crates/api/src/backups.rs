@@ -21,8 +21,39 @@ pub struct BackupList {
     /// The ids of those that are deleted after the next good backup.
     #[serde(default)]
     pub deleted_next: Vec<String>,
+    /// What the continuous backup covers, the oldest range first.
+    #[serde(default)]
+    pub recoverable: Vec<RecoveryRange>,
     /// The oldest one comes first. The newest one can be in progress or have failed.
     pub backups: Vec<Backup>,
+}
+
+/// Consecutive revisions of one cluster, each of which can be restored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecoveryRange {
+    /// The id of the cluster. A restore or reseed changes it.
+    pub cluster_id: String,
+    /// The first revision.
+    pub first_revision: i64,
+    /// The last revision.
+    pub last_revision: i64,
+    /// The first time, in milliseconds since 1970.
+    pub from_ms: u64,
+    /// The last time, in milliseconds since 1970.
+    pub until_ms: u64,
+    /// What is missing after it, in words.
+    pub gap: Option<String>,
+}
+
+/// A moment of the continuous backup was built, and compared with the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VerifiedMoment {
+    /// When, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The revision that was compared, if it came to that.
+    pub revision: Option<i64>,
+    /// Why it failed, if it did.
+    pub error: Option<String>,
 }
 
 /// A backup.
@@ -50,6 +81,9 @@ pub struct Backup {
     /// The newest verification. `None` if it was never verified.
     #[serde(default)]
     pub verified: Option<BackupVerified>,
+    /// The part of the newest verification that checked the continuous backup.
+    #[serde(default)]
+    pub verified_moment: Option<VerifiedMoment>,
     /// What it lacks compared to an older backup. The older backup is kept until an operator deletes
     /// it.
     #[serde(default)]
@@ -107,7 +141,7 @@ pub struct BackupContent {
     pub ended_at_ms: u64,
     /// The size of the archive, in bytes.
     pub archive_bytes: u64,
-    /// The SHA-256 checksum of the archive.
+    /// The SHA-256 checksum of the archive. Empty for a moment that has not been built yet.
     pub archive_sha256: String,
 }
 

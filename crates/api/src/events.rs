@@ -216,6 +216,13 @@ pub enum What {
         /// The id of the backup.
         id: String,
     },
+    /// The continuous backup has missed changes, and continues with the current ones.
+    BackupGap,
+    /// The continuous backup takes a full backup.
+    BackupDue {
+        /// `uncovered`, `auth_changed` or `old`.
+        code: String,
+    },
     /// Options were changed, by a request or by a start of the scheduler.
     OptionsChanged {
         /// Their names.
@@ -223,8 +230,8 @@ pub enum What {
     },
     /// Something is newly wrong with the backups, and `/v1/status` warns of it.
     BackupTrouble {
-        /// `unreadable`, `late`, `ahead`, `not_deleted`, `worse`, `store_changed` or
-        /// `earlier_unreadable`.
+        /// `unreadable`, `late`, `ahead`, `not_deleted`, `worse`, `store_changed`,
+        /// `earlier_unreadable`, `continuous_behind` or `continuous_not_verified`.
         code: String,
     },
     /// A certificate of the pod was not renewed in time.

@@ -35,6 +35,9 @@ pub struct ServiceStatus {
     /// When the newest backup was started. Later writes would be lost with all members.
     #[serde(default)]
     pub newest_backup_at_ms: Option<u64>,
+    /// With a continuous backup, only writes after this time would be lost with all members.
+    #[serde(default)]
+    pub recovery_point_ms: Option<u64>,
     /// Why the service as a whole is waiting.
     pub waiting: Option<Waiting>,
     /// What an operator should know although nothing is blocked: known data bugs of

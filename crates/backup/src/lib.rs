@@ -14,6 +14,8 @@
 //! | how is it encrypted? | `encryption.rs` |
 //! | is it worse than the one before? | `doubt.rs` |
 //! | which backups are deleted? | `retention.rs` |
+//! | where are the segments of a continuous backup? | `store/segments.rs` |
+//! | what do they cover, and which are needed? | `timeline.rs` |
 //! | which backup is newer? | `order.rs` |
 //!
 //! This crate knows neither Mesos nor etcd.
@@ -30,6 +32,7 @@ pub mod retention;
 mod sending;
 pub mod settings;
 pub mod store;
+pub mod timeline;
 pub mod unpacking;
 mod writing;
 

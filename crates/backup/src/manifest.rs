@@ -49,12 +49,24 @@ pub struct Manifest {
     /// Why it does not displace older backups. `None` also if the better one is gone.
     #[serde(default)]
     pub doubt: Option<Doubt>,
+    /// The state of users and roles before the snapshot, if a continuous backup was on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<Auth>,
     /// The URL of the earlier store that has it. `None` if the present one has it.
     #[serde(skip)]
     pub earlier_store: Option<String>,
     /// `verified` comes from the listing of the store, and no restore or verification has failed yet.
     #[serde(skip)]
     pub is_archive_incomplete: bool,
+}
+
+/// Changes whenever users, roles or passwords do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Auth {
+    /// Whether authentication is enabled.
+    pub is_enabled: bool,
+    /// etcd's auth revision.
+    pub revision: u64,
 }
 
 /// How a backup was verified.

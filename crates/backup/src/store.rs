@@ -28,9 +28,11 @@ use crate::{Writing, connecting};
 
 mod halves;
 mod listing;
+mod segments;
 
 pub use halves::Half;
 pub use listing::{Known, Listed, SILENT_FOR};
+pub use segments::Segment;
 
 /// The archive of a backup.
 pub const ARCHIVE: &str = "etcd_snapshot.tar.gz";
@@ -291,10 +293,7 @@ impl Store {
         };
         let mut pieces = pieces(found, Arc::clone(place))?;
         if manifest.is_encrypted {
-            let missing = "the backup is encrypted, and AGE_SECRET_KEY is not set";
-            let key = self.key.as_ref();
-            let key = key.ok_or_else(|| BackupError::Key(missing.to_owned()))?;
-            pieces = encryption::decrypted(pieces, key).await?;
+            pieces = encryption::decrypted(pieces, self.required_key()?).await?;
         }
         let rest = pieces.map_ok(move |mut piece| {
             let limit = usize::try_from(left_out).unwrap_or(usize::MAX);
@@ -303,6 +302,12 @@ impl Store {
             piece.split_off(out)
         });
         Ok(rest.boxed())
+    }
+
+    fn required_key(&self) -> Result<&Key, BackupError> {
+        let missing = "the backup is encrypted, and AGE_SECRET_KEY is not set";
+        let key = self.key.as_ref();
+        key.ok_or_else(|| BackupError::Key(missing.to_owned()))
     }
 
     /// Writes down what is newly known of a backup.

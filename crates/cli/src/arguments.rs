@@ -1,10 +1,13 @@
 //! The command line's grammar, made from the table of requests.
 
+mod moment;
+
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgGroup, Args, Command, FromArgMatches, value_parser};
 use clap_complete::Shell;
@@ -12,6 +15,7 @@ use etcd_api::asks::{self, ASKS, Argument, Ask, Given, Kind, Typed};
 
 use crate::called_as::Call;
 use crate::failure::Failure;
+use crate::output::utc;
 
 const WHERE_TO_FIND_IT: &str = "\
 Environment: ETCDFW_URL, ETCDFW_TOKEN, ETCDFW_CA_FILE and ETCDFW_CERT_FILE, or SCHEDULER_URL and SCHEDULER_TOKEN. The dcos \
@@ -89,7 +93,9 @@ pub(crate) fn completion(shell: &str) -> Result<String, Failure> {
 /// What is wrong with it. The help comes this way, too.
 pub(crate) fn understand(call: &Call) -> Result<(Common, Given), clap::Error> {
     let grammar = grammar().no_binary_name(true).bin_name(call.typed());
-    let all = grammar.try_get_matches_from(&call.arguments)?;
+    let implied = moment::with_backup(&grammar, &call.arguments);
+    let all =
+        grammar.try_get_matches_from(implied.as_ref().unwrap_or(&call.arguments))?;
     let (mut words, mut typed) = (Vec::new(), &all);
     while let Some((word, below)) = typed.subcommand() {
         words.push(word);
@@ -104,6 +110,8 @@ pub(crate) fn understand(call: &Call) -> Result<(Common, Given), clap::Error> {
         let values = typed.get_raw(argument.name).into_iter().flatten();
         given.set(argument.name, values.map(OsStr::to_owned).collect());
     }
+    let given = moment::in_id(given, implied.is_some())
+        .map_err(|why| clap::Error::raw(ErrorKind::ArgumentConflict, why))?;
     Ok((Common::from_arg_matches(&all)?, given))
 }
 
@@ -193,6 +201,7 @@ fn argument(argument: &Argument) -> Arg {
         Kind::File => arg.value_parser(value_parser!(PathBuf)),
         Kind::Seconds => arg.value_parser(seconds),
         Kind::Since => arg.value_parser(since),
+        Kind::Time => arg.value_parser(utc::parse),
     };
     arg.value_name(argument.value)
 }

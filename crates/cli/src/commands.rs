@@ -8,6 +8,7 @@ mod doctor;
 mod endpoints;
 mod events;
 mod health;
+mod history;
 mod key_lines;
 mod keys;
 mod logs;
@@ -104,6 +105,7 @@ pub(crate) async fn carry_out(
         "backup keys" | "backup get" | "backup diff" => {
             keys::look(client, given, output).await
         }
+        "backup history" => history::show(&client()?, given, output).await,
         "restore --prefix" => partial_restore::run(&client()?, given, output).await,
         "partial-restore status" | "partial-restore stop" => {
             let restore = client()?.read(&Request::of(given)).await?;

@@ -5,6 +5,7 @@
 //! * [`member`]: a client for exactly one member, with a time limit for every call.
 //! * [`maintenance`] and [`snapshot`]: what that client can do for a member's database,
 //!   including a copy of it.
+//! * [`watching`]: every change of its keys, as etcd stores it.
 //! * [`pages`]: what such a copy says about itself.
 //! * [`program`]: the version of a program, and its checksum.
 //! * [`known_bugs`]: which bugs of a version can lose data.
@@ -28,6 +29,7 @@ mod users;
 pub mod v2_data;
 pub mod wal;
 pub mod wal_end;
+pub mod watching;
 mod writing;
 
 pub use data_dir::DataDir;

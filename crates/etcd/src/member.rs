@@ -153,6 +153,8 @@ pub struct MemberClient {
     endpoint: String,
     pub(crate) limits: CallLimits,
     pub(crate) client: Client,
+    /// For calls that the library lacks.
+    pub(crate) transport: Box<Endpoint>,
 }
 
 impl std::fmt::Debug for MemberClient {
@@ -206,6 +208,9 @@ impl MemberClient {
                 "https:// goes with tls files, http:// without".to_owned(),
             ));
         }
+        let mut transport = Endpoint::from_shared(client_url.to_owned())
+            .map_err(|error| bad_endpoint(error.to_string()))?
+            .connect_timeout(limits.connect);
         let client = if let Some(files) = tls {
             let authorities = read_pem(&files.ca).await?;
             let known = trust::in_certificates(&authorities).map_err(bad_endpoint)?;
@@ -218,11 +223,10 @@ impl MemberClient {
                 }
                 None => config,
             };
-            let endpoint = Endpoint::from_shared(client_url.to_owned())
-                .and_then(|endpoint| endpoint.tls_config_with_verifier(config, known))
+            transport = transport
+                .tls_config_with_verifier(config, known)
                 .map_err(|error| bad_endpoint(error.to_string()))?;
-            let channel = endpoint.connect_timeout(limits.connect).connect_lazy();
-            Client::from_channel(Channel::Tonic(channel), None).await
+            Client::from_channel(Channel::Tonic(transport.connect_lazy()), None).await
         } else {
             let options = ConnectOptions::new().with_connect_timeout(limits.connect);
             Client::connect([client_url], Some(options)).await
@@ -232,6 +236,7 @@ impl MemberClient {
             endpoint: client_url.to_owned(),
             limits,
             client,
+            transport: Box::new(transport),
         })
     }
 

@@ -40,7 +40,7 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    fn includes(&self, key: &[u8]) -> bool {
+    pub(crate) fn includes(&self, key: &[u8]) -> bool {
         let rest = key.strip_prefix(&self.prefix[..]);
         rest.is_some_and(|rest| rest.is_empty() || !self.is_exact)
             || self.more_prefixes.iter().any(|it| key.starts_with(it))
@@ -74,11 +74,11 @@ pub(crate) struct StoredKey {
 }
 
 #[derive(Message)]
-struct StoredLease {
+pub(crate) struct StoredLease {
     #[prost(int64, tag = 1)]
-    id: i64,
+    pub(crate) id: i64,
     #[prost(int64, tag = 2)]
-    ttl: i64,
+    pub(crate) ttl: i64,
 }
 
 #[derive(Message)]

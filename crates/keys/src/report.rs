@@ -26,6 +26,10 @@ pub enum KeyLine {
     Usage(Usage),
     /// What the restore of a prefix would do.
     Preview(PrefixPreview),
+    /// A put or deletion in the continuous backup.
+    History(KeyChange),
+    /// Changes that the history lacks at this point.
+    Gap(String),
     /// Why the answer is incomplete.
     Failed(String),
     /// The answer is complete.
@@ -78,6 +82,23 @@ pub struct ShownKey {
     /// The length of the value.
     pub value_bytes: u64,
     /// The value, if it was asked for.
+    pub value: Option<String>,
+}
+
+/// A put or deletion of a key.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct KeyChange {
+    /// The name.
+    pub key: String,
+    /// The revision of the change.
+    pub revision: i64,
+    /// The number of puts since the key was created. 0 for a deletion.
+    pub version: i64,
+    /// When the scheduler saw it, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Set if it was seen late: it happened between this time and `at_ms`.
+    pub after_ms: Option<u64>,
+    /// The new value, if it was asked for.
     pub value: Option<String>,
 }
 

@@ -1,15 +1,20 @@
 //! Writes changed copies of an etcd database, without etcd. The same input gives the same bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 
 use prost::Message;
 
 use crate::Scratch;
-use crate::pages::bulk::{Reader, Writer, damaged};
-use crate::reading::{StoredKey, revision};
+use crate::changes::ChangeLog;
+use crate::pages::bulk::{Entry, Reader, Visit, Writer, damaged};
+use crate::reading::{StoredKey, StoredLease, revision};
 use crate::sorting::Sorter;
+
+/// The TTL of a lease that had expired, or whose cluster was lost, before its TTL was asked.
+const UNKNOWN_TTL_SECONDS: i64 = 60;
+const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
 
 /// What becomes of leases and their keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,60 +42,168 @@ fn record_key(main: i64, sub: i64, deletes: bool) -> Vec<u8> {
 ///
 /// If the database is damaged, or a temporary file cannot be written.
 pub fn compact(database: &File, leases: Leases, scratch: &Scratch) -> io::Result<File> {
+    rewrite(database, None, leases, scratch)
+}
+
+/// The same at the target revision of `changes`, which may be earlier than the database's own.
+///
+/// # Errors
+///
+/// Also if a revision on the way is missing, or the database is compacted beyond the target.
+pub fn recover(
+    database: &File,
+    changes: &ChangeLog,
+    leases: Leases,
+    scratch: &Scratch,
+) -> io::Result<File> {
+    rewrite(database, Some(changes), leases, scratch)
+}
+
+fn rewrite(
+    database: &File,
+    changes: Option<&ChangeLog>,
+    leases: Leases,
+    scratch: &Scratch,
+) -> io::Result<File> {
     let (reader, mut writer) = (Reader::open(database)?, Writer::new(scratch.file()?)?);
-    let mut newest = 0;
-    // They come by name, so `key` is done before `meta`.
-    for (name, bucket) in reader.buckets()? {
-        match &name[..] {
-            b"key" => {
-                newest = copy_current(&reader, &bucket, leases, scratch, &mut writer)?
+    let buckets = BTreeMap::from_iter(reader.buckets()?);
+    let meta = buckets.get(&b"meta"[..]).ok_or_else(damaged)?;
+    let mut meta = BTreeMap::from_iter(reader.collect(meta)?);
+    let compacted = COMPACTED.map(|key| Some(revision(meta.get(key)?)?.0));
+    let compacted = compacted.into_iter().max().flatten().unwrap_or_default();
+    let mut current = Current::default();
+    // They come by name, so `key` is done before `lease` and `meta`.
+    for (name, bucket) in &buckets {
+        match (&name[..], changes) {
+            (b"key", _) => {
+                let records = |visit: Visit<'_>| match changes {
+                    Some(log) => scan_changed(&reader, bucket, compacted, log, visit),
+                    None => reader.scan(bucket, visit),
+                };
+                current = copy_current(&records, leases, scratch, &mut writer)?;
             }
-            b"lease" if leases == Leases::Drop => {}
-            b"meta" if newest > 0 => {
-                let mut entries = BTreeMap::from_iter(reader.collect(&bucket)?);
-                for key in [&b"finishedCompactRev"[..], b"scheduledCompactRev"] {
-                    let compacted = entries.entry(key.to_vec()).or_default();
-                    *compacted = record_key(newest, 0, false).max(compacted.clone());
-                }
-                entries
-                    .iter()
+            (b"lease", _) if leases == Leases::Drop => {}
+            (b"lease", Some(log)) => {
+                let all = with_leases(reader.collect(bucket)?, &current.leases, log)?;
+                all.iter().try_for_each(|(id, it)| writer.put(id, it))?;
+            }
+            (b"meta", _) if current.revision > 0 => {
+                let mark = record_key(current.revision.max(compacted), 0, false);
+                meta.extend(COMPACTED.map(|key| (key.to_vec(), mark.clone())));
+                meta.iter()
                     .try_for_each(|(key, value)| writer.put(key, value))?;
             }
-            _ => reader.scan(&bucket, &mut |key, value| writer.put(key, value))?,
+            _ => reader.scan(bucket, &mut |key, value| writer.put(key, value))?,
         }
-        writer.end_bucket(&name)?;
+        writer.end_bucket(name)?;
     }
     writer.finish()
 }
 
-/// Copies the newest record of each key that exists, and returns the newest revision.
-fn copy_current(
+/// Visits the records of a database and then those of the later changes, up to their target.
+fn scan_changed(
     reader: &Reader<'_>,
     bucket: &[u8],
+    compacted: i64,
+    changes: &ChangeLog,
+    visit: Visit<'_>,
+) -> io::Result<()> {
+    if compacted > changes.target {
+        let why = format!("the full backup is compacted up to revision {compacted}");
+        return Err(io::Error::other(why));
+    }
+    // A compaction may have removed the last records, and a new cluster is at revision 1 without any.
+    let mut reached = compacted.max(1);
+    reader.scan(bucket, &mut |key, value| {
+        let (main, ..) = revision(key).ok_or_else(damaged)?;
+        reached = reached.max(main);
+        match main <= changes.target {
+            true => visit(key, value),
+            false => Ok(()),
+        }
+    })?;
+    changes.scan(&mut |batch| {
+        for change in batch.changes {
+            if change.revision != reached + 1 {
+                continue;
+            }
+            reached += 1;
+            for (sub, record) in (0..).zip(&change.records) {
+                let deletes = StoredKey::decode(&record[..])?.version == 0;
+                visit(&record_key(reached, sub, deletes), record)?;
+            }
+        }
+        Ok(())
+    })?;
+    match reached < changes.target {
+        true => Err(io::Error::other(format!(
+            "revision {} is missing",
+            reached + 1
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// The bucket `lease` with all attached leases. etcd never expires a key whose lease is missing.
+fn with_leases(
+    stored: Vec<Entry>,
+    attached: &BTreeSet<i64>,
+    changes: &ChangeLog,
+) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    let entry = |id: i64, ttl| {
+        let lease = StoredLease { id, ttl };
+        (id.to_be_bytes().to_vec(), lease.encode_to_vec())
+    };
+    let unknown = attached.iter().map(|id| entry(*id, UNKNOWN_TTL_SECONDS));
+    let mut all = BTreeMap::from_iter(unknown);
+    all.extend(stored);
+    changes.scan(&mut |batch| {
+        let granted = batch.leases.into_iter();
+        let granted = granted.filter(|(id, _)| attached.contains(id));
+        all.extend(granted.map(|(id, ttl)| entry(id, ttl)));
+        Ok(())
+    })?;
+    Ok(all)
+}
+
+/// What the copied records say.
+#[derive(Default)]
+struct Current {
+    revision: i64,
+    leases: BTreeSet<i64>,
+}
+
+/// Copies the newest record of each key that exists.
+fn copy_current(
+    records: &dyn Fn(Visit<'_>) -> io::Result<()>,
     leases: Leases,
     scratch: &Scratch,
     writer: &mut Writer,
-) -> io::Result<i64> {
+) -> io::Result<Current> {
     let (mut sorter, mut count) = (Sorter::new(scratch), 0);
-    reader.scan(bucket, &mut |_, value| {
+    records(&mut |_, value| {
         let stored = StoredKey::decode(value)?;
         let stays = stored.version > 0 && (stored.lease == 0 || leases == Leases::Keep);
         let mut numbers = [0; 10];
-        numbers[..2].copy_from_slice(&[count, stays.into()]);
+        numbers[..3].copy_from_slice(&[count, stays.into(), stored.lease]);
         count += 1;
         sorter.add((stored.key, numbers))
     })?;
     sorter.end_run()?;
     let (mut rows, mut is_current) = (sorter.sorted()?, vec![false; count as usize]);
+    let mut current = Current::default();
     while let Some(key) = rows.key().map(<[u8]>::to_vec) {
-        while let Some((_, [position, stays, ..])) = rows.next_of(&key)? {
-            is_current[position as usize] = stays == 1 && rows.key() != Some(&key);
+        while let Some((_, [position, stays, lease, ..])) = rows.next_of(&key)? {
+            if stays == 1 && rows.key() != Some(&key) {
+                is_current[position as usize] = true;
+                current.leases.extend((lease != 0).then_some(lease));
+            }
         }
     }
-    let (mut is_current, mut newest) = (is_current.into_iter(), 0);
-    reader.scan(bucket, &mut |key, value| {
+    let mut is_current = is_current.into_iter();
+    records(&mut |key, value| {
         let (main, sub, _) = revision(key).ok_or_else(damaged)?;
-        newest = main;
+        current.revision = main;
         match (is_current.next(), is_current.len()) {
             (Some(true), _) => writer.put(key, value),
             // etcdutl reads the revision from the last record.
@@ -105,5 +218,5 @@ fn copy_current(
             _ => Ok(()),
         }
     })?;
-    Ok(newest)
+    Ok(current)
 }

@@ -407,6 +407,7 @@ mod tests {
             (get("/v1/backups/{id}/keys"), operate, not_for_data),
             (get("/v1/backups/{id}/key"), operate, not_for_data),
             (get("/v1/backups/{id}/diff"), operate, not_for_data),
+            (get("/v1/backups/history"), operate, not_for_data),
             (post("/v1/backups/{backup}/restore"), operate, not_for_data),
             (get("/v1/partial-restore"), operate, not_for_data),
             // Names of prefixes, and no values.

@@ -4,6 +4,8 @@ mod checks;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::response::Response;
 use etcd_api::doctor::DoctorReport;
@@ -25,6 +27,9 @@ pub(crate) fn report(state: &ApiState) -> DoctorReport {
         is_on_dcos: state.started.marathon.app.is_some(),
         samples: &state.history.up_to(&published),
         has_backup: backups.newest().is_some(),
+        unsaved_for: backups
+            .newest()
+            .map(|at| Duration::from_millis(published.at.0.saturating_sub(at))),
         backup_failure: backups.failure(),
         last_verification: backups.last_verification(),
         ca_expiry: state.certificates.warning(&published.record.authority),

@@ -4,6 +4,7 @@
 //! they wait for. The work ends when the client goes.
 
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -40,6 +41,7 @@ pub(crate) fn routes() -> Routes {
         routes.get(path(words), handler)
     });
     routes
+        .get(path("backup history"), history)
         .get(path("usage"), usage)
         .post(path("restore --prefix"), restore)
         .get(path("partial-restore status"), show)
@@ -174,6 +176,47 @@ async fn look(
             Some(second) => looks::diff(&first, &second, limit, tell),
         });
         told.await
+    }))
+}
+
+async fn history(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Query(query): Query<Pairs>,
+) -> Answer {
+    let given = received(asks::named("backup history"), &[], &query)?;
+    if !given.is("prefix") {
+        require(&given, "key")?;
+    }
+    let wanted = Wanted {
+        is_exact: !given.is("prefix"),
+        ..Wanted::of(given.text("key"), None, given.is("values"))
+    };
+    let since_ms = given.count("since-ms").unwrap_or_default();
+    let mut left = given.count("limit").unwrap_or(u64::MAX);
+    info!(%by, with_values = wanted.values, "showing the history of keys");
+    Ok(in_lines(async move |lines| {
+        let (sender, mut found) = mpsc::channel(1);
+        let read = state
+            .backups
+            .history(&wanted, since_ms, &lines.doing, sender);
+        let send = async {
+            while left > 0
+                && let Some(line) = found.recv().await
+            {
+                left -= u64::from(matches!(line, KeyLine::History(_)));
+                lines.send(line).await;
+            }
+        };
+        // At the limit, older segments are not read.
+        let mut send = pin!(send);
+        let read = tokio::select! {
+            biased;
+            read = read => read,
+            () = &mut send => return Ok(()),
+        };
+        send.await;
+        Ok(read?)
     }))
 }
 

@@ -252,11 +252,14 @@ impl Refusal {
             Self::Log(NoLog::NotLaunched(_)) => (StatusCode::CONFLICT, "not_now"),
             Self::Log(NoLog::Deleted(..)) => (StatusCode::NOT_FOUND, "not_found"),
             Self::Log(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_agent"),
-            Self::Backup(NoBackup::Unknown(_)) => (StatusCode::NOT_FOUND, "not_found"),
+            Self::Backup(NoBackup::Unknown(_) | NoBackup::NotCovered(_)) => {
+                (StatusCode::NOT_FOUND, "not_found")
+            }
             Self::Backup(
                 NoBackup::Busy(_)
                 | NoBackup::BeingVerified(_)
                 | NoBackup::Damaged { .. }
+                | NoBackup::DamagedSegment { .. }
                 | NoBackup::NotImported(_)
                 | NoBackup::Restored(_),
             ) => (StatusCode::CONFLICT, "not_now"),

@@ -54,6 +54,7 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
         .warnings
         .extend(state.backups.partial_restore_warning());
     status.newest_backup_at_ms = state.backups.newest();
+    status.recovery_point_ms = state.backups.recovery_point_ms();
     status
 }
 
@@ -77,6 +78,7 @@ fn service_status(published: &Published) -> ServiceStatus {
         plans: published.plans.iter().map(plan_summary).collect(),
         update_snapshot: published.record.snapshot.as_ref().map(snapshot_file),
         newest_backup_at_ms: None,
+        recovery_point_ms: None,
         waiting: published.service_waiting.as_ref().map(waiting),
         warnings: warnings(published),
     }

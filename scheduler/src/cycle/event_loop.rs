@@ -36,6 +36,9 @@ use crate::told::events::Journal;
 use crate::told::metrics::Metrics;
 use crate::told::offer_history::OfferHistory;
 
+/// How long a compaction waits for the continuous backup, which needs the history.
+const COMPACTION_WAITS_FOR: Duration = Duration::from_secs(30);
+
 mod mesos_events;
 mod orders;
 mod preview;
@@ -338,8 +341,12 @@ impl EventLoop {
         }
         let urls = self.client_urls(&effect);
         let delay = self.drain_before(&effect).unwrap_or_default();
+        let backups = Arc::clone(&self.wiring.backups);
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
+            if matches!(effect, Effect::Compact { .. }) {
+                backups.flush_changes(COMPACTION_WAITS_FOR).await;
+            }
             Box::pin(effects::ask_etcd(
                 id, effect, urls, readers, results, metrics,
             ))

@@ -80,6 +80,8 @@ pub async fn run(
     api.tls.clone_from(&doors.tls);
     api.backups.resume_partial_restore(&api.store).await;
     tokio::spawn(Arc::clone(&api.backups).keep_schedule());
+    tokio::spawn(Arc::clone(&api.backups).record_changes());
+    tokio::spawn(Arc::clone(&api.backups).keep_continuous());
     tokio::spawn(Arc::clone(&api.backups).watch_usage());
     tokio::spawn(Arc::clone(&api.backups).watch_newest());
     tokio::spawn(Arc::clone(&api.backups).follow_options(Arc::clone(&api.store)));

@@ -57,6 +57,7 @@ pub struct Metrics {
     store_writes: Counter,
     api_requests: Family<Two, Counter>,
     newest_backup: Level,
+    backup_lag: Level,
     failed_backups: Counter,
     backup_troubles: Family<One, Level>,
 }
@@ -103,6 +104,11 @@ impl Default for Metrics {
                 "newest_backup_timestamp_seconds",
                 "When the newest complete backup was started. 0 if there is none",
             ),
+            backup_lag: new(
+                ours,
+                "continuous_backup_lag_seconds",
+                "The writes of this time would be lost with all members. 0 without `backup.continuous`",
+            ),
             failed_backups: new(ours, "failed_backups", "Backups that failed"),
             backup_troubles: new(
                 ours,
@@ -120,6 +126,12 @@ impl Metrics {
     pub fn note_backup(&self, begun_at_ms: u64) {
         let seconds = i64::try_from(begun_at_ms / 1000).unwrap_or(i64::MAX);
         self.newest_backup.set(seconds);
+    }
+
+    /// How far the continuous backup is behind.
+    pub fn note_backup_lag(&self, lag: Duration) {
+        self.backup_lag
+            .set(i64::try_from(lag.as_secs()).unwrap_or(i64::MAX));
     }
 
     /// A backup failed.

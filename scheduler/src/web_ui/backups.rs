@@ -47,6 +47,20 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
                 None => "None is scheduled.",
             }
         }
+        @if !list.recoverable.is_empty() {
+            section.panel {
+                h2 { "Point-in-time recovery" }
+                @for range in list.recoverable.iter().rev() {
+                    @if let Some(gap) = &range.gap { p.trouble { (gap) "." } }
+                    p {
+                        (moment(range.from_ms, now)) " to " (moment(range.until_ms, now))
+                        ", revisions " (range.first_revision) " to " (range.last_revision)
+                        " of cluster " code { (range.cluster_id) }
+                    }
+                }
+                p.faint { "Restore a moment with " code { "dcos-etcd restore --at TIME" } "." }
+            }
+        }
         @if list.backups.is_empty() { p.faint { "There is no backup yet." } }
         ul.backups {
             @for backup in list.backups.iter().rev() { (row(backup, scope, now)) }

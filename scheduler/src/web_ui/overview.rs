@@ -107,6 +107,9 @@ fn safety(
         header class={ "safety " (tone) } {
             p.mark { (word) }
             h1 role="status" { (summary.health) "; " (backup) }
+            @if let Some(point) = status.recovery_point_ms {
+                p { "Continuous backup: " (since(point, status.at_ms)) " of writes would be lost with all members." }
+            }
             @if serious_findings > 0 && summary.safety == Safety::Safe {
                 a href="#doctor" { "Serious findings: " (serious_findings) }
             }

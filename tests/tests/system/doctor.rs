@@ -29,6 +29,7 @@ async fn each_finding_disappears_with_its_command() {
         "no_backup_schedule",
         "backups_fail",
         "no_verified_backup",
+        "no_continuous_backup",
         "no_compaction",
         "one_zone",
         "runs_as_root",

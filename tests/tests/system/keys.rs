@@ -30,7 +30,9 @@ fn key(number: usize) -> String {
 }
 
 /// Tries again while members come back, or the machine is slow.
-async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
+pub(crate) async fn patiently<T>(
+    mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>,
+) -> T {
     let started = Instant::now();
     loop {
         match call().await {
@@ -60,12 +62,12 @@ async fn all(client: &Client, prefix: &str) -> BTreeMap<String, (String, i64)> {
     pairs.collect()
 }
 
-async fn json<T: DeserializeOwned>(operator: &CommandLine, words: &str) -> T {
+pub(crate) async fn json<T: DeserializeOwned>(operator: &CommandLine, words: &str) -> T {
     let text = operator.succeed(&format!("{words} --json")).await.unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
-async fn refused(operator: &CommandLine, words: &str, expected: &str) {
+pub(crate) async fn refused(operator: &CommandLine, words: &str, expected: &str) {
     let ended = operator.run(words).await.unwrap();
     assert!(
         ended.code != 0 && ended.error.contains(expected),

@@ -12,6 +12,7 @@ mod backups;
 mod bad_input;
 mod chaos;
 mod cli;
+mod continuous;
 mod corrupt;
 mod crash_loop;
 mod deploy;

@@ -48,6 +48,8 @@ pub enum Kind {
     Seconds,
     /// The sequence number of an event, or an age.
     Since,
+    /// A time in RFC 3339, or an age.
+    Time,
 }
 
 /// How an argument is typed.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::Kind::{Count, File, OneOf, Pair, Seconds, Since, Switch, Text};
+use super::Kind::{Count, File, OneOf, Pair, Seconds, Since, Switch, Text, Time};
 use super::Sent::{List, ValueOf, Variable};
 use super::argument::{flag, option, parameter, word};
 use super::{Argument, Ask, Typed, api, ask};
@@ -57,6 +57,9 @@ pub static ASKS: &[Ask] = {
         .of(Text).required(false);
     const VALUES: Argument = flag("values", "Show the values, too.");
     const LIMIT: Argument = option("limit", "COUNT", "Show at most this many keys. All are counted.").of(Count);
+    const AT: Argument = option("at", "TIME", "Use the continuous backup's data of this time: RFC 3339, or an age \
+        such as 10m. The backup can then be left out.").of(Time).local();
+    const REVISION: Argument = option("revision", "REVISION", "The same for a revision.").of(Count).local().excludes("at");
     const PART: &[Argument] = &[PLAN.typed(Typed::Never), PHASE.typed(Typed::Never), STEP.typed(Typed::Never)];
     const REPLACED: &str = "The data of the old member is deleted once the new member votes.";
 &[
@@ -209,22 +212,29 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/backups", Operators).button("back-up", "Back up")
         .answers(&[gives::<Backup>("202", "The backup that was started."),
             refuses("409", "Another backup is in progress.")]),
-    ask("backup list", "List all backups.")
+    ask("backup list", "List all backups, and the time ranges of the continuous backup.")
         .reads("/v1/backups", &[gives::<BackupList>("200", "The backups."), NO_STORE]),
-    ask("backup show", "Show a backup, and its progress.").reads("/v1/backups/{id}", BACKUP).with(&[ID]),
+    ask("backup show", "Show a backup, and its progress.").reads("/v1/backups/{id}", BACKUP).with(&[ID, AT, REVISION]),
     ask("backup keys", "Count and list the keys of a backup.")
-        .at(Get, "/v1/backups/{id}/keys", Writers).answers(KEYS).with(&[SAVED, PREFIX, VALUES, LIMIT]),
+        .at(Get, "/v1/backups/{id}/keys", Writers).answers(KEYS).with(&[SAVED, PREFIX, VALUES, LIMIT, AT, REVISION]),
     ask("backup get", "Print the value that a key has in a backup.")
         .at(Get, "/v1/backups/{id}/key", Writers).answers(KEYS)
-        .with(&[SAVED, word("key", "KEY", "The key. `\\xNN` stands for one byte.").of(Text)]),
+        .with(&[SAVED, word("key", "KEY", "The key. `\\xNN` stands for one byte.").of(Text), AT, REVISION]),
     ask("backup diff", "Count and list the keys that were added, changed or deleted since a backup.")
         .at(Get, "/v1/backups/{id}/diff", Writers).answers(KEYS)
         .with(&[SAVED, word("other", "OTHER", "Another backup, or now for the cluster.").or(NOW),
-            PREFIX, VALUES, LIMIT]),
+            PREFIX, VALUES, LIMIT, AT, REVISION]),
+    ask("backup history", "List when a key was put or deleted, the newest change first. It needs backup.continuous.")
+        .at(Get, "/v1/backups/history", Writers).answers(KEYS)
+        .with(&[word("key", "KEY", "The key. `\\xNN` stands for one byte.").of(Text),
+            flag("prefix", "All keys that start with it."), VALUES,
+            option("since", "TIME", "Only changes since this time: RFC 3339, or an age such as 2h.").of(Time).local(),
+            parameter("since-ms", Count, "Only changes since this time, in milliseconds since 1970."),
+            option("limit", "COUNT", "Show at most this many changes.").of(Count).or("100")]),
     ask("backup download", "Download a backup, and check it.\n\n\
             The file is a tar.gz archive, or the snapshot itself if its name ends with .db.")
         .at(Get, "/v1/backups/{id}/archive", Writers)
-        .with(&[ID, FILE, OVERWRITE, parameter("format", OneOf(&["tar.gz", "db", "db.zst"]),
+        .with(&[ID, FILE, OVERWRITE, AT, REVISION, parameter("format", OneOf(&["tar.gz", "db", "db.zst"]),
             "The archive, the snapshot itself, or the snapshot compressed.")])
         .answers(&[answer("200", "A tar file with `etcd_snapshot.db`, compressed with gzip.", BYTES),
             answer("206", "The rest of it, for the header `Range: bytes=N-`.", BYTES),
@@ -263,6 +273,8 @@ pub static ASKS: &[Ask] = {
                 cannot be saved. That data may be lost.").sent(Variable).excludes("delete-old-data"),
             flag("drop-leased-keys", "Leave out the backup's leases and their keys, so that no lock returns to a \
                 former owner.").sent(Variable),
+            AT, option("revision", "REVISION", "The same for a revision. With --prefix and a backup or --at, it is \
+                the revision of a dry run instead: keys that have changed after it are left alone.").of(Count).local(),
             FENCED, DRY_RUN.local().excludes("wait"), YES, WAIT])
         .risk("All current data is replaced by that of the backup. Later writes are lost.")
         .follows("restore").button("restore", "Restore backup {backup}"),
@@ -285,7 +297,7 @@ pub static ASKS: &[Ask] = {
             option("revision", "REVISION", "The revision of a dry run. Keys that have changed after it are left \
                 alone. The API needs it for the start.").of(Count),
             parameter("cluster-id", Text, "The cluster of that dry run."),
-            DRY_RUN, YES])
+            AT, DRY_RUN, YES])
         .answers(&[KEY_LINES, gives::<PartialRestore>("202", "Without `dry_run`: the restore that has begun."),
             BAD_QUERY, NO_BACKUP, refuses("409", "Another restore is in progress, or this is another cluster."),
             NO_STORE]),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
 
-use super::grammar;
+use super::{Call, grammar, understand};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -83,10 +83,8 @@ fn calls(page: &str) -> Vec<Vec<String>> {
 
 fn parse_errors(page: &str) -> Vec<String> {
     let errors = calls(page).into_iter().filter_map(|call| {
-        let error = grammar()
-            .no_binary_name(true)
-            .try_get_matches_from(&call)
-            .err()?;
+        let typed = std::iter::once("dcos-etcd").chain(call.iter().map(String::as_str));
+        let error = understand(&Call::new(typed.map(Into::into))).err()?;
         let is_answer = matches!(
             error.kind(),
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion

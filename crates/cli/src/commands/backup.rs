@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use etcd_api::asks::Given;
-use etcd_api::backups::{Backup, BackupList, BackupState};
+use etcd_api::backups::{Backup, BackupList, BackupState, RecoveryRange};
 use etcd_api::summary::bytes as mb;
 use sha2::{Digest, Sha256};
 
 use crate::client::Client;
 use crate::client::request::Request;
+use crate::commands::key_lines;
 use crate::commands::snapshot::{Part, Sums};
 use crate::failure::Failure;
 use crate::foreign;
@@ -145,9 +146,18 @@ async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
         backup = client.read(&request).await?;
     }
     progress("");
+    let moment = backup
+        .verified_moment
+        .as_ref()
+        .and_then(|it| it.error.as_ref());
     let why = match &backup.verified {
         Some(now) if begun.verified.as_ref() != Some(now) => match &now.error {
-            None => return Ok(backup),
+            None => match moment {
+                None => return Ok(backup),
+                Some(why) => format!(
+                    "is good, but the continuous backup failed its verification: {why}"
+                ),
+            },
             Some(why) => format!("cannot be restored: {why}"),
         },
         _ => "was not verified. `status` says why".to_owned(),
@@ -158,7 +168,14 @@ async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
 /// Downloads an archive, or the snapshot in it if the file is to end with `.db` or `.db.zst`.
 async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failure> {
     let mut part = Part::of(to)?;
-    let backup: Backup = client.read(&Request::get(&path(id))).await?;
+    let mut backup: Backup = client.read(&Request::get(&path(id))).await?;
+    if !is_built(&backup) {
+        // That route builds it, and says meanwhile what it waits for.
+        let keys =
+            Request::get(&["v1", "backups", &backup.id, "keys"]).with("limit", Some(0));
+        key_lines::ask(client, &keys, &mut |_| Ok(())).await?;
+        backup = client.read(&Request::get(&path(&backup.id))).await?;
+    }
     let Some(content) = &backup.content else {
         let why = "is not complete".to_owned();
         return Err(Failure::NoBackup { id: backup.id, why });
@@ -216,7 +233,19 @@ async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failu
     Ok(backup)
 }
 
+/// A moment has no archive until a command needs its data.
+fn is_built(backup: &Backup) -> bool {
+    (backup.content.as_ref()).is_none_or(|it| !it.archive_sha256.is_empty())
+}
+
 pub(crate) fn drawn(backup: &Backup) -> String {
+    if let Some(content) = backup.content.as_ref().filter(|_| backup.id.contains("_r")) {
+        let (id, at) = (&backup.id, utc::text(backup.begun_at_ms));
+        let (revision, cluster) = (content.revision, &content.cluster_id);
+        return format!(
+            "backup: {id}\nrevision: {revision}, of {at}\ncluster: {cluster}"
+        );
+    }
     let mut text = format!("backup: {}\nstate: {}\n", backup.id, word(backup.state));
     text += &format!(
         "begun: {}, by {}\n",
@@ -245,6 +274,12 @@ pub(crate) fn drawn(backup: &Backup) -> String {
             text += &format!("keys: {keys}\n");
         }
         text += &format!("verified: {}\n", verified(backup));
+    }
+    if let Some(moment) = &backup.verified_moment {
+        let revision = moment.revision.unwrap_or_default();
+        let result = (moment.error.clone())
+            .unwrap_or(format!("equals the cluster at revision {revision}"));
+        text += &format!("continuous backup: {result}\n");
     }
     text.trim_end().to_owned()
 }
@@ -297,7 +332,34 @@ pub(crate) fn listed(list: &BackupList, paint: Paint) -> String {
     let heads = [
         "BACKUP", "STATE", "VERIFIED", "SIZE", "REVISION", "ETCD", "BY",
     ];
-    text + "\n" + &table::drawn(heads, rows, paint) + &remarks(&list.backups)
+    text + "\n"
+        + &table::drawn(heads, rows, paint)
+        + &remarks(&list.backups)
+        + &ranges(&list.recoverable, paint)
+}
+
+fn ranges(ranges: &[RecoveryRange], paint: Paint) -> String {
+    if ranges.is_empty() {
+        return String::new();
+    }
+    let rows = ranges.iter().map(|it| {
+        let revisions = format!("{} to {}", it.first_revision, it.last_revision);
+        [
+            utc::text(it.from_ms),
+            utc::text(it.until_ms),
+            revisions,
+            it.cluster_id.clone(),
+        ]
+        .map(Cell::plain)
+    });
+    let table = table::drawn(["FROM", "UNTIL", "REVISIONS", "CLUSTER"], rows, paint);
+    let gaps = ranges
+        .iter()
+        .filter_map(|it| Some(format!("{}.\n", it.gap.as_ref()?)));
+    format!(
+        "\nRestorable with --at or --revision:\n{table}{}",
+        gaps.collect::<String>()
+    )
 }
 
 /// What a row has no room for.

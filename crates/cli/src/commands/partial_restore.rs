@@ -72,10 +72,15 @@ pub(crate) async fn run(
     }
     if given.is("dry-run") {
         let revision = order.revision;
+        // Without a backup, `--revision` would name a moment.
+        let backup = match wanted.contains('_') {
+            true => format!(" {}", order.backup),
+            false => String::new(),
+        };
         return output.data(&preview, |_| {
             format!(
                 "{said}Dry run: nothing was changed. To leave alone what clients change from now on, \
-                 restore with --revision {revision}."
+                 restore{backup} with --revision {revision}."
             )
         });
     }

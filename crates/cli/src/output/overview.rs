@@ -52,7 +52,14 @@ fn newest_backup(status: &ServiceStatus) -> String {
         return "Newest backup: none".to_owned();
     };
     let seconds = status.at_ms.saturating_sub(at) / 1000;
+    let continuous = status.recovery_point_ms.map(|point| {
+        let seconds = status.at_ms.saturating_sub(point) / 1000;
+        format!(
+            "\nContinuous backup: {seconds} s of writes would be lost with all members"
+        )
+    });
     format!("Newest backup: {}, {seconds} s ago", utc::text(at))
+        + &continuous.unwrap_or_default()
 }
 
 fn mesos(status: &ServiceStatus, paint: Paint) -> String {

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use crate::copies::copied;
 use crate::servers::TestCluster;
 
-async fn start() -> (TestCluster, Client) {
+pub(crate) async fn start() -> (TestCluster, Client) {
     let mut cluster = TestCluster::prepare("keys", 1);
     // Many commits leave many free pages with old keys.
     let flags = [
@@ -41,7 +41,7 @@ async fn read(cluster: &TestCluster, prefix: &str) -> Database {
     Database::read(&mut &copied(cluster).await[..], &wanted, &scratch).unwrap()
 }
 
-async fn revision(client: &mut Client) -> i64 {
+pub(crate) async fn revision(client: &mut Client) -> i64 {
     client
         .get("x", None)
         .await
@@ -51,19 +51,19 @@ async fn revision(client: &mut Client) -> i64 {
         .revision()
 }
 
-fn leased(lease: i64) -> Option<PutOptions> {
+pub(crate) fn leased(lease: i64) -> Option<PutOptions> {
     Some(PutOptions::new().with_lease(lease))
 }
 
 /// What a history has left beside its keys.
 #[derive(Default)]
-struct History {
+pub(crate) struct History {
     leases: Vec<(i64, i64)>,
-    compacted: i64,
+    pub(crate) compacted: i64,
 }
 
 impl History {
-    async fn step(&mut self, client: &mut Client, random: &mut Rng) {
+    pub(crate) async fn step(&mut self, client: &mut Client, random: &mut Rng) {
         let key = vec![b'/', random.u8(..12), b'/', random.u8(240..)];
         let longest = random.choice([1, 50, 50, 900, 5000, 40_000]).unwrap();
         let mut value = vec![0; random.usize(..longest)];
@@ -121,8 +121,11 @@ impl History {
     }
 }
 
-/// Whether the reader and etcd have the same keys at a revision.
-async fn agree(database: &Database, client: &Client, at: i64) -> bool {
+/// A key; its create revision, mod revision, version and lease; its value.
+pub(crate) type Record = (Vec<u8>, [i64; 4], Vec<u8>);
+
+/// The keys that the reader finds at a revision.
+pub(crate) fn listed(database: &Database, at: i64) -> Vec<Record> {
     let mut seen = Vec::new();
     let listed = database.keys(at, &mut |name, key| {
         assert!(at < database.revision || key.now == key.then);
@@ -133,6 +136,11 @@ async fn agree(database: &Database, client: &Client, at: i64) -> bool {
         Ok(())
     });
     listed.unwrap();
+    seen
+}
+
+/// The keys that etcd has at a revision.
+pub(crate) async fn answered(client: &Client, at: i64) -> Vec<Record> {
     let all = GetOptions::new().with_all_keys().with_revision(at);
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
     let answer = kv.get("", Some(all)).await.unwrap();
@@ -145,7 +153,7 @@ async fn agree(database: &Database, client: &Client, at: i64) -> bool {
         ];
         (it.key().to_vec(), numbers, it.value().to_vec())
     });
-    given.eq(seen)
+    given.collect()
 }
 
 #[tokio::test]
@@ -171,7 +179,10 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
             history.leases.sort_unstable();
             assert_eq!(database.leases, history.leases, "{place}");
             for at in [newest, random.i64(history.compacted.max(1)..=newest)] {
-                assert!(agree(&database, &client, at).await, "{place}, at {at}");
+                assert!(
+                    listed(&database, at) == answered(&client, at).await,
+                    "{place}, at {at}"
+                );
             }
         }
         // A few users lie inside of the root, more have pages. Their names look like revisions.

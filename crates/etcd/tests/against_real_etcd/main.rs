@@ -14,6 +14,7 @@ mod keys;
 mod log_ends;
 mod lost_quorum;
 mod maintenance;
+mod moments;
 mod received_snapshots;
 mod refusals;
 mod servers;

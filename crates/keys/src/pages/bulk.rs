@@ -18,7 +18,7 @@ const NO_FREELIST: u64 = u64::MAX;
 const DEPTH_LIMIT: u8 = 16;
 
 pub(crate) type Entry = (Vec<u8>, Vec<u8>);
-type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
 
 pub(crate) fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the database is damaged")

@@ -25,6 +25,6 @@ const LIMITS: CallLimits = CallLimits {
     hash: Duration::from_secs(3),
 };
 
-async fn connect(url: &str) -> Result<MemberClient, EtcdError> {
+pub(crate) async fn connect(url: &str) -> Result<MemberClient, EtcdError> {
     MemberClient::connect_with(url, tls::for_url(url), LIMITS).await
 }

@@ -92,6 +92,18 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
     sources.into_iter().map(|(_, source)| source).collect()
 }
 
+/// Members that can be watched, best first. The leader comes last.
+pub(crate) fn watchable(published: &Published) -> Vec<Source> {
+    let mut all = sources(published, Donors::Healthy);
+    let pods = published.healthy.iter();
+    let mut rest: Vec<_> = pods
+        .flat_map(|pod| sources(published, Donors::Only(*pod)))
+        .collect();
+    rest.retain(|it| !all.contains(it));
+    all.append(&mut rest);
+    all
+}
+
 /// Whether a member can provide a snapshot now.
 pub(crate) fn can_be_taken(published: &Published, donors: Donors) -> bool {
     !sources(published, donors).is_empty()

@@ -25,6 +25,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_on_dcos: bool,
     pub(super) samples: &'a [Sample],
     pub(super) has_backup: bool,
+    /// The writes of this time would be lost with all members.
+    pub(super) unsaved_for: Option<Duration>,
     pub(super) backup_failure: Option<String>,
     pub(super) last_verification: Option<bool>,
     pub(super) ca_expiry: Option<String>,
@@ -88,6 +90,20 @@ fn backups(facts: &Facts<'_>, found: &mut Findings) {
             "no_backup_schedule",
             "No backups are scheduled.",
             &set("backup.schedule=@hourly"),
+        );
+    }
+    if !backup.continuous {
+        let now = facts
+            .unsaved_for
+            .map(|it| format!(": now the last {} s", it.as_secs()));
+        found.add(
+            Warning,
+            "no_continuous_backup",
+            &format!(
+                "Writes since the newest backup would be lost with all members{}.",
+                now.unwrap_or_default()
+            ),
+            &set("backup.continuous=true"),
         );
     }
     if let Some(why) = &facts.backup_failure {

@@ -30,6 +30,7 @@ fn findings(options: &Options, samples: &[Sample]) -> Vec<Finding> {
         is_on_dcos: false,
         samples,
         has_backup: true,
+        unsaved_for: None,
         backup_failure: None,
         last_verification: Some(true),
         ca_expiry: None,
@@ -82,7 +83,7 @@ fn each_command_is_accepted_and_removes_its_finding() {
         fixed.push(finding);
     }
     let codes: std::collections::BTreeSet<_> = fixed.iter().map(|it| &it.code).collect();
-    assert_eq!(codes.len(), 11, "{codes:?}");
+    assert_eq!(codes.len(), 12, "{codes:?}");
 }
 
 #[test]
@@ -149,6 +150,7 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
             is_on_dcos: false,
             samples: &[],
             has_backup: true,
+            unsaved_for: None,
             backup_failure: None,
             last_verification: Some(true),
             ca_expiry: expiry.map(str::to_owned),

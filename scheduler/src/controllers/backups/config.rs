@@ -103,7 +103,11 @@ impl Backups {
         }
         state.is_read &= old.url == new.url;
         (state.looked_at, state.failures) = (None, 0);
+        let moves = old.url != new.url;
         self.config.send_replace(Arc::new(new));
+        if moves {
+            self.continuous.forget_store();
+        }
     }
 
     /// Applies each new target, also one whose request was interrupted after the event loop had taken it.

@@ -1,20 +1,26 @@
 //! Snapshots that are built from a backup. Their id says how, so any scheduler can build the same one again.
 //! The newest few are cached on the scheduler's disk, encrypted like backups.
+//!
+//! An id is that of a backup, then perhaps `_rREVISION` or `_tMILLISECONDS` for a moment of the
+//! continuous backup, then perhaps `_unleased`.
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store};
+use etcd_keys::changes::ChangeLog;
 use etcd_keys::rewriting::{self, Leases};
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
+use super::continuous::{Moment, Point};
 use super::{Backups, NoBackup, taking};
 
 /// Appended to an id for the same data without leases and their keys.
@@ -24,12 +30,63 @@ const DIRECTORY: &str = "derived";
 const CACHED: usize = 2;
 const EXPIRES_AFTER: Duration = Duration::from_secs(3600);
 
-/// Each with its last use, the oldest first. It is locked during a build.
-pub(super) type Cache = Mutex<Vec<(Manifest, Instant)>>;
+/// Each attempt marks what it found damaged, and the next one takes another way or names the gap.
+const ATTEMPTS: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Cache {
+    /// Each with its last use, the oldest first.
+    built: std::sync::Mutex<Vec<(Manifest, Instant)>>,
+    building: Mutex<()>,
+}
+
+impl Cache {
+    fn built(&self) -> MutexGuard<'_, Vec<(Manifest, Instant)>> {
+        self.built.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn get(&self, id: &str) -> Option<Manifest> {
+        let mut built = self.built();
+        let at = built.iter().position(|it| it.0.id == id)?;
+        let (manifest, _) = built.remove(at);
+        built.push((manifest.clone(), Instant::now()));
+        Some(manifest)
+    }
+}
 
 /// The id of the full backup behind an id, and what follows it.
 pub(super) fn split(id: &str) -> (&str, &str) {
     id.split_at(id.find('_').unwrap_or(id.len()))
+}
+
+pub(super) fn moment_id(backup: &str, revision: i64) -> String {
+    format!("{backup}_r{revision}")
+}
+
+/// Whether an id names a moment of the continuous backup.
+pub(super) fn is_moment(id: &str) -> bool {
+    matches!(parse(split(id).1), Some((Some(_), _)))
+}
+
+fn parse(suffix: &str) -> Option<(Option<Point>, Leases)> {
+    let (point, leases) = match suffix.strip_suffix(UNLEASED) {
+        Some(rest) => (rest, Leases::Drop),
+        None => (suffix, Leases::Keep),
+    };
+    let point = match point.split_at_checked(2) {
+        None if point.is_empty() => None,
+        Some(("_r", revision)) => Some(Point::Revision(revision.parse().ok()?)),
+        Some(("_t", at_ms)) => Some(Point::Time(at_ms.parse().ok()?)),
+        _ => return None,
+    };
+    Some((point, leases))
+}
+
+/// What a snapshot is built from.
+struct Inputs {
+    base: Manifest,
+    moment: Option<Moment>,
+    leases: Leases,
 }
 
 impl Backups {
@@ -41,65 +98,176 @@ impl Backups {
         format!("file://{}", self.cache_directory().display())
     }
 
-    /// The snapshot for a backup and the suffix of an id. A build continues if the caller goes.
-    pub(super) async fn derive(
+    /// The manifest of any id. It builds nothing, so a snapshot that is not cached has no archive yet.
+    pub(super) async fn describe(
         self: &Arc<Self>,
-        base: Manifest,
-        suffix: &str,
+        store: &Store,
+        id: &str,
     ) -> Result<Manifest, NoBackup> {
-        if suffix.is_empty() {
-            return Ok(base);
-        }
-        let (this, id) = (Arc::clone(self), format!("{}{suffix}", base.id));
-        let built = tokio::task::spawn_blocking(move || {
-            let mut cache = this.derived.blocking_lock();
-            let manifest = match cache.iter().position(|it| it.0.id == id) {
-                Some(at) => cache.remove(at).0,
-                None => this.build(&base, id)?,
-            };
-            cache.push((manifest.clone(), Instant::now()));
-            if cache.len() > CACHED {
-                let (oldest, _) = cache.remove(0);
-                Handle::current().block_on(async {
-                    Ok::<_, NoBackup>(this.store().await?.delete(&oldest).await?)
-                })?;
+        let inputs = match self.inputs(store, id).await {
+            Err(NoBackup::DamagedSegment { .. }) => self.inputs(store, id).await?,
+            inputs => inputs?,
+        };
+        let unbuilt = self.unbuilt(&inputs);
+        Ok(self.derived.get(&unbuilt.id).unwrap_or(unbuilt))
+    }
+
+    /// The manifest of any id, with its archive. A build continues if the caller goes.
+    pub(super) async fn find(
+        self: &Arc<Self>,
+        store: &Store,
+        id: &str,
+    ) -> Result<Manifest, NoBackup> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let found = async { self.derive(self.inputs(store, id).await?).await };
+            match Box::pin(found).await {
+                Err(NoBackup::DamagedSegment { .. } | NoBackup::Damaged { .. })
+                    if is_moment(id) && attempts.next().is_some() => {}
+                found => return found,
             }
-            Ok(manifest)
+        }
+    }
+
+    async fn inputs(
+        self: &Arc<Self>,
+        store: &Store,
+        id: &str,
+    ) -> Result<Inputs, NoBackup> {
+        let (backup, suffix) = split(id);
+        let (point, leases) =
+            parse(suffix).ok_or_else(|| NoBackup::Unknown(id.to_owned()))?;
+        let (base, moment) = match point {
+            Some(point) => {
+                let (base, moment) =
+                    Box::pin(self.moment_at(store, backup, point)).await?;
+                (base, Some(moment))
+            }
+            None => (self.find_full(store, backup).await?, None),
+        };
+        Ok(Inputs {
+            base,
+            moment,
+            leases,
+        })
+    }
+
+    fn unbuilt(
+        &self,
+        Inputs {
+            base,
+            moment,
+            leases,
+        }: &Inputs,
+    ) -> Manifest {
+        let mut manifest = base.clone();
+        if let Some(moment) = moment {
+            manifest.id = moment_id(&base.id, moment.revision);
+            (manifest.revision, manifest.doubt) = (moment.revision, None);
+            (manifest.begun_at_ms, manifest.ended_at_ms) = (moment.at_ms, moment.at_ms);
+        }
+        if *leases == Leases::Drop {
+            manifest.id += UNLEASED;
+        }
+        if manifest.id != base.id {
+            (manifest.content, manifest.verified) = (None, None);
+            (manifest.archive_bytes, manifest.archive_sha256) = (0, String::new());
+            manifest.earlier_store = Some(self.cache_url());
+        }
+        manifest
+    }
+
+    async fn derive(self: &Arc<Self>, inputs: Inputs) -> Result<Manifest, NoBackup> {
+        let (this, unbuilt) = (Arc::clone(self), self.unbuilt(&inputs));
+        if unbuilt.id == inputs.base.id {
+            return Ok(unbuilt);
+        }
+        if let Some(cached) = self.derived.get(&unbuilt.id) {
+            return Ok(cached);
+        }
+        let built = tokio::task::spawn_blocking(move || {
+            let _alone = this.derived.building.blocking_lock();
+            match this.derived.get(&unbuilt.id) {
+                Some(cached) => Ok(cached),
+                None => this.build(&inputs, unbuilt),
+            }
         });
         built.await.unwrap_or(Err(NoBackup::Crashed))
     }
 
     /// Empties the cache when it is unused, also of what an earlier scheduler has left.
     pub(super) async fn expire_derived(&self) {
-        if let Ok(mut cache) = self.derived.try_lock()
-            && cache.iter().all(|(_, used)| used.elapsed() > EXPIRES_AFTER)
-        {
-            cache.clear();
+        let Ok(_alone) = self.derived.building.try_lock() else {
+            return;
+        };
+        let is_empty = {
+            let mut built = self.derived.built();
+            if built.iter().all(|(_, used)| used.elapsed() > EXPIRES_AFTER) {
+                built.clear();
+            }
+            built.is_empty()
+        };
+        if is_empty {
             let _ = tokio::fs::remove_dir_all(self.cache_directory()).await;
         }
     }
 
     /// Blocks.
-    fn build(&self, base: &Manifest, id: String) -> Result<Manifest, NoBackup> {
-        if split(&id).1 != UNLEASED {
-            return Err(NoBackup::Unknown(id));
-        }
-        // Each step reads one copy and writes the next.
-        taking::judge_room(&self.cache_directory(), 2 * base.database_bytes)?;
-        let runtime = Handle::current();
+    fn build(&self, inputs: &Inputs, unbuilt: Manifest) -> Result<Manifest, NoBackup> {
+        let (runtime, base) = (Handle::current(), &inputs.base);
+        self.judge_room_for(base, 0)?;
         let store = runtime.block_on(self.store())?;
+        let changes = inputs.moment.as_ref();
+        let changes = changes.map(|it| runtime.block_on(self.changes(&store, base, it)));
+        let changes = changes.transpose()?;
         let mut file = self.scratch.file().map_err(BackupError::from)?;
-        runtime.block_on(unpack(&store, base, &mut file))?;
-        file = rewriting::compact(&file, Leases::Drop, &self.scratch)
-            .map_err(BackupError::from)?;
-        let manifest = Manifest {
-            id,
-            content: None,
-            verified: None,
-            earlier_store: Some(self.cache_url()),
-            ..base.clone()
+        if let Err(why) = runtime.block_on(unpack(&store, base, &mut file)) {
+            let (id, text) = (base.id.clone(), why.to_string());
+            return Err(match runtime.block_on(self.is_damaged(base)) {
+                true => NoBackup::Damaged { id, why: text },
+                false => why.into(),
+            });
+        }
+        file = match changes {
+            Some(changes) => {
+                rewriting::recover(&file, &changes, inputs.leases, &self.scratch)
+            }
+            None => rewriting::compact(&file, inputs.leases, &self.scratch),
+        }
+        .map_err(BackupError::from)?;
+        let manifest = runtime.block_on(pack(&store, unbuilt, file))?;
+        let evicted = {
+            let mut built = self.derived.built();
+            built.push((manifest.clone(), Instant::now()));
+            (built.len() > CACHED).then(|| built.remove(0).0)
         };
-        Ok(runtime.block_on(pack(&store, manifest, file))?)
+        if let Some(oldest) = evicted {
+            runtime.block_on(store.delete(&oldest))?;
+        }
+        Ok(manifest)
+    }
+
+    /// Each step reads one copy and writes the next.
+    fn judge_room_for(&self, base: &Manifest, change_bytes: u64) -> Result<(), NoBackup> {
+        let needed = 2 * (base.database_bytes + change_bytes);
+        taking::judge_room(&self.cache_directory(), needed)
+    }
+
+    async fn changes(
+        &self,
+        store: &Store,
+        base: &Manifest,
+        moment: &Moment,
+    ) -> Result<ChangeLog, NoBackup> {
+        let log = ChangeLog::new(moment.revision, &self.scratch);
+        let mut log = log.map_err(BackupError::from)?;
+        let mut batches =
+            pin!(self.batches(store, &base.cluster_id, moment.segments.clone()));
+        while let Some((_, batch)) = batches.next().await {
+            log.add(batch?).map_err(BackupError::from)?;
+            self.judge_room_for(base, log.bytes())?;
+        }
+        Ok(log)
     }
 }
 

@@ -69,8 +69,9 @@ impl Backups {
         };
         let all = [known, &[next]].concat();
         let old = not_needed(&all, self.config().keep, self.config().is_own_disk, at_ms);
+        let needed = self.needed_by_window();
         old.into_iter()
-            .filter(|it| self.owns(&it.cluster_id))
+            .filter(|it| self.owns(&it.cluster_id) && !needed.contains(&it.id))
             .map(|it| it.id.clone())
             .filter(|id| !id.is_empty())
             .collect()
@@ -115,9 +116,11 @@ impl Backups {
         let manifests = self.look().await?;
         let now = clock::now().0;
         let old = not_needed(&manifests, keep, self.config().is_own_disk, now);
+        self.know_segments().await?;
+        let needed = self.needed_by_window();
         let old: Vec<Manifest> = old
             .into_iter()
-            .filter(|it| self.owns(&it.cluster_id))
+            .filter(|it| self.owns(&it.cluster_id) && !needed.contains(&it.id))
             .cloned()
             .collect();
         let deleting = stream::iter(old).map(|it| self.delete_unneeded(&store, it));
@@ -139,6 +142,7 @@ impl Backups {
         let refused = refused.filter(|why| !matches!(why, NoBackup::Restored(_)));
         let of_halves = of_halves.into_iter().filter_map(Result::err);
         let refused = refused.chain(of_halves.map(NoBackup::Store));
+        let refused = refused.chain(self.delete_expired_segments().await.err());
         Ok(refused.map(|why| why.to_string()).collect())
     }
 
@@ -168,7 +172,11 @@ impl Backups {
 
     /// Whether members need the backup, or it is being verified.
     pub(super) fn is_being_restored(&self, id: &str) -> bool {
-        if self.being_verified().is_some_and(|it| it == id) || self.partial.needs(id) {
+        self.being_verified().is_some_and(|it| it == id) || self.is_read_by_restore(id)
+    }
+
+    pub(super) fn is_read_by_restore(&self, id: &str) -> bool {
+        if self.partial.needs(id) {
             return true;
         }
         let published = self.published.borrow();

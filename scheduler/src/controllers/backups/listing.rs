@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::stores::Found;
-use super::{BEFORE_RESTORE, Backups, IMPORTED, LATEST, NoBackup, caught, derived};
+use super::{BEFORE_RESTORE, Backups, IMPORTED, LATEST, NoBackup, caught};
 use crate::state::clock;
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
@@ -102,7 +102,7 @@ impl Backups {
 
     /// What the stores have, for somebody who waits. If a look takes long, what was known before has to
     /// do. A store that is silent is an error.
-    async fn listed(self: &Arc<Self>) -> Result<Vec<Manifest>, NoBackup> {
+    pub(super) async fn listed(self: &Arc<Self>) -> Result<Vec<Manifest>, NoBackup> {
         let (this, known) = (Arc::clone(self), &self.read.0);
         let heard = known.heard();
         // It comes to its end also if nobody waits any more.
@@ -139,6 +139,7 @@ impl Backups {
         let attempt = self.attempt().or(before);
         let attempt =
             attempt.filter(|it| manifests.iter().all(|known| known.id != it.id));
+        let recoverable = self.recoverable().await;
         let next = self.due(self.newest());
         let schedule = self.config().schedule.clone().zip(next);
         Ok(BackupList {
@@ -149,6 +150,7 @@ impl Backups {
                 schedule.times_after(next).take(2).collect()
             }),
             kept: Some(self.config().kept.clone()),
+            recoverable,
             deleted_next: self.deleted_next(&manifests, next),
             backups: manifests
                 .into_iter()
@@ -170,20 +172,12 @@ impl Backups {
         // Asked first: the result is in the store before nobody works at it any more.
         let being_verified = self.being_verified();
         let store = self.store().await?;
-        let backup = shown(self.find(&store, id).await?, &store);
+        let backup = shown(self.describe(&store, id).await?, &store);
         Ok(Backup {
             is_being_verified: being_verified.as_ref() == Some(&backup.id),
+            verified_moment: self.verified_moment(&backup.id),
             ..backup
         })
-    }
-
-    pub(super) async fn find(
-        self: &Arc<Self>,
-        store: &Store,
-        id: &str,
-    ) -> Result<Manifest, NoBackup> {
-        let (id, suffix) = derived::split(id);
-        self.derive(self.find_full(store, id).await?, suffix).await
     }
 
     pub(super) async fn find_full(
@@ -307,6 +301,7 @@ pub(super) fn shown(manifest: Manifest, store: &Store) -> Backup {
         database_bytes: manifest.database_bytes,
         error: None,
         is_being_verified: false,
+        verified_moment: None,
         doubt: manifest.doubt.map(|it| it.why),
         earlier_store: manifest.earlier_store,
         verified: manifest.verified.map(|it| BackupVerified {

@@ -11,7 +11,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{MutexGuard, mpsc, oneshot};
 
-use super::{Backups, NoBackup, NoKeys};
+use super::{Backups, NoBackup, NoKeys, derived};
 use crate::adapters::members::growth;
 use crate::adapters::members::snapshots::{self, Donors, Source};
 
@@ -89,7 +89,10 @@ impl Backups {
         doing: &Doing,
     ) -> Result<Database, NoKeys> {
         let _turn = self.turn(doing).await;
-        doing.set(format!("waiting for the store to send backup {id}"));
+        doing.set(match derived::is_moment(id) {
+            true => format!("building {id} from a full backup and segments"),
+            false => format!("waiting for the store to send backup {id}"),
+        });
         let (manifest, pieces) = self.read(id, 0).await?;
         let coming = Coming {
             name: format!("backup {}", manifest.id),

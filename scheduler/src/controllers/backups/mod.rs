@@ -22,12 +22,14 @@
 //! | where were backups before `backup.store` was changed? | `stores.rs` |
 //! | do members with large databases have the same keys? | `comparing.rs` |
 //! | how do changed options take effect? | `config.rs` |
+//! | how are changes recorded between backups? | `continuous/` |
 //! | how is a snapshot built from a backup? | `derived.rs` |
 //! | what is wrong? | `trouble.rs` |
 
 mod attempts;
 mod comparing;
 mod config;
+mod continuous;
 pub(crate) mod derived;
 mod importing;
 mod keeping;
@@ -99,6 +101,7 @@ const CANCELED_WITHIN: Duration = Duration::from_secs(20);
 pub struct Backups {
     service: String,
     config: watch::Sender<Arc<Config>>,
+    continuous: continuous::Continuous,
     derived: derived::Cache,
     published: PublishedReceiver,
     readers: Readers,
@@ -198,6 +201,7 @@ impl Backups {
         Backups {
             service: options.service.name.as_str().to_owned(),
             config: watch::Sender::new(Arc::new(Config::new(backup, &state))),
+            continuous: continuous::Continuous::default(),
             derived: derived::Cache::default(),
             published,
             readers,

@@ -42,19 +42,28 @@ impl Backups {
     }
 
     async fn read_newest(&self, last: &NewestBackup) -> Result<NewestBackup, NoBackup> {
+        match self.unstored_changes() {
+            Some(Some(why)) => return Ok(NewestBackup::Unreadable(why)),
+            Some(None) => return Ok(NewestBackup::Pending),
+            None => {}
+        }
         let (cluster_id, mut manifests) = (self.cluster_id(), self.look().await?);
         manifests.retain(|it| it.cluster_id == cluster_id && !is_bad(it));
         manifests.sort_by_key(|it| it.revision);
         for manifest in manifests.iter().rev() {
-            if matches!(last, NewestBackup::Read { id, .. } if *id == manifest.id) {
+            let moment = self.newest_moment(manifest).await?;
+            let id = moment.as_ref().map_or(&manifest.id, |it| &it.0).clone();
+            if matches!(last, NewestBackup::Read { id: known, .. } if *known == id) {
                 return Ok(last.clone());
             }
-            let id = manifest.id.clone();
             match restoring::check(&self.store().await?, manifest).await {
                 Ok(Some(contents)) => {
+                    // Both are lower bounds.
+                    let (term, index) =
+                        moment.map_or((0, 0), |(_, it)| (it.term, it.index));
                     let position = LogPosition {
-                        term: contents.applied_term,
-                        index: contents.applied_index,
+                        term: contents.applied_term.max(term),
+                        index: contents.applied_index.max(index),
                     };
                     return Ok(NewestBackup::Read { id, position });
                 }

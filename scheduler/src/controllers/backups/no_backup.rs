@@ -89,6 +89,17 @@ pub enum NoBackup {
     /// An operator has deleted it.
     #[error("it was canceled")]
     Canceled,
+    /// The continuous backup does not have a time or revision.
+    #[error("{0}")]
+    NotCovered(String),
+    /// A part of the continuous backup cannot be read.
+    #[error("segment {name} is missing or damaged: {why}")]
+    DamagedSegment {
+        /// The name of its file.
+        name: String,
+        /// What is wrong.
+        why: String,
+    },
     /// There is no backup with this id.
     #[error("there is no complete backup {0}. `backup list` shows all")]
     Unknown(String),

@@ -44,8 +44,9 @@ impl Newest {
     pub(super) fn needs(&self, id: &str) -> bool {
         let restore = self.restore.borrow();
         let running = restore.as_ref().filter(|it| runs(it));
-        running
-            .is_some_and(|it| it.order.backup == id || it.saved_as.as_deref() == Some(id))
+        running.is_some_and(|it| {
+            it.order.backup.starts_with(id) || it.saved_as.as_deref() == Some(id)
+        })
     }
 
     pub(super) fn note(&self, change: impl FnOnce(&mut PartialRestore)) {

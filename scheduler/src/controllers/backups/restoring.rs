@@ -44,14 +44,21 @@ impl Backups {
         must_save: bool,
         without_saving: bool,
     ) -> Result<(RestoreSource, bool), NoBackup> {
-        let (id, suffix) = derived::split(id);
+        let (backup, suffix) = derived::split(id);
         // It may still be on its way from a URL.
-        if let Some(why) = self.copy_ended(id).await.and_then(|it| it.error) {
+        if let Some(why) = self.copy_ended(backup).await.and_then(|it| it.error) {
             return Err(NoBackup::NotImported(why));
         }
         let store = self.store().await?;
-        let (manifest, passed_over) = find_whole(self, &store, id).await?;
-        let manifest = self.derive(manifest, suffix).await?;
+        let (manifest, passed_over) = match derived::is_moment(id) {
+            true => (self.build_for_restore(&store, id).await?, None),
+            false => match find_whole(self, &store, backup).await? {
+                (whole, passed_over) if !suffix.is_empty() => {
+                    (self.find(&store, &(whole.id + suffix)).await?, passed_over)
+                }
+                found => found,
+            },
+        };
         info!(id = manifest.id, "the backup can be restored");
         if must_save && !without_saving {
             let largest = largest_database(&self.published.borrow());
@@ -80,6 +87,24 @@ impl Backups {
             bytes: manifest.database_bytes,
         };
         Ok((source, false))
+    }
+
+    /// A moment, once it is built and found right for the service.
+    async fn build_for_restore(
+        self: &Arc<Self>,
+        store: &Store,
+        id: &str,
+    ) -> Result<Manifest, NoBackup> {
+        let manifest = self.find(store, id).await?;
+        let target = self.published.borrow().target.clone();
+        // The cache may be new.
+        let contents = check(&self.store().await?, &manifest).await?;
+        let judged = judge_programs(&manifest, &target.program)
+            .and_then(|()| contents.map_or(Ok(()), |it| judge(&it, &target)));
+        let id = manifest.id.clone();
+        judged
+            .map(|()| manifest)
+            .map_err(|why| NoBackup::Damaged { id, why })
     }
 
     /// Reads an archive, and marks it if it is damaged.

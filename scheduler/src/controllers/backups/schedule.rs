@@ -63,6 +63,7 @@ impl Backups {
             let pause = Box::pin(caught(async { Ok(self.take_if_due().await) })).await;
             self.tell_troubles();
             self.expire_derived().await;
+            self.list_segments_again().await;
             let _ =
                 tokio::time::timeout(pause.unwrap_or(TRY_AGAIN_AFTER), config.changed())
                     .await;
@@ -100,17 +101,20 @@ impl Backups {
             let state = self.state();
             (state.is_read, state.failures, state.last_ended)
         };
-        let published = self.published.borrow().clone();
-        let restore = published.record.restore.as_ref();
         Moment {
             now_ms: clock::now().0,
             due_ms: self.due(newest).filter(|_| is_read),
             failures,
             since_last: ended.map(|ended| ended.elapsed()),
-            prepares_restore: published.record.staging.is_some()
-                || restore
-                    .is_some_and(|restore| restore.stage == RestoreStage::Preparing),
+            prepares_restore: self.prepares_restore(),
         }
+    }
+
+    pub(super) fn prepares_restore(&self) -> bool {
+        let record = &self.published.borrow().record;
+        let restore = record.restore.as_ref();
+        record.staging.is_some()
+            || restore.is_some_and(|it| it.stage == RestoreStage::Preparing)
     }
 
     /// How long nothing has to be done.

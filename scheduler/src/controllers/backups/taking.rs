@@ -8,17 +8,20 @@ use std::time::Duration;
 
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_api::backups::Backup;
-use etcd_backup::manifest::{Content, FORMAT};
+use etcd_backup::manifest::{Auth, Content, FORMAT};
 use etcd_backup::{Keep, Manifest, Store, Writing};
 use etcd_planner::alarms::megabytes;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::warn;
 
+use super::continuous::auth_of;
 use super::{BEFORE_RESTORE, Backups, NoBackup};
+use crate::adapters::members;
 use crate::adapters::members::snapshots::{self, Begun, Donors};
 use crate::controllers::certificates;
 use crate::state::clock;
+use crate::state::published::Published;
 
 /// Disk space that a backup leaves free, because the scheduler still writes its state store and
 /// program copies.
@@ -44,6 +47,11 @@ pub(super) async fn take(
     let donors = match backup.by.starts_with(BEFORE_RESTORE) {
         true => Donors::Left,
         false => Donors::Healthy,
+    };
+    // Asked first: a change after it must cause another backup.
+    let auth = match backups.config().options.continuous {
+        true => auth(&published).await,
+        false => None,
     };
     let begun = snapshots::begin_any(&published, &backups.readers, donors).await;
     let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
@@ -75,6 +83,7 @@ pub(super) async fn take(
         by: backup.by.clone(),
         begun_at_ms: backup.begun_at_ms,
         database_bytes: begun.length,
+        auth,
         ..Manifest::default()
     };
     let mut writing = store.begin(&cluster_id, backup.begun_at_ms, begun.length)?;
@@ -91,6 +100,16 @@ pub(super) async fn take(
     };
     let doubt = backups.doubt(&manifest);
     Ok(writing.finish(Manifest { doubt, ..manifest }).await?)
+}
+
+async fn auth(published: &Published) -> Option<Auth> {
+    for source in snapshots::watchable(published) {
+        let asked = async { members::connect(&source.url).await?.auth_status().await };
+        if let Ok(status) = Box::pin(asked).await {
+            return Some(auth_of(status));
+        }
+    }
+    None
 }
 
 /// All keys of a member, to compare them with those of the backup.

@@ -18,7 +18,7 @@ const NEWS_FOR_MS: u64 = 30 * 24 * 3600 * 1000;
 
 /// Something that is wrong, in words for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Trouble {
+pub(crate) enum Trouble {
     #[error("The last backup failed: {0}")]
     Failed(String),
     #[error("The scheduler cannot read the backups: {0}")]
@@ -51,6 +51,10 @@ pub(super) enum Trouble {
     StoreChanged { url: String, count: usize },
     #[error("backup.store was changed. The backups in {url} cannot be read: {why}")]
     EarlierUnreadable { url: String, why: String },
+    #[error("The continuous backup lacks the last {seconds} s of writes: {why}")]
+    Behind { seconds: u64, why: String },
+    #[error("The continuous backup failed its verification: {0}")]
+    MomentNotVerified(String),
 }
 
 impl Trouble {
@@ -66,6 +70,8 @@ impl Trouble {
             Trouble::Worse { .. } => "worse",
             Trouble::StoreChanged { .. } => "store_changed",
             Trouble::EarlierUnreadable { .. } => "earlier_unreadable",
+            Trouble::Behind { .. } => "continuous_behind",
+            Trouble::MomentNotVerified(_) => "continuous_not_verified",
         }
     }
 
@@ -126,7 +132,7 @@ impl Backups {
     fn troubles(&self) -> Vec<Trouble> {
         let failed = self.attempt().and_then(|it| it.error);
         let due = self.due(self.newest());
-        let known = self.lineage();
+        let (known, continuous) = (self.lineage(), self.continuous_troubles());
         let state = self.state();
         let now = clock::now().0;
         let due = due.filter(|_| state.is_read);
@@ -178,6 +184,7 @@ false => "",
         told.chain(state.unknown.clone().map(Trouble::Unreadable))
             .chain(not_verified(&known, state.not_verified.clone()))
             .chain(late)
+            .chain(continuous)
             .chain(worse)
             .chain(ahead(&known, now))
             .chain(not_deleted)
@@ -193,7 +200,11 @@ false => "",
             .find(|it| {
                 matches!(
                     it,
-                    Trouble::Failed(_) | Trouble::Unreadable(_) | Trouble::Late(_)
+                    Trouble::Failed(_)
+                        | Trouble::Unreadable(_)
+                        | Trouble::Late(_)
+                        | Trouble::Behind { .. }
+                        | Trouble::MomentNotVerified(_)
                 )
             })
             .map(|it| it.to_string())

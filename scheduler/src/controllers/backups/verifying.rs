@@ -58,7 +58,7 @@ impl Backups {
         id: &str,
     ) -> Result<Backup, NoBackup> {
         let store = self.store().await?;
-        let manifest = self.find(&store, id).await?;
+        let manifest = self.find_full(&store, id).await?;
         self.verify(&manifest)?;
         Ok(Backup {
             is_being_verified: true,
@@ -73,7 +73,8 @@ impl Backups {
         tokio::spawn(async move {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let followed = async {
-                this.follow(manifest, asked, told).await;
+                this.follow(manifest.clone(), asked, told).await;
+                this.verify_moment(&manifest).await;
                 Ok(())
             };
             if let Err(why) = super::caught(followed).await {

@@ -520,6 +520,8 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
         }
         What::PartialRestoreEnded { id } => format!("the partial restore of {id} ended"),
         What::BackupNotVerified { id } => format!("backup {id} cannot be restored"),
+        What::BackupGap => "the continuous backup has a gap".to_owned(),
+        What::BackupDue { .. } => "the continuous backup takes a full backup".to_owned(),
         What::BackupTrouble { code } => {
             format!("the backups need an operator ({code})")
         }

@@ -166,7 +166,7 @@ async fn put(url: &str, times: &mut Vec<Duration>) -> Result<()> {
     Ok(())
 }
 
-fn p99(mut times: Vec<Duration>) -> Duration {
+pub(crate) fn p99(mut times: Vec<Duration>) -> Duration {
     times.sort();
     times[times.len() * 99 / 100]
 }

@@ -16,6 +16,7 @@
 //! | the DC/OS package and the command line | `package.rs` |
 //! | what backups cost, and by hand | `backups.rs` |
 //! | a restore, and by hand | `restore.rs` |
+//! | the continuous backup, and a replay into etcd | `continuous.rs` |
 //! | `usage` and `backup diff` of one million keys | `keys.rs` |
 //! | what TLS costs, and the exchange of the authorities | `secure.rs` |
 //! | the scheduler at rest, at its start and on a slow disk | `scheduler.rs` |
@@ -27,6 +28,7 @@ mod backups;
 mod bare_etcd;
 mod birth;
 mod by_hand;
+mod continuous;
 mod footprint;
 mod fresh_clone;
 mod gaps;
@@ -65,7 +67,7 @@ pub(crate) struct Build {
 }
 
 /// The groups of a whole run, in its order.
-const GROUPS: [&str; 16] = [
+const GROUPS: [&str; 17] = [
     "start",
     "memory",
     "scheduler",
@@ -77,6 +79,7 @@ const GROUPS: [&str; 16] = [
     "rolling-update",
     "backups",
     "restore",
+    "continuous",
     "keys",
     "tls",
     "simulation",
@@ -85,7 +88,7 @@ const GROUPS: [&str; 16] = [
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 7] = [
+const DOCUMENTED: [&str; 8] = [
     "start",
     "memory",
     "sizes",
@@ -93,6 +96,7 @@ const DOCUMENTED: [&str; 7] = [
     "rolling-update",
     "backups",
     "restore",
+    "continuous",
 ];
 
 #[tokio::main]
@@ -132,6 +136,7 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
         "rolling-update" => Box::pin(rolling_update::rows(rounds()?)).await,
         "backups" => backups::rows(quickest).await,
         "restore" => restore::rows(quickest).await,
+        "continuous" => Box::pin(continuous::rows(quickest)).await,
         "keys" => Box::pin(keys::rows()).await,
         "tls" => Box::pin(secure::rows()).await,
         "simulation" => simulation::rows().await,

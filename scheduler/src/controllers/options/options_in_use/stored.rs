@@ -89,11 +89,13 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 }
 
 /// Options that the release before does not know. If it finds one of them, it drops all stored options.
-const NEW: [(&str, &str); 6] = [
+const NEW: [(&str, &str); 8] = [
     ("etcd", "tls_extra_names"),
     ("scheduler", "standby"),
     ("service", "replace_framework"),
     ("backup", "take_over"),
+    ("backup", "continuous"),
+    ("backup", "continuous_window"),
     ("etcd", "max_request_bytes"),
     ("etcd", "max_txn_ops"),
 ];

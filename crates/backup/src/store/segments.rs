@@ -1,0 +1,215 @@
+//! The segments of a continuous backup: `SERVICE@segments/CLUSTER/NAME`, with gzip and perhaps age.
+//!
+//! They are beside the service's folder, so listing full backups does not list them. A name has all that
+//! a [timeline](crate::timeline) needs, and the size, so that a partial upload does not count.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStoreExt, PutPayload};
+
+use super::{BackupError, ENCRYPTED, PIECE_BYTES, SILENT_FOR, Store, not_read, pieces};
+use crate::encryption::{self, Encrypting};
+
+/// No service name has this character.
+const SUFFIX: &str = "@segments";
+/// Enough for 8 MB at 30 kB/s.
+const TRANSFERRED_WITHIN: Duration = Duration::from_secs(300);
+const READ_AHEAD_BYTES: u64 = 8 << 20;
+const READ_AT_ONCE: u64 = 32;
+
+/// What the name of a segment says. Times are milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Segment {
+    /// Its first revision.
+    pub first: i64,
+    /// Its last revision.
+    pub last: i64,
+    /// The first revision was not acknowledged before this time.
+    pub from_ms: u64,
+    /// When the last revision was seen.
+    pub until_ms: u64,
+    /// The size of the complete file.
+    pub bytes: u64,
+    /// Whether it is encrypted.
+    pub is_encrypted: bool,
+    /// Whether the file has another size, or could not be decoded.
+    pub is_damaged: bool,
+}
+
+impl Segment {
+    /// The name of its file.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!(
+            "{:019}-{}-{}-{}-{}.gz{}",
+            self.first,
+            self.last,
+            self.from_ms,
+            self.until_ms,
+            self.bytes,
+            if self.is_encrypted { ENCRYPTED } else { "" }
+        )
+    }
+
+    fn of(file: &ObjectMeta) -> Option<Self> {
+        let name = file.location.filename()?;
+        let mut numbers = name.split_once('.')?.0.split('-');
+        let mut segment = Segment {
+            first: numbers.next()?.parse().ok()?,
+            last: numbers.next()?.parse().ok()?,
+            from_ms: numbers.next()?.parse().ok()?,
+            until_ms: numbers.next()?.parse().ok()?,
+            bytes: numbers.next()?.parse().ok()?,
+            is_encrypted: name.ends_with(ENCRYPTED),
+            is_damaged: false,
+        };
+        segment.is_damaged = file.size != segment.bytes;
+        (segment.name() == name).then_some(segment)
+    }
+}
+
+impl Store {
+    fn segment_folder(&self) -> Path {
+        let service = self.service.to_string() + SUFFIX;
+        Path::parse(&service).unwrap_or_else(|_| service.into())
+    }
+
+    fn segment_path(&self, cluster_id: &str, segment: &Segment) -> Path {
+        self.segment_folder().join(cluster_id).join(segment.name())
+    }
+
+    /// The directory of the segments, if the store is on a disk.
+    #[must_use]
+    pub fn segment_directory(&self) -> Option<PathBuf> {
+        let mut directory = self.directory.clone()?.into_os_string();
+        directory.push(SUFFIX);
+        Some(directory.into())
+    }
+
+    /// All segments by cluster id, in order.
+    ///
+    /// # Errors
+    ///
+    /// If the store does not answer.
+    pub async fn segments(&self) -> Result<BTreeMap<String, Vec<Segment>>, BackupError> {
+        let mut files = self.store.list(Some(&self.segment_folder()));
+        let mut all = BTreeMap::<String, Vec<Segment>>::new();
+        while let Some(file) = self.answer(SILENT_FOR, files.try_next()).await? {
+            let cluster_id = file.location.as_ref().rsplit('/').nth(1);
+            if let Some((id, segment)) = cluster_id.zip(Segment::of(&file)) {
+                all.entry(id.to_owned()).or_default().push(segment);
+            }
+        }
+        all.values_mut().for_each(|it| it.sort_unstable());
+        Ok(all)
+    }
+
+    /// Stores the content of a segment, and returns the segment with its size.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn put_segment(
+        &self,
+        cluster_id: &str,
+        segment: Segment,
+        content: &[&[u8]],
+    ) -> Result<Segment, BackupError> {
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+        let mut age = self.key.as_ref().map(Encrypting::new).transpose()?;
+        let mut stored = Vec::new();
+        let mut seal = |packed: Vec<u8>| {
+            stored.push(match &mut age {
+                Some(age) => age.encrypt(&packed)?,
+                None => packed,
+            });
+            Ok::<_, BackupError>(())
+        };
+        for piece in content.iter().flat_map(|it| it.chunks(PIECE_BYTES)) {
+            gzip.write_all(piece)?;
+            seal(std::mem::take(gzip.get_mut()))?;
+            tokio::task::yield_now().await;
+        }
+        seal(gzip.finish()?)?;
+        stored.extend(age.map(Encrypting::finish).transpose()?);
+        let payload: PutPayload = stored.into_iter().map(bytes::Bytes::from).collect();
+        let segment = Segment {
+            bytes: payload.content_length() as u64,
+            is_encrypted: self.key.is_some(),
+            ..segment
+        };
+        let path = self.segment_path(cluster_id, &segment);
+        let put = self.store.put(&path, payload);
+        self.answer(TRANSFERRED_WITHIN, put).await?;
+        Ok(segment)
+    }
+
+    /// The content of segments, in this order. One that is missing or damaged has
+    /// [`BackupError::Damaged`].
+    pub fn read_segments<'a>(
+        &'a self,
+        cluster_id: &'a str,
+        segments: Vec<Segment>,
+    ) -> impl Stream<Item = (Segment, Result<Vec<u8>, BackupError>)> + 'a {
+        let largest = segments.iter().map(|it| it.bytes).max().unwrap_or_default();
+        let at_once = (READ_AHEAD_BYTES / largest.max(1)).clamp(1, READ_AT_ONCE);
+        let fetching = stream::iter(segments)
+            .map(move |it| async move { (it, self.fetch_segment(cluster_id, it).await) });
+        fetching
+            .buffered(at_once as usize)
+            .map(|(segment, packed)| {
+                let unpack = |packed: Vec<u8>| {
+                    let mut content = Vec::new();
+                    let unpacked = GzDecoder::new(&packed[..]).read_to_end(&mut content);
+                    unpacked.map_err(|why| BackupError::Damaged(why.to_string()))?;
+                    Ok(content)
+                };
+                (segment, packed.and_then(unpack))
+            })
+    }
+
+    async fn fetch_segment(
+        &self,
+        cluster_id: &str,
+        segment: Segment,
+    ) -> Result<Vec<u8>, BackupError> {
+        let read = async {
+            let found = self
+                .store
+                .get(&self.segment_path(cluster_id, &segment))
+                .await;
+            let found = found.map_err(|why| not_read(&self.place, why))?;
+            let mut pieces = pieces(found, Arc::clone(&self.place))?;
+            if segment.is_encrypted {
+                pieces = encryption::decrypted(pieces, self.required_key()?).await?;
+            }
+            pieces.map_ok(Vec::from).try_concat().await
+        };
+        let silent = |_| BackupError::Silent(self.place.url.clone(), TRANSFERRED_WITHIN);
+        tokio::time::timeout(TRANSFERRED_WITHIN, read)
+            .await
+            .map_err(silent)?
+    }
+
+    /// Deletes a segment.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn delete_segment(
+        &self,
+        cluster_id: &str,
+        segment: &Segment,
+    ) -> Result<(), BackupError> {
+        self.remove(self.segment_path(cluster_id, segment)).await
+    }
+}

@@ -1,0 +1,151 @@
+use super::*;
+
+const AUTH: Auth = Auth {
+    is_enabled: false,
+    revision: 4,
+};
+
+/// Revision N was written at 10 N ms, and a backup's id is its revision. A negative `first` is damaged.
+fn with<T>(
+    bases: &[i64],
+    segments: &[(i64, i64)],
+    head: Option<(i64, u64)>,
+    look: impl FnOnce(Timeline<'_>) -> T,
+) -> T {
+    let base = |revision: &i64| Manifest {
+        id: revision.to_string(),
+        revision: *revision,
+        begun_at_ms: 10 * revision.unsigned_abs(),
+        auth: Some(AUTH),
+        ..Manifest::default()
+    };
+    let segment = |(first, last): &(i64, i64)| Segment {
+        first: first.abs(),
+        last: *last,
+        from_ms: 10 * first.unsigned_abs() - 1,
+        until_ms: 10 * last.unsigned_abs(),
+        is_damaged: *first < 0,
+        ..Segment::default()
+    };
+    let bases: Vec<_> = bases.iter().map(base).collect();
+    look(Timeline {
+        bases: bases.iter().collect(),
+        segments: &segments.iter().map(segment).collect::<Vec<_>>(),
+        head: head.map(|(revision, until_ms)| Head { revision, until_ms }),
+    })
+}
+
+fn shown(it: &Range) -> String {
+    format!("{}-{} at {}-{}", it.first, it.last, it.from_ms, it.until_ms)
+}
+
+#[test]
+fn what_is_covered() {
+    let check = |bases: &[i64], segments: &[(i64, i64)], head, expected: &str| {
+        let found = with(bases, segments, head, |timeline| {
+            let ranges = timeline.ranges().into_iter().map(|range| {
+                let gap = timeline.gap_after(&range).map(|gap| {
+                    let cause = gap.damaged.map_or("missing", |_| "damaged");
+                    format!(", {cause} {}", shown(&gap.cost))
+                });
+                shown(&range) + &gap.unwrap_or_default()
+            });
+            ranges.collect::<Vec<_>>().join(", ")
+        });
+        assert_eq!(found, expected);
+    };
+    check(&[], &[(2, 5)], None, "");
+    check(&[3], &[(2, 5), (6, 9)], None, "3-9 at 30-90");
+    check(&[3, 7], &[(4, 8), (5, 6), (5, 9)], None, "3-9 at 30-90");
+    check(&[3], &[(4, 5)], Some((5, 700)), "3-5 at 30-700");
+    check(&[3], &[], Some((3, 700)), "3-3 at 30-700");
+    check(&[3], &[(4, 5)], Some((8, 700)), "3-5 at 30-50");
+    let missing = "3-5 at 30-50, missing 6-9 at 50-90";
+    check(&[3], &[(4, 5), (8, 9)], None, missing);
+    let damaged = "3-5 at 30-50, damaged 6-7 at 50-80, 8-9 at 80-90";
+    check(&[3, 8], &[(4, 5), (-6, 7), (8, 9)], None, damaged);
+    // A partial upload that was repeated.
+    check(&[3], &[(-4, 5), (4, 9)], None, "3-9 at 30-90");
+}
+
+#[test]
+fn how_a_moment_is_built() {
+    let segments = [(2, 5), (4, 5), (6, 9), (12, 15), (16, 20)];
+    with(&[3, 7, 14], &segments, None, |timeline| {
+        for (revision, expected) in [
+            (2, None),
+            (3, Some((3, vec![]))),
+            (6, Some((3, vec![2, 6]))),
+            (9, Some((7, vec![6]))),
+            (10, None),
+            (13, None),
+            (20, Some((14, vec![12, 16]))),
+            (21, None),
+        ] {
+            let found = timeline.base_for(revision).map(|base| {
+                let chain = timeline.chain(base.revision, revision).unwrap();
+                (base.revision, chain.iter().map(|it| it.first).collect())
+            });
+            assert_eq!(found, expected, "{revision}");
+        }
+        let range = timeline.ranges()[0];
+        let after = |at_ms| timeline.segment_after(&range, at_ms).map(|it| it.first);
+        assert_eq!(
+            [49, 50, 89, 90].map(after),
+            [Some(2), Some(6), Some(6), None]
+        );
+        assert_eq!(timeline.end().unwrap().revision, 20);
+    });
+}
+
+#[test]
+fn when_a_full_backup_is_due() {
+    let due = |bases: &[i64], head, (is_enabled, revision), now_ms| {
+        let auth = Some(Auth {
+            is_enabled,
+            revision,
+        });
+        with(bases, &[(4, 5)], Some((head, 0)), |it| it.due(auth, now_ms))
+    };
+    assert_eq!(due(&[3], 5, (false, 4), 99), None);
+    assert_eq!(due(&[], 5, (false, 4), 99), Some(Due::Uncovered));
+    assert_eq!(due(&[2], 5, (false, 4), 99), Some(Due::Uncovered));
+    assert_eq!(due(&[3], 8, (false, 4), 99), Some(Due::Uncovered));
+    assert_eq!(due(&[3, 9], 8, (false, 4), 99), None);
+    assert_eq!(due(&[3], 5, (false, 5), 99), Some(Due::AuthChanged));
+    assert_eq!(due(&[3], 5, (true, 4), 99), Some(Due::AuthChanged));
+    assert_eq!(due(&[3], 5, (false, 3), 99), None);
+    assert_eq!(due(&[3], 5, (false, 4), FULL_EVERY_MS + 30), Some(Due::Old));
+    assert_eq!(due(&[5], 5, (false, 4), 9 * FULL_EVERY_MS), None);
+}
+
+#[test]
+fn what_would_be_lost() {
+    let point =
+        |bases: &[i64], head| with(bases, &[(4, 5)], head, |it| it.recovery_point_ms());
+    assert_eq!(point(&[3], Some((5, 700))), Some(700));
+    assert_eq!(point(&[3], Some((5, 35))), Some(35));
+    assert_eq!(point(&[3, 9], Some((5, 35))), Some(90));
+    assert_eq!(point(&[3], Some((8, 700))), Some(50));
+    assert_eq!(point(&[3], None), Some(50));
+    assert_eq!(point(&[], Some((5, 700))), None);
+}
+
+#[test]
+fn what_the_window_needs() {
+    let segments = [(2, 5), (6, 9), (12, 15), (16, 20)];
+    let check = |bases: &[i64], since_ms, backups: &[&str], after| {
+        with(bases, &segments, None, |timeline| {
+            let backups = backups.to_vec();
+            assert_eq!(timeline.needed(since_ms), Needed { backups, after });
+        });
+    };
+    check(&[3, 7, 14], 0, &["3", "14"], 0);
+    check(&[3, 7, 14], 69, &["3", "14"], 3);
+    check(&[3, 7, 14], 70, &["7", "14"], 5);
+    check(&[3, 7, 14], 91, &["14"], 9);
+    // The newest moment stays, until a full backup is newer.
+    check(&[3, 7, 14], 999, &["14"], 14);
+    check(&[3, 7, 14, 30], 999, &[], 20);
+    check(&[], 100, &[], 9);
+}

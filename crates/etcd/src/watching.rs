@@ -1,0 +1,234 @@
+//! What a continuous backup asks of a member. `etcd-client` neither marks the fragments of a watch
+//! response nor has `AuthStatus`, so these two calls have their own messages (etcd: `rpc.proto`).
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Streaming};
+use tonic_prost::ProstCodec;
+
+use crate::EtcdError;
+use crate::member::MemberClient;
+
+/// A larger response is asked for again in fragments.
+const RESPONSE_BYTES: usize = 8 << 20;
+const FRAGMENT_WITHIN: Duration = Duration::from_secs(60);
+
+#[derive(Message)]
+struct WatchRequest {
+    #[prost(message, tag = 1)]
+    create: Option<CreateWatch>,
+}
+
+#[derive(Message)]
+struct CreateWatch {
+    #[prost(bytes, tag = 1)]
+    key: Vec<u8>,
+    #[prost(bytes, tag = 2)]
+    range_end: Vec<u8>,
+    #[prost(int64, tag = 3)]
+    start_revision: i64,
+    #[prost(bool, tag = 8)]
+    fragment: bool,
+}
+
+#[derive(Message)]
+struct WatchResponse {
+    #[prost(bool, tag = 4)]
+    canceled: bool,
+    #[prost(int64, tag = 5)]
+    compact_revision: i64,
+    #[prost(string, tag = 6)]
+    cancel_reason: String,
+    /// Whether the last revision may continue in the next response.
+    #[prost(bool, tag = 7)]
+    fragment: bool,
+    #[prost(message, repeated, tag = 11)]
+    events: Vec<Event>,
+}
+
+#[derive(Message)]
+struct Event {
+    #[prost(bytes, tag = 2)]
+    record: Vec<u8>,
+}
+
+/// The state of users and roles.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AuthStatus {
+    /// Whether authentication is enabled.
+    #[prost(bool, tag = 2)]
+    pub is_enabled: bool,
+    /// It grows with each change of a user, role or password.
+    #[prost(uint64, tag = 3)]
+    pub revision: u64,
+}
+
+/// A revision, and the encoded `KeyValue` of each of its events.
+pub type Revision = (i64, Vec<Vec<u8>>);
+
+/// A watch of all keys. It waits without a limit, so its owner has to check the member.
+///
+/// Without fragments, one response can have 1,000 values of the largest size. But etcd's time for a
+/// fragment is quadratic in its events (etcd: `sendFragments`), so a large range delete would take it
+/// minutes. Fragments are therefore used only to catch up, and for a response that was too large.
+pub struct Watch {
+    client: MemberClient,
+    /// The stream, and whether it has fragments.
+    responses: Option<(Streaming<WatchResponse>, bool)>,
+    next_revision: i64,
+    fragments_until: i64,
+    incomplete: Option<Revision>,
+}
+
+impl MemberClient {
+    async fn grpc(&self) -> Result<Grpc<Channel>, etcd_client::Error> {
+        let mut grpc = Grpc::new(self.transport.connect().await?);
+        grpc.ready().await?;
+        Ok(grpc)
+    }
+
+    /// Watches all keys, from a revision on. Up to `fragments_until`, responses come in fragments.
+    #[must_use]
+    pub fn watch_all(&self, start_revision: i64, fragments_until: i64) -> Watch {
+        Watch {
+            client: self.clone(),
+            responses: None,
+            next_revision: start_revision,
+            fragments_until,
+            incomplete: None,
+        }
+    }
+
+    async fn open_watch(
+        &self,
+        start_revision: i64,
+        fragment: bool,
+    ) -> Result<Streaming<WatchResponse>, EtcdError> {
+        let create = Some(CreateWatch {
+            key: vec![0],
+            range_end: vec![0],
+            start_revision,
+            fragment,
+        });
+        let requests = stream::iter([WatchRequest { create }]).chain(stream::pending());
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        let limit = if fragment { usize::MAX } else { RESPONSE_BYTES };
+        let open = async {
+            let mut grpc = self.grpc().await?.max_decoding_message_size(limit);
+            let codec = ProstCodec::default();
+            Ok(grpc.streaming(Request::new(requests), path, codec).await?)
+        };
+        let responses = self.bounded("watch", self.limits.local, open).await?;
+        Ok(responses.into_inner())
+    }
+
+    /// The state of users and roles. The call commits a Raft entry.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::NoQuorum`]; [`EtcdError::Permission`] for all but `root`.
+    pub async fn auth_status(&self) -> Result<AuthStatus, EtcdError> {
+        let path = PathAndQuery::from_static("/etcdserverpb.Auth/AuthStatus");
+        let ask = async {
+            let (mut grpc, codec) = (self.grpc().await?, ProstCodec::default());
+            Ok(grpc.unary(Request::new(()), path, codec).await?)
+        };
+        let answer = self.bounded("auth status", self.limits.quorum, ask).await?;
+        Ok(answer.into_inner())
+    }
+
+    /// For how many seconds a lease was granted. `None` if it has expired or was revoked.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::NoQuorum`], [`EtcdError::TimedOut`].
+    pub async fn granted_ttl(&self, lease: i64) -> Result<Option<i64>, EtcdError> {
+        let mut leases = self.client.lease_client();
+        let ask = leases.time_to_live(lease, None);
+        let answer = self
+            .bounded("lease timetolive", self.limits.quorum, ask)
+            .await?;
+        Ok(Some(answer.granted_ttl()).filter(|it| *it > 0))
+    }
+}
+
+/// Why a watch has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum WatchError {
+    /// The member did not send a fragment in time.
+    #[error("a change was too large for etcd to send within {FRAGMENT_WITHIN:?}")]
+    TooLarge,
+    /// [`EtcdError::Compacted`] if the next revision is compacted.
+    #[error(transparent)]
+    Member(#[from] EtcdError),
+}
+
+impl Watch {
+    /// The next whole revisions, if the next response completes any.
+    ///
+    /// # Errors
+    ///
+    /// If the stream ends.
+    pub async fn next(&mut self) -> Result<Vec<Revision>, WatchError> {
+        let fragment = self.next_revision <= self.fragments_until;
+        let mut responses = match self.responses.take() {
+            Some((open, has_fragments)) if has_fragments == fragment => open,
+            _ => {
+                self.incomplete = None;
+                self.client.open_watch(self.next_revision, fragment).await?
+            }
+        };
+        let limit = if fragment {
+            FRAGMENT_WITHIN
+        } else {
+            Duration::MAX
+        };
+        let response = tokio::time::timeout(limit, responses.message()).await;
+        let response = match response.map_err(|_| WatchError::TooLarge)? {
+            Err(why) if why.code() == Code::OutOfRange && !fragment => {
+                self.fragments_until = self.next_revision;
+                return Ok(Vec::new());
+            }
+            response => response.map_err(|why| {
+                EtcdError::from_client(self.client.endpoint(), "watch", why.into())
+            })?,
+        };
+        self.responses = Some((responses, fragment));
+        Ok(self.revisions(response)?)
+    }
+
+    fn revisions(
+        &mut self,
+        response: Option<WatchResponse>,
+    ) -> Result<Vec<Revision>, EtcdError> {
+        let ended = |message: &str| EtcdError::Other {
+            endpoint: self.client.endpoint().to_owned(),
+            call: "watch",
+            message: message.to_owned(),
+        };
+        let response = response.ok_or_else(|| ended("the member closed the stream"))?;
+        if response.compact_revision > 0 {
+            return Err(EtcdError::Compacted);
+        }
+        if response.canceled {
+            return Err(ended(&response.cancel_reason));
+        }
+        let mut revisions = Vec::from_iter(self.incomplete.take());
+        for Event { record } in response.events {
+            let revision = etcd_keys::changes::revision_of(&record);
+            let revision = revision.ok_or_else(|| ended("an event cannot be decoded"))?;
+            match revisions.last_mut() {
+                Some((last, records)) if *last == revision => records.push(record),
+                _ => revisions.push((revision, vec![record])),
+            }
+        }
+        self.incomplete = revisions.pop_if(|_| response.fragment);
+        self.next_revision = revisions.last().map_or(self.next_revision, |it| it.0 + 1);
+        Ok(revisions)
+    }
+}

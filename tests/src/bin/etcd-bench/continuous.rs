@@ -1,0 +1,237 @@
+//! What the continuous backup costs with 1 GB, and how fast a moment is built, beside a replay into etcd.
+
+use std::fs;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_api::backups::BackupList;
+use etcd_client::{Client, KvClient};
+use etcd_local::addresses::Lease;
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
+use etcd_tests::{Service, programs};
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep};
+
+use crate::backups::{large_service, p99};
+use crate::footprint::{resident, resident_at_most};
+use crate::{Build, Goal, Row, median};
+
+const ROUNDS: usize = 4;
+/// At 1,000 a second, each round has two segments.
+const WRITES_PER_ROUND: usize = 21_000;
+const CHANGES: usize = 1_000_000;
+const REPLAYED: usize = 50_000;
+const WRITERS: usize = 200;
+const SEGMENTS_PER_WEEK: u64 = 60_000;
+
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+    let (mut service, leader, _) = large_service(build).await?;
+    let client = Client::connect([leader], None).await?.kv_client();
+    let store = service.root().join("store");
+    fs::create_dir(&store)?;
+    let pid = service.scheduler_pid().context("no scheduler runs")?;
+    let at_rest = resident(pid)?;
+    fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
+    set(
+        &service,
+        &format!("store=file://{} --set backup.verify=false", store.display()),
+    )
+    .await?;
+
+    let (mut with, mut without) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        set(&service, "continuous=false").await?;
+        without.push(steady_p99(&client).await?);
+        set(&service, "continuous=true").await?;
+        stored(&service, &client).await?;
+        with.push(steady_p99(&client).await?);
+        eprintln!("p99 with {with:.1?}, without {without:.1?}");
+    }
+    let (with, without) = (median(with), median(without));
+    let slowdown = with.div_duration_f64(without);
+
+    let away = store.with_extension("away");
+    fs::rename(&store, &away)?;
+    // Random bytes, which do not compress.
+    let mut value = vec![0; 100_000];
+    for _ in 0..1_000 {
+        fastrand::fill(&mut value);
+        client.clone().put("large", &value[..], None).await?;
+    }
+    sleep(Duration::from_secs(10)).await;
+    fs::rename(&away, &store)?;
+    stored(&service, &client).await?;
+    let memory = resident_at_most(pid)? - at_rest;
+
+    service.command_line()?.succeed("backup create").await?;
+    write_changes(&client).await?;
+    let revision = stored(&service, &client).await?;
+    fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
+    let started = Instant::now();
+    let built = service
+        .command_line()?
+        .succeed(&format!("backup keys --revision {revision} --limit 0"))
+        .await?;
+    let (built_in, build_memory) = (started.elapsed(), resident_at_most(pid)? - at_rest);
+    ensure!(built.contains(&format!("Revision: {revision}.")), "{built}");
+    let replayed_in = replay(&service)
+        .await?
+        .mul_f64(CHANGES as f64 / REPLAYED as f64);
+    let speedup = replayed_in.div_duration_f64(built_in);
+
+    let before = start_and_list(&mut service).await?;
+    let folder = store.join("etcd@segments/earlier");
+    fs::create_dir(&folder)?;
+    for number in 0..SEGMENTS_PER_WEEK {
+        let at_ms = number * 10_000;
+        fs::write(
+            folder.join(format!("{number:019}-{number}-{at_ms}-{at_ms}-0.gz")),
+            "",
+        )?;
+    }
+    let after = start_and_list(&mut service).await?;
+    let [start, list] = [0, 1].map(|it| after[it].saturating_sub(before[it]));
+
+    let row = |figure: &str, measured, text, met| Row {
+        figure: figure.to_owned(),
+        measured,
+        goal: Some(Goal { text, met }),
+    };
+    Ok(vec![
+        row(
+            "p99 at 1,000 writes a second with a continuous backup",
+            format!("{with:.1?}; without {without:.1?}: {slowdown:.2} times"),
+            "at most 1.1 times",
+            slowdown <= 1.1,
+        ),
+        row(
+            "scheduler's memory above rest, also while the store is down",
+            format!("{memory:.1} MB"),
+            "at most 40 MB",
+            memory <= 40.0,
+        ),
+        row(
+            "a moment from 1 GB and one million changes, built and read",
+            format!(
+                "{built_in:.1?} and {build_memory:.0} MB; replayed {replayed_in:.0?}: {speedup:.1} times as fast"
+            ),
+            "at least 10 times",
+            speedup >= 10.0,
+        ),
+        row(
+            "60,000 segments add to a start, and to `backup list`",
+            format!("{start:.2?} and {list:.2?}"),
+            "at most 1 s",
+            start.max(list) <= Duration::from_secs(1),
+        ),
+    ])
+}
+
+async fn set(service: &Service, option: &str) -> Result<()> {
+    let command = format!("update start --set backup.{option}");
+    service.command_line()?.succeed(&command).await.map(drop)
+}
+
+/// Waits until the current revision can be recovered, and returns it.
+async fn stored(service: &Service, client: &KvClient) -> Result<i64> {
+    let answer = client.clone().get("none", None).await?;
+    let (revision, started) = (
+        answer.header().context("no header")?.revision(),
+        Instant::now(),
+    );
+    loop {
+        let list: BackupList =
+            serde_json::from_str(&service.get("/v1/backups").await?.1)?;
+        if list
+            .recoverable
+            .iter()
+            .any(|it| it.last_revision >= revision)
+        {
+            return Ok(revision);
+        }
+        ensure!(
+            started.elapsed() < PATIENCE,
+            "revision {revision} is not stored"
+        );
+        sleep(LOOK_AGAIN).await;
+    }
+}
+
+async fn change(client: &mut KvClient, number: usize) -> Result<()> {
+    let key = format!("/changed/{}", number % 100_000);
+    client.put(key, format!("{number:0100}"), None).await?;
+    Ok(())
+}
+
+async fn steady_p99(client: &KvClient) -> Result<Duration> {
+    let (mut puts, mut ticks) = (JoinSet::new(), interval(Duration::from_millis(1)));
+    for number in 0..WRITES_PER_ROUND {
+        let (due, mut client) = (ticks.tick().await, client.clone());
+        puts.spawn(
+            async move { change(&mut client, number).await.map(|()| due.elapsed()) },
+        );
+    }
+    Ok(p99(puts
+        .join_all()
+        .await
+        .into_iter()
+        .collect::<Result<_>>()?))
+}
+
+async fn write_changes(client: &KvClient) -> Result<()> {
+    let mut writers = JoinSet::new();
+    for first in 0..WRITERS {
+        let mut client = client.clone();
+        writers.spawn(async move {
+            for number in (first..CHANGES).step_by(WRITERS) {
+                change(&mut client, number).await?;
+            }
+            Ok(())
+        });
+    }
+    writers.join_all().await.into_iter().collect()
+}
+
+/// Puts changes in their order into a single empty etcd.
+async fn replay(service: &Service) -> Result<Duration> {
+    let lease = Lease::take()?;
+    let [url, peer] =
+        [2379, 2380].map(|port| format!("http://{}", lease.address(1, port)));
+    let _etcd = tokio::process::Command::new(programs::etcd_directory()?.join("etcd"))
+        .args([
+            "--listen-client-urls",
+            &url,
+            "--advertise-client-urls",
+            &url,
+        ])
+        .args(["--listen-peer-urls", &peer, "--data-dir"])
+        .arg(service.root().join("replay"))
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()?;
+    let (mut client, started) = (
+        Client::connect([url], None).await?.kv_client(),
+        Instant::now(),
+    );
+    while let Err(why) = change(&mut client, 0).await {
+        ensure!(started.elapsed() < PATIENCE, why);
+        sleep(LOOK_AGAIN).await;
+    }
+    let started = Instant::now();
+    for number in 0..REPLAYED {
+        change(&mut client, number).await?;
+    }
+    Ok(started.elapsed())
+}
+
+/// The time from a scheduler's start to a healthy status, and of the first `backup list`.
+async fn start_and_list(service: &mut Service) -> Result<[Duration; 2]> {
+    service.kill_scheduler()?;
+    let started = Instant::now();
+    service.start_scheduler(None)?;
+    service.wait_until_healthy().await?;
+    let start = started.elapsed();
+    service.command_line()?.succeed("backup list").await?;
+    Ok([start, started.elapsed().saturating_sub(start)])
+}

@@ -1,0 +1,370 @@
+//! The continuous backup: finding and restoring a moment, through failures of the scheduler, members and store.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
+
+use etcd_api::backups::{Backup, BackupList, RecoveryRange};
+use etcd_api::status::ServiceStatus;
+use etcd_client::Client;
+use etcd_tests::command_line::CommandLine;
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
+use etcd_tests::service::is_healthy;
+use etcd_tests::{Service, etcd, programs};
+use rustix::process::Signal;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::keys::{json, patiently, refused};
+use crate::previous_release;
+
+/// The bytes 0 to 31.
+const KEY: &str =
+    "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
+
+struct Recorded {
+    service: Service,
+    client: Client,
+    operator: CommandLine,
+    store: PathBuf,
+}
+
+/// The current time, apart from the changes before and after it.
+async fn now() -> String {
+    const APART: Duration = Duration::from_millis(20);
+    sleep(APART).await;
+    let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+    sleep(APART).await;
+    now
+}
+
+impl Recorded {
+    async fn start() -> Self {
+        let mut service = Service::on_agents(3).await.unwrap();
+        let (store, credentials) =
+            (service.root().join("store"), service.root().join("key"));
+        fs::create_dir(&store).unwrap();
+        fs::write(&credentials, format!("AGE_SECRET_KEY={KEY}")).unwrap();
+        service.set_option(
+            "backup",
+            "store",
+            json!(format!("file://{}", store.display())),
+        );
+        service.set_option("backup", "credentials", json!(credentials));
+        service.set_option("backup", "verify", json!(false));
+        service.set_option("backup", "continuous", json!(true));
+        service.start_scheduler(None).unwrap();
+        let status = service.wait_until_healthy().await.unwrap();
+        let recorded = Recorded {
+            client: etcd::client(&status).await.unwrap(),
+            operator: service.command_line().unwrap(),
+            service,
+            store,
+        };
+        recorded
+            .wait_for("a range", |it| !it.recoverable.is_empty())
+            .await;
+        recorded
+    }
+
+    /// Returns the revision.
+    async fn put(&self, key: &str, value: &str) -> i64 {
+        let put = patiently(async || self.client.kv_client().put(key, value, None).await);
+        put.await.header().unwrap().revision()
+    }
+
+    async fn type_in(&self, words: &str) -> String {
+        self.operator.succeed(words).await.unwrap()
+    }
+
+    async fn wait_for(
+        &self,
+        what: &str,
+        is_so: impl Fn(&BackupList) -> bool,
+    ) -> BackupList {
+        let started = Instant::now();
+        loop {
+            let listed = self.operator.run("backup list --json").await.unwrap();
+            match serde_json::from_str(&listed.out) {
+                Ok(list) if is_so(&list) => return list,
+                _ => assert!(started.elapsed() < PATIENCE, "{what}: {listed:?}"),
+            }
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// Asking for a revision makes the scheduler store its segment early.
+    async fn stored(&self, revision: i64) -> Vec<RecoveryRange> {
+        self.operator
+            .run(&format!("backup show --revision {revision}"))
+            .await
+            .unwrap();
+        let covers = |it: &RecoveryRange| {
+            (it.first_revision..=it.last_revision).contains(&revision)
+        };
+        let list = self.wait_for("it is stored", |it| it.recoverable.iter().any(covers));
+        list.await.recoverable
+    }
+
+    /// A time at which the watch has seen all changes so far.
+    async fn put_and_time(&self, key: &str, value: &str) -> (i64, String) {
+        let revision = self.put(key, value).await;
+        self.stored(revision).await;
+        (revision, now().await)
+    }
+
+    fn newest_segment(&self) -> PathBuf {
+        let clusters = fs::read_dir(self.store.join("etcd@segments")).unwrap();
+        let files = clusters.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap());
+        files.map(|it| it.unwrap().path()).max().unwrap()
+    }
+
+    async fn restart_scheduler(&mut self) {
+        self.service.start_scheduler(None).unwrap();
+        self.service.wait_until_healthy().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_no_full_backup_has_is_found_and_restored() {
+    let mut it = Recorded::start().await;
+    let added = it.put("/app/a", "morning").await;
+    let (changed, noon) = it.put_and_time("/app/a", "noon").await;
+    patiently(async || it.client.kv_client().delete("/app/a", None).await).await;
+    let history = it.type_in("backup history --prefix /app/ --since 1h").await;
+    let history: Vec<_> = history
+        .lines()
+        .map(|it| it.split_once("  ").unwrap().1)
+        .collect();
+    let rows = [
+        (changed + 1, "deleted"),
+        (changed, "changed"),
+        (added, "added  "),
+    ];
+    assert_eq!(
+        history,
+        rows.map(|(at, what)| format!("revision {at}  {what}  /app/a"))
+    );
+    assert_eq!(
+        it.type_in(&format!("backup get /app/a --revision {added}"))
+            .await,
+        "morning"
+    );
+    refused(&it.operator, "backup get latest /app/a", "has no key").await;
+    refused(&it.operator, "restore --at 2d --yes", "does not cover").await;
+    let diff = it
+        .type_in(&format!("backup diff --revision {changed} /app/"))
+        .await;
+    assert!(diff.contains("1 deleted"), "{diff}");
+
+    let file = it.service.root().join("moment.db");
+    it.type_in(&format!(
+        "backup download {} --revision {added}",
+        file.display()
+    ))
+    .await;
+    let mut etcdutl = Command::new(programs::etcd_directory().unwrap().join("etcdutl"));
+    etcdutl
+        .args(["snapshot", "restore", "--data-dir"])
+        .args([file.with_extension("etcd"), file]);
+    assert!(etcdutl.output().unwrap().status.success());
+
+    it.type_in(&format!("restore --prefix /app/ --revision {added} --yes"))
+        .await;
+    let status = it.service.status().await.unwrap();
+    assert_eq!(
+        etcd::get(&status, "/app/a").await.unwrap().unwrap(),
+        "morning"
+    );
+    let verified: Backup = json(&it.operator, "backup verify latest").await;
+    assert!(verified.verified_moment.unwrap().revision > Some(changed + 1));
+
+    let (last, _) = it.put_and_time("/app/a", "evening").await;
+    it.type_in(&format!("restore --at {noon} --yes --wait"))
+        .await;
+    let status = it.service.wait_until_healthy().await.unwrap();
+    assert_eq!(etcd::get(&status, "/app/a").await.unwrap().unwrap(), "noon");
+    it.wait_for("a new timeline", |it| it.recoverable.len() == 2)
+        .await;
+    assert_eq!(
+        it.type_in(&format!("backup get /app/a --revision {last}"))
+            .await,
+        "evening"
+    );
+    assert!(
+        it.type_in("status")
+            .await
+            .contains("s of writes would be lost")
+    );
+}
+
+#[tokio::test]
+async fn interruptions_leave_no_silent_gap() {
+    let mut it = Recorded::start().await;
+    let (_, before) = it.put_and_time("key", "before").await;
+    // This change is in the scheduler's memory only.
+    it.put("key", "unstored").await;
+    it.service.kill_scheduler().unwrap();
+    let meanwhile = now().await;
+    let missed = it.put("key", "missed").await;
+    it.restart_scheduler().await;
+    assert_eq!(it.stored(missed).await.len(), 1);
+    refused(
+        &it.operator,
+        &format!("backup get key --at {meanwhile}"),
+        "no exact time",
+    )
+    .await;
+    refused(
+        &it.operator,
+        &format!("backup get key --at {before}"),
+        "no exact time",
+    )
+    .await;
+    assert_eq!(
+        it.type_in(&format!("backup get key --revision {}", missed - 1))
+            .await,
+        "unstored"
+    );
+
+    for agent in 0..3 {
+        it.service
+            .signal(it.service.process_on("etcd", agent).unwrap(), Signal::KILL)
+            .unwrap();
+        assert_eq!(it.stored(it.put("key", "member").await).await.len(), 1);
+        it.service.wait_until_healthy().await.unwrap();
+    }
+
+    // More than the scheduler keeps in memory.
+    let away = it.store.with_extension("away");
+    fs::rename(&it.store, &away).unwrap();
+    for _ in 0..20 {
+        it.put("large", &"x".repeat(1 << 20)).await;
+    }
+    let last = it.put("key", "store").await;
+    fs::rename(&away, &it.store).unwrap();
+    assert_eq!(it.stored(last).await.len(), 1);
+    assert_eq!(
+        it.type_in(&format!("backup get key --revision {last}"))
+            .await,
+        "store"
+    );
+
+    let (lost, _) = it.put_and_time("key", "lost").await;
+    let segment = it.newest_segment();
+    let name = segment.file_name().unwrap().to_str().unwrap();
+    fs::write(&segment, vec![0; fs::read(&segment).unwrap().len()]).unwrap();
+    refused(
+        &it.operator,
+        &format!("backup get key --revision {lost}"),
+        name,
+    )
+    .await;
+    it.stored(it.put("key", "after the damage").await).await;
+    assert!(it.type_in("backup list").await.contains(name));
+
+    it.service.kill_scheduler().unwrap();
+    it.put("key", "compacted").await;
+    let newest = it.put("key", "kept").await;
+    it.client.compact(newest, None).await.unwrap();
+    it.restart_scheduler().await;
+    let ranges = it.stored(newest).await;
+    assert!(ranges[ranges.len() - 2].gap.is_some(), "{ranges:?}");
+    assert!(
+        it.type_in("events")
+            .await
+            .contains("etcd has compacted changes")
+    );
+
+    let count = it.wait_for("a list", |_| true).await.backups.len();
+    it.client.role_add("reader").await.unwrap();
+    let is_taken =
+        |it: &BackupList| it.backups.get(count).is_some_and(|it| it.content.is_some());
+    it.wait_for("a backup with the role", is_taken).await;
+    assert!(
+        it.type_in("events")
+            .await
+            .contains("users or roles have changed")
+    );
+
+    let (last, _) = it.put_and_time("key", "before the compaction").await;
+    it.put("key", "after it").await;
+    it.type_in("defragment --free-space").await;
+    it.type_in("plan watch maintenance").await;
+    assert_eq!(it.stored(last + 1).await.len(), ranges.len());
+}
+
+#[tokio::test]
+async fn at_most_15_s_are_lost_with_all_hosts_and_the_scheduler() {
+    let mut it = Recorded::start().await;
+    let status = it.service.status().await.unwrap();
+    // The loss comes just before the second segment is due.
+    let (started, mut acknowledged) = (Instant::now(), Vec::new());
+    while started.elapsed() < Duration::from_millis(19_500) {
+        it.put("count", &acknowledged.len().to_string()).await;
+        acknowledged.push(started.elapsed());
+        sleep(Duration::from_millis(20)).await;
+    }
+    it.service.kill_scheduler().unwrap();
+    for pod in &status.pods {
+        let id = it
+            .service
+            .agent_id(pod.host.as_deref().unwrap())
+            .await
+            .unwrap();
+        let agent = it.service.agent_of(&status, &pod.name).unwrap();
+        it.service.cluster.agents()[agent].host_reboot().unwrap();
+        it.service.mark_gone(id).await.unwrap();
+        it.service.cluster.add_agent().unwrap();
+    }
+    it.service.start_scheduler(None).unwrap();
+    let advised = |status: &ServiceStatus| {
+        let (_, command) = status.waiting.as_ref()?.text.split_once("`restore ")?;
+        Some(format!("restore {} --yes", command.split_once('`')?.0))
+    };
+    let advice = it
+        .service
+        .wait_for("a restore is advised", |it| advised(it).is_some());
+    let command = advised(&advice.await.unwrap()).unwrap();
+    it.type_in(&command).await;
+    let is_new = |now: &ServiceStatus| {
+        is_healthy(now) && now.cluster.cluster_id != status.cluster.cluster_id
+    };
+    let status = it.service.wait_for("it is restored", is_new).await.unwrap();
+    let count: usize = etcd::get(&status, "count")
+        .await
+        .unwrap()
+        .unwrap()
+        .parse()
+        .unwrap();
+    let lost = *acknowledged.last().unwrap() - acknowledged[count];
+    assert!(
+        lost <= Duration::from_secs(15),
+        "{lost:?} of writes are lost"
+    );
+}
+
+#[tokio::test]
+async fn the_previous_release_restores_the_full_backups() {
+    let [previous, _] = previous_release::programs();
+    let mut it = Recorded::start().await;
+    it.put("key", "full").await;
+    let backup: Backup = json(&it.operator, "backup create").await;
+    it.put_and_time("key", "segment").await;
+    it.type_in("update start --set backup.continuous=false")
+        .await;
+    it.service.kill_scheduler().unwrap();
+    it.service.remove_option("backup", "continuous");
+    it.service.use_programs_in(&previous);
+    it.restart_scheduler().await;
+    let list = it.wait_for("the backups", |it| it.backups.len() == 2).await;
+    assert_eq!(list.backups[1].id, backup.id);
+    it.service
+        .wait_for("all is well", previous_release::is_well)
+        .await
+        .unwrap();
+    it.type_in("restore latest --yes --wait").await;
+    let status = it.service.wait_until_healthy().await.unwrap();
+    assert_eq!(etcd::get(&status, "key").await.unwrap().unwrap(), "full");
+}
