@@ -38,7 +38,7 @@ fn note_restarted(draft: &mut Draft<'_>) {
     let asked = draft.record.rolling_restart.as_ref();
     if asked.is_some_and(|asked| !asked.is_complete)
         && draft.wanted_pods().all(is_done)
-        && surplus.into_iter().all(is_done)
+        && surplus.is_empty()
         && let Some(asked) = &mut draft.record.rolling_restart
     {
         asked.is_complete = true;
