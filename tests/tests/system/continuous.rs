@@ -253,6 +253,8 @@ async fn interruptions_leave_no_silent_gap() {
 
     let (lost, _) = it.put_and_time("key", "lost").await;
     let segment = it.newest_segment();
+    // Otherwise the next full backup has the lost revision.
+    it.put("key", "later").await;
     let name = segment.file_name().unwrap().to_str().unwrap();
     fs::write(&segment, vec![0; fs::read(&segment).unwrap().len()]).unwrap();
     refused(
