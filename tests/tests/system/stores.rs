@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use etcd_backup::store::Segment;
 use etcd_backup::{Manifest, Store};
 use etcd_tests::programs;
 use etcd_tests::service::PATIENCE;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use rustix::process::Pid;
 
 /// A server of another project. It ends with the test.
@@ -205,6 +206,15 @@ async fn keeps_backups(store: &Store) {
     assert_eq!(store.list().await.unwrap(), []);
     let gone = async { store.read(&written, 0).await?.try_collect::<Vec<_>>().await };
     assert!(gone.await.is_err());
+
+    assert!(store.segments().await.unwrap().is_empty());
+    let segment = store.put_segment("c1", Segment::default(), &[b"changes"]);
+    let segment = segment.await.unwrap();
+    assert_eq!(store.segments().await.unwrap()["c1"], [segment]);
+    let read: Vec<_> = store.read_segments("c1", vec![segment]).collect().await;
+    assert_eq!(read[0].1.as_ref().unwrap(), b"changes");
+    store.delete_segment("c1", &segment).await.unwrap();
+    assert!(store.segments().await.unwrap().is_empty());
 }
 
 async fn write(store: &Store, data: &[u8]) -> Manifest {
