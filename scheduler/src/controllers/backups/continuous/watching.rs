@@ -158,7 +158,7 @@ impl Session<'_> {
         drop(timelines);
         let head = head.unwrap_or_else(|| start_at(first));
         let Err(ended) = match first.revision - head.revision {
-            0..=FARTHEST_BEHIND => self.resume(head, first).await,
+            0..=FARTHEST_BEHIND => Box::pin(self.resume(head, first)).await,
             _ => Err(Ended::TooFarBehind),
         };
         if matches!(
