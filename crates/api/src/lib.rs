@@ -15,6 +15,7 @@
 
 pub mod agents;
 pub mod asks;
+pub mod backup_id;
 pub mod backups;
 pub mod configurations;
 pub mod debug;

@@ -5,6 +5,7 @@ use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
 use etcd_api::agents::AgentCommandResult;
 use etcd_api::asks::{self, Ask, Given, Sent};
+use etcd_api::backup_id::UNLEASED;
 use etcd_api::routes::Method;
 use etcd_api::{Message, PodCommandResult};
 use etcd_launch::PodIndex;
@@ -17,7 +18,6 @@ use super::pods::known_pod;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer, asking};
-use crate::controllers::backups::derived::UNLEASED;
 use crate::state::commands::{Actor, Command, CommandRefusal};
 
 /// The command for a request, or which of its values is wrong.

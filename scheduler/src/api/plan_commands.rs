@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use etcd_api::Message;
 use etcd_api::asks::{self, Given, Kind, Sent};
+use etcd_api::backup_id::UNLEASED;
 use etcd_api::routes::Who;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
@@ -19,7 +20,6 @@ use super::access::judge_scope;
 use super::plans::{DEPLOY, plan_info};
 use super::refusal::{Answer, Refusal, Refused};
 use super::{ApiState, answer, orders};
-use crate::controllers::backups::derived::UNLEASED;
 use crate::state::commands::{Actor, Command};
 use crate::state::published::Published;
 

@@ -5,6 +5,7 @@ use axum::extract::{Extension, Form, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::asks::{ASKS, Ask, Given, Kind};
+use etcd_api::backup_id::UNLEASED;
 use etcd_api::backups::RESTORE_IMPACT;
 use etcd_api::routes::Who;
 use maud::{Markup, html};
@@ -16,7 +17,6 @@ use crate::api::access::judge_scope;
 use crate::api::diagnostic;
 use crate::api::refusal::Refusal;
 use crate::api::{ApiState, asking, orders};
-use crate::controllers::backups::derived::UNLEASED;
 use crate::state::commands::{Actor, Command};
 
 /// What is asked for, as forms name it.

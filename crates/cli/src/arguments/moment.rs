@@ -4,19 +4,12 @@ use std::ffi::OsString;
 
 use clap::Command;
 use etcd_api::asks::Given;
+use etcd_api::backup_id::{self, LATEST, Point, is_id};
 
 use crate::output::utc;
 
 /// The names that commands have for their backup.
 const BACKUP: [&str; 2] = ["id", "backup"];
-const LATEST: &str = "latest";
-
-/// Ids start with a date and a time: `20261218-014000`.
-fn is_id(word: &str) -> bool {
-    let name = word.split('_').next().unwrap_or_default();
-    let shape = name.replace(|it: char| it.is_ascii_digit(), "0");
-    name == LATEST || shape == "00000000-000000"
-}
 
 /// The arguments with `latest`, if they have a moment and no backup.
 pub(super) fn with_backup(
@@ -48,20 +41,23 @@ pub(super) fn in_id(mut given: Given, is_implied: bool) -> Result<Given, String>
     };
     // There, `--revision` otherwise names a dry run.
     let is_partial = given.ask.words == "restore --prefix";
-    let suffix = match (given.get("at"), given.get("revision")) {
+    let point = match (given.get("at"), given.get("revision")) {
         (Some(_), Some(_)) if !is_partial => {
             return Err("--at cannot be used with --revision".to_owned());
         }
-        (Some(at), _) => format!("_t{}", utc::parse(at)?),
+        (Some(at), _) => Point::Time(utc::parse(at)?),
         (None, Some(revision)) if is_implied || !is_partial => {
-            let suffix = format!("_r{revision}");
+            let revision = (revision.parse())
+                .map_err(|_| format!("--revision {revision} is no revision"))?;
             given.set("revision", Vec::new());
-            suffix
+            Point::Revision(revision)
         }
         _ => return Ok(given),
     };
     match given.text(name).to_owned() {
-        id if is_id(&id) && !id.contains('_') => Ok(given.with(name, id + &suffix)),
+        id if is_id(&id) && backup_id::split(&id).1.is_empty() => {
+            Ok(given.with(name, point.id(&id)))
+        }
         _ => Err(
             "--at and --revision need the id of a full backup in the store, or none"
                 .to_owned(),

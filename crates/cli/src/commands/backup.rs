@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_api::asks::Given;
+use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList, BackupState, RecoveryRange};
 use etcd_api::summary::bytes as mb;
 use sha2::{Digest, Sha256};
@@ -239,7 +240,7 @@ fn is_built(backup: &Backup) -> bool {
 }
 
 pub(crate) fn drawn(backup: &Backup) -> String {
-    if let Some(content) = backup.content.as_ref().filter(|_| backup.id.contains("_r")) {
+    if let Some(content) = backup.content.as_ref().filter(|_| is_moment(&backup.id)) {
         let (id, at) = (&backup.id, utc::text(backup.begun_at_ms));
         let (revision, cluster) = (content.revision, &content.cluster_id);
         return format!(

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use etcd_api::asks::{self, Given};
+use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{
     KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
@@ -73,7 +74,7 @@ pub(crate) async fn run(
     if given.is("dry-run") {
         let revision = order.revision;
         // Without a backup, `--revision` would name a moment.
-        let backup = match wanted.contains('_') {
+        let backup = match is_moment(&order.backup) {
             true => format!(" {}", order.backup),
             false => String::new(),
         };

@@ -1,14 +1,13 @@
 //! Auth tokens from before a restore.
 
 use std::fs;
-use std::process::Command;
 
 use etcd_client::{Client, ConnectOptions};
 use etcd_keys::pages::Pages;
 use tokio::time::{sleep, timeout};
 
 use crate::copies::copied;
-use crate::servers::{START_LIMIT, TestCluster, etcd_program};
+use crate::servers::{START_LIMIT, TestCluster};
 
 #[tokio::test]
 async fn an_old_token_is_rejected_at_once_after_a_restore() {
@@ -37,30 +36,8 @@ async fn an_old_token_is_rejected_at_once_after_a_restore() {
     };
     let mut old = log_in(&cluster).await;
 
-    let initial_cluster = cluster.initial_cluster();
-    let member = &mut cluster.members[0];
-    member.kill().await;
-    fs::remove_dir_all(&member.data_dir).unwrap();
-    let restored = Command::new(etcd_program().with_file_name("etcdutl"))
-        .args([
-            "snapshot",
-            "restore",
-            "--skip-hash-check",
-            "--name",
-            &member.name,
-        ])
-        .args([
-            "--initial-cluster",
-            &initial_cluster,
-            "--initial-advertise-peer-urls",
-            &member.peer_url,
-        ])
-        .arg("--data-dir")
-        .args([&member.data_dir, &snapshot])
-        .output()
-        .unwrap();
-    assert!(restored.status.success(), "{restored:?}");
-    etcd_admin::advance_raft_index(&member.data_dir, 1 << 47).unwrap();
+    cluster.restore_first(&snapshot).await;
+    etcd_admin::advance_raft_index(&cluster.members[0].data_dir, 1 << 47).unwrap();
     // The second start replays a WAL that has entries after the gap.
     cluster.start_all().await;
     cluster.members[0].kill().await;

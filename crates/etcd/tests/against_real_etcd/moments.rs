@@ -1,9 +1,8 @@
 //! A snapshot and the events of a watch give the data of any later revision, as etcd answered then.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Seek, Write};
-use std::process::Command;
 use std::time::Duration;
 
 use etcd_admin::watching::{Watch, WatchError};
@@ -17,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::copies::copied;
 use crate::keys::{History, Record, answered, leased, listed, revision, start};
-use crate::servers::{START_LIMIT, etcd_program};
+use crate::servers::START_LIMIT;
 
 const MANY: usize = 100_000;
 
@@ -180,27 +179,7 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
     let (file, last) = (scratch.directory.join("moment.db"), recording.last);
     let mut built = recording.build(&base, last, &scratch);
     io::copy(&mut built, &mut File::create(&file).unwrap()).unwrap();
-    let (initial_cluster, member) = (cluster.initial_cluster(), &mut cluster.members[0]);
-    member.kill().await;
-    fs::remove_dir_all(&member.data_dir).unwrap();
-    let restored = Command::new(etcd_program().with_file_name("etcdutl"))
-        .args([
-            "snapshot",
-            "restore",
-            "--skip-hash-check",
-            "--name",
-            &member.name,
-        ])
-        .args(["--initial-cluster", &initial_cluster])
-        .args([
-            "--initial-advertise-peer-urls",
-            &member.peer_url,
-            "--data-dir",
-        ])
-        .args([&member.data_dir, &file])
-        .output()
-        .unwrap();
-    assert!(restored.status.success(), "{restored:?}");
+    cluster.restore_first(&file).await;
     cluster.start_all().await;
     let member = &cluster.members[0];
     let mut client = Client::connect([&member.client_url], None).await.unwrap();

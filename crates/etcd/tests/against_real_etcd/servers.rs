@@ -199,6 +199,23 @@ impl TestCluster {
         }
     }
 
+    /// Kills the first member, and replaces its data with what `etcdutl` restores from a snapshot.
+    pub(crate) async fn restore_first(&mut self, snapshot: &Path) {
+        let (initial_cluster, member) = (self.initial_cluster(), &mut self.members[0]);
+        member.kill().await;
+        fs::remove_dir_all(&member.data_dir).unwrap();
+        let restored = Command::new(etcd_program().with_file_name("etcdutl"))
+            .args(["snapshot", "restore", "--skip-hash-check"])
+            .args(["--name", &member.name])
+            .args(["--initial-cluster", &initial_cluster])
+            .args(["--initial-advertise-peer-urls", &member.peer_url])
+            .arg("--data-dir")
+            .args([&member.data_dir, snapshot])
+            .output()
+            .unwrap();
+        assert!(restored.status.success(), "{restored:?}");
+    }
+
     pub(crate) fn initial_cluster(&self) -> String {
         let entries: Vec<String> = self
             .members

@@ -1,8 +1,5 @@
 //! Snapshots that are built from a backup. Their id says how, so any scheduler can build the same one again.
 //! The newest few are cached on the scheduler's disk, encrypted like backups.
-//!
-//! An id is that of a backup, then perhaps `_rREVISION` or `_tMILLISECONDS` for a moment of the
-//! continuous backup, then perhaps `_unleased`.
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};
@@ -12,6 +9,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{Context, SHA256};
+use etcd_api::backup_id::{self, Point, UNLEASED};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store};
 use etcd_keys::changes::ChangeLog;
@@ -20,11 +18,9 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::continuous::{Moment, Point};
+use super::continuous::Moment;
 use super::{Backups, NoBackup, taking};
 
-/// Appended to an id for the same data without leases and their keys.
-pub(crate) const UNLEASED: &str = "_unleased";
 const DIRECTORY: &str = "derived";
 /// A diff reads two.
 const CACHED: usize = 2;
@@ -52,34 +48,6 @@ impl Cache {
         built.push((manifest.clone(), Instant::now()));
         Some(manifest)
     }
-}
-
-/// The id of the full backup behind an id, and what follows it.
-pub(super) fn split(id: &str) -> (&str, &str) {
-    id.split_at(id.find('_').unwrap_or(id.len()))
-}
-
-pub(super) fn moment_id(backup: &str, revision: i64) -> String {
-    format!("{backup}_r{revision}")
-}
-
-/// Whether an id names a moment of the continuous backup.
-pub(super) fn is_moment(id: &str) -> bool {
-    matches!(parse(split(id).1), Some((Some(_), _)))
-}
-
-fn parse(suffix: &str) -> Option<(Option<Point>, Leases)> {
-    let (point, leases) = match suffix.strip_suffix(UNLEASED) {
-        Some(rest) => (rest, Leases::Drop),
-        None => (suffix, Leases::Keep),
-    };
-    let point = match point.split_at_checked(2) {
-        None if point.is_empty() => None,
-        Some(("_r", revision)) => Some(Point::Revision(revision.parse().ok()?)),
-        Some(("_t", at_ms)) => Some(Point::Time(at_ms.parse().ok()?)),
-        _ => return None,
-    };
-    Some((point, leases))
 }
 
 /// What a snapshot is built from.
@@ -123,7 +91,7 @@ impl Backups {
             let found = async { self.derive(self.inputs(store, id).await?).await };
             match Box::pin(found).await {
                 Err(NoBackup::DamagedSegment { .. } | NoBackup::Damaged { .. })
-                    if is_moment(id) && attempts.next().is_some() => {}
+                    if backup_id::is_moment(id) && attempts.next().is_some() => {}
                 found => return found,
             }
         }
@@ -134,9 +102,8 @@ impl Backups {
         store: &Store,
         id: &str,
     ) -> Result<Inputs, NoBackup> {
-        let (backup, suffix) = split(id);
-        let (point, leases) =
-            parse(suffix).ok_or_else(|| NoBackup::Unknown(id.to_owned()))?;
+        let (backup, point, leases) =
+            backup_id::parse(id).ok_or_else(|| NoBackup::Unknown(id.to_owned()))?;
         let (base, moment) = match point {
             Some(point) => {
                 let (base, moment) =
@@ -162,7 +129,7 @@ impl Backups {
     ) -> Manifest {
         let mut manifest = base.clone();
         if let Some(moment) = moment {
-            manifest.id = moment_id(&base.id, moment.revision);
+            manifest.id = Point::Revision(moment.revision).id(&base.id);
             (manifest.revision, manifest.doubt) = (moment.revision, None);
             (manifest.begun_at_ms, manifest.ended_at_ms) = (moment.at_ms, moment.at_ms);
         }

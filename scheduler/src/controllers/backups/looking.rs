@@ -4,6 +4,7 @@ use std::io::{self, Read};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Buf, Bytes};
+use etcd_api::backup_id;
 use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Wanted};
 use etcd_launch::PodIndex;
@@ -11,7 +12,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{MutexGuard, mpsc, oneshot};
 
-use super::{Backups, NoBackup, NoKeys, derived};
+use super::{Backups, NoBackup, NoKeys};
 use crate::adapters::members::growth;
 use crate::adapters::members::snapshots::{self, Donors, Source};
 
@@ -89,7 +90,7 @@ impl Backups {
         doing: &Doing,
     ) -> Result<Database, NoKeys> {
         let _turn = self.turn(doing).await;
-        doing.set(match derived::is_moment(id) {
+        doing.set(match backup_id::is_moment(id) {
             true => format!("building {id} from a full backup and segments"),
             false => format!("waiting for the store to send backup {id}"),
         });

@@ -30,7 +30,7 @@ mod attempts;
 mod comparing;
 mod config;
 mod continuous;
-pub(crate) mod derived;
+mod derived;
 mod importing;
 mod keeping;
 mod listing;
@@ -63,6 +63,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+pub use etcd_api::backup_id::LATEST;
 use etcd_api::backups::Backup;
 use etcd_backup::store::{self, Half};
 use etcd_backup::{Known, Manifest, order};
@@ -87,8 +88,6 @@ const OWN_DIRECTORY: &str = "backups";
 /// How many of them are kept.
 const KEPT_ON_OWN_DISK: u64 = 3;
 
-/// Stands for the newest backup.
-pub const LATEST: &str = "latest";
 /// Who takes a backup of data that is about to be replaced.
 const BEFORE_RESTORE: &str = "the restore of";
 /// Who brings a snapshot from elsewhere. Also stands for its cluster.

@@ -6,8 +6,8 @@ use aws_lc_rs::digest::{Context, SHA256};
 use etcd_admin::MemberClient;
 use etcd_admin::pages::{Contents, Pages};
 use etcd_admin::snapshot::SnapshotSum;
-use etcd_api::What;
 use etcd_api::backups::Backup;
+use etcd_api::{What, backup_id};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store};
 use etcd_launch::SNAPSHOT_FILE;
@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::taking::judge_room;
-use super::{Backups, LATEST, NoBackup, derived};
+use super::{Backups, LATEST, NoBackup};
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
 use crate::controllers::certificates;
@@ -44,13 +44,13 @@ impl Backups {
         must_save: bool,
         without_saving: bool,
     ) -> Result<(RestoreSource, bool), NoBackup> {
-        let (backup, suffix) = derived::split(id);
+        let (backup, suffix) = backup_id::split(id);
         // It may still be on its way from a URL.
         if let Some(why) = self.copy_ended(backup).await.and_then(|it| it.error) {
             return Err(NoBackup::NotImported(why));
         }
         let store = self.store().await?;
-        let (manifest, passed_over) = match derived::is_moment(id) {
+        let (manifest, passed_over) = match backup_id::is_moment(id) {
             true => (self.build_for_restore(&store, id).await?, None),
             false => match find_whole(self, &store, backup).await? {
                 (whole, passed_over) if !suffix.is_empty() => {

@@ -14,7 +14,7 @@ mod recorder;
 mod upkeep;
 mod watching;
 
-pub(super) use moments::{Moment, Point};
+pub(super) use moments::Moment;
 pub(super) use watching::auth_of;
 
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_api::backup_id::Point;
 use etcd_api::backups::VerifiedMoment;
 use etcd_backup::store::Segment;
 use etcd_backup::timeline::{Range, Timeline};
@@ -15,7 +16,6 @@ use futures_util::{Stream, StreamExt};
 use tracing::warn;
 
 use super::{Timelines, gap_text, utc};
-use crate::controllers::backups::derived::moment_id;
 use crate::controllers::backups::{
     Backups, Doing, LATEST, NoBackup, NoKeys, aside, is_bad,
 };
@@ -25,29 +25,19 @@ use crate::state::clock;
 pub(super) const FLUSHED_WITHIN: Duration = Duration::from_secs(5);
 const FLUSHED_FOR_VERIFICATION_WITHIN: Duration = Duration::from_secs(60);
 
-/// What an operator asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Point {
-    Revision(i64),
-    /// In milliseconds since 1970.
-    Time(u64),
+fn is_after_start(point: Point, range: &Range) -> bool {
+    match point {
+        Point::Revision(revision) => range.first <= revision,
+        Point::Time(at_ms) => range.from_ms <= at_ms,
+    }
 }
 
-impl Point {
-    fn is_after_start(self, range: &Range) -> bool {
-        match self {
-            Point::Revision(revision) => range.first <= revision,
-            Point::Time(at_ms) => range.from_ms <= at_ms,
+fn is_in(point: Point, range: &Range) -> bool {
+    is_after_start(point, range)
+        && match point {
+            Point::Revision(revision) => revision <= range.last,
+            Point::Time(at_ms) => at_ms <= range.until_ms,
         }
-    }
-
-    fn is_in(self, range: &Range) -> bool {
-        self.is_after_start(range)
-            && match self {
-                Point::Revision(revision) => revision <= range.last,
-                Point::Time(at_ms) => at_ms <= range.until_ms,
-            }
-    }
 }
 
 /// The way from a full backup to a revision.
@@ -69,7 +59,7 @@ fn not_covered(timelines: &Timelines, clusters: &[&str], point: Point) -> NoBack
         let range = timeline
             .ranges()
             .into_iter()
-            .rfind(|it| point.is_after_start(it))?;
+            .rfind(|it| is_after_start(point, it))?;
         let gap = timeline.gap_after(&range).map(|it| gap_text(it) + ". ");
         Some(format!(
             "{}The last covered moment before it is `--revision {}`, current at {}",
@@ -113,7 +103,7 @@ impl Backups {
         };
         self.know_segments().await?;
         let current = self.timelines().of(&self.cluster_id()).ranges().pop();
-        if current.is_some_and(|it| point.is_after_start(&it) && !point.is_in(&it)) {
+        if current.is_some_and(|it| is_after_start(point, &it) && !is_in(point, &it)) {
             self.flush_changes(FLUSHED_WITHIN).await;
         }
         let timelines = self.timelines();
@@ -124,7 +114,7 @@ impl Backups {
         let not_covered = || not_covered(&timelines, &clusters, point);
         let found = clusters.iter().find_map(|id| {
             let timeline = timelines.of(id);
-            let range = timeline.ranges().into_iter().rfind(|it| point.is_in(it))?;
+            let range = timeline.ranges().into_iter().rfind(|it| is_in(point, it))?;
             Some((*id, timeline, range))
         });
         let (cluster_id, timeline, range) = found.ok_or_else(not_covered)?;
@@ -251,7 +241,7 @@ impl Backups {
             term: batch.raft_term,
             index: batch.raft_index,
         };
-        Ok(Some((moment_id(&base.id, last.last), position)))
+        Ok(Some((Point::Revision(last.last).id(&base.id), position)))
     }
 
     /// `Some` while changes may be in the scheduler's memory only, with the reason if the store refuses them.
@@ -304,7 +294,7 @@ impl Backups {
         let timeline = timelines.of(cluster_id);
         let mut bases = timeline.bases.iter().rev().take(2);
         let base = bases.rfind(|it| timeline.chain(it.revision, revision).is_some());
-        let id = moment_id(base.map_or(LATEST, |it| &it.id), revision);
+        let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
         let built = self.keys_of(&id, &wanted, &doing).await?;
         let found = aside(move || Ok(built.digest(built.revision)?)).await?;
         Ok((revision, found == expected))
