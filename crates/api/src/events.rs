@@ -186,7 +186,7 @@ pub enum What {
     },
     /// A backup failed.
     BackupFailed {
-        /// The id that it would have had.
+        /// The id of the cluster that ends.
         id: String,
     },
     /// A backup was restored into a temporary etcd, and has all data.
@@ -251,7 +251,7 @@ pub enum What {
         /// The cluster's id.
         cluster_id: String,
     },
-    /// The bootstrap of a cluster failed; it starts over.
+    /// A new cluster replaces this one, after a failed bootstrap or for a restore.
     BirthAbandoned {
         /// The id that it would have had.
         cluster_id: String,

@@ -48,7 +48,7 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
             }
         }
         @if !list.recoverable.is_empty() {
-            section.panel {
+            section.panel.ranges {
                 h2 { "Point-in-time recovery" }
                 @for range in list.recoverable.iter().rev() {
                     @if let Some(gap) = &range.gap { p.trouble { (gap) "." } }

@@ -478,7 +478,7 @@ fn words(cause: StopCause) -> &'static str {
         StopCause::Pause => "the pod is being paused or resumed",
         StopCause::Replace => "a new member replaces the old one",
         StopCause::Uninstall => "the service is being uninstalled",
-        StopCause::AbandonedBirth => "the cluster could not form and starts again",
+        StopCause::AbandonedBirth => "a new cluster replaces this one",
     }
 }
 
@@ -534,7 +534,7 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
         }
         What::ClusterFormed { cluster_id } => format!("cluster {cluster_id} has formed"),
         What::BirthAbandoned { cluster_id } => {
-            format!("cluster {cluster_id} could not form; a new cluster replaces it")
+            format!("cluster {cluster_id} ends; a new cluster replaces it")
         }
         _ => {
             let subject = pod.map_or("the service".to_owned(), |pod| pod.to_string());

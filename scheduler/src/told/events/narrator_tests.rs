@@ -105,10 +105,7 @@ fn clusters() {
             incarnation,
             why: "etcd-2 lost its disk".into(),
         }),
-        &[
-            "cluster c1 could not form; a new cluster replaces it because etcd-2 lost its \
-           disk",
-        ],
+        &["cluster c1 ends; a new cluster replaces it because etcd-2 lost its disk"],
     );
     check(change(|_| Cluster::Unborn), &[]);
 }
