@@ -11,7 +11,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgGroup, Args, Command, FromArgMatches, value_parser};
 use clap_complete::Shell;
-use etcd_api::asks::{self, ASKS, Argument, Ask, Given, Kind, Typed};
+use etcd_api::asks::{self, ASKS, Argument, Ask, Given, Kind, Sent, Typed};
 
 use crate::called_as::Call;
 use crate::failure::Failure;
@@ -197,7 +197,8 @@ fn argument(argument: &Argument) -> Arg {
         Kind::Name => arg.value_parser(name),
         Kind::Count => arg.value_parser(value_parser!(u64)),
         Kind::OneOf(words) => arg.value_parser(PossibleValuesParser::new(words)),
-        Kind::Pair => arg.value_parser(pair),
+        Kind::Pair if argument.sent == Sent::Variable => arg.value_parser(pair),
+        Kind::Pair => arg.value_parser(setting),
         Kind::File => arg.value_parser(value_parser!(PathBuf)),
         Kind::Seconds => arg.value_parser(seconds),
         Kind::Since => arg.value_parser(since),
@@ -239,6 +240,14 @@ fn pair(text: &str) -> Result<(), &'static str> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() && !value.is_empty() => Ok(()),
         _ => Err("Must have one variable name and one variable value per definition"),
+    }
+}
+
+/// Unlike a plan's variable, an option may get an empty value.
+fn setting(text: &str) -> Result<(), &'static str> {
+    match text.split_once('=') {
+        Some((name, "")) if !name.is_empty() => Ok(()),
+        _ => pair(text),
     }
 }
 

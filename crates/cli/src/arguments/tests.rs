@@ -212,12 +212,13 @@ fn what_cannot_be_meant_is_refused() {
 fn times_and_options_are_understood() {
     assert_eq!(since("2h"), Ok(Since::Seconds(7200)));
 
-    let typed = "update start --set node.count=5 --set service.role=a-role";
+    let typed =
+        "update start --set node.count=5 --set service.role=a-role --set service.user=";
     let arguments = given(typed);
     let (text, _) = crate::commands::update::options(&arguments)
         .unwrap()
         .unwrap();
-    let expected = r#"{"node":{"count":5},"service":{"role":"a-role"}}"#;
+    let expected = r#"{"node":{"count":5},"service":{"role":"a-role","user":"root"}}"#;
     assert_eq!(text, expected);
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
