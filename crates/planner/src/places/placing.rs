@@ -126,12 +126,14 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     let others = places_of_others(draft, index);
     let spots: Vec<Spot<'_>> = others.values().map(Spot::from).collect();
     let rules = Rules::of(draft, index, &spots);
+    let staying = others.iter().filter(|(pod, _)| pod.successor() != index);
+    let staying: Vec<Spot<'_>> = staying.map(|(_, it)| Spot::from(it)).collect();
     let mut best: Option<Choice<'_>> = None;
     let mut refusals = BTreeMap::new();
     for offer in &offers {
         match rules.first_refusal(offer) {
             None => {
-                let choice = Choice::new(&rules, offer);
+                let choice = Choice::new(&rules, &staying, offer);
                 best = Some(match best.take() {
                     Some(better) if better.score <= choice.score => better,
                     _ => choice,

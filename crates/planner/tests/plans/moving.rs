@@ -2,12 +2,13 @@
 //! somewhere to move to.
 
 use etcd_planner::changes::replace;
-use etcd_planner::offer::{Bundle, Offer, OfferId};
+use etcd_planner::offer::{Bundle, Domain, Offer, OfferId};
 use etcd_planner::record::{
     Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
 };
 use etcd_planner::target::Recipe;
 
+use super::lost_hosts::offer_of;
 use super::resizing::{Run, bundle, more_memory, whole};
 use super::*;
 
@@ -307,4 +308,32 @@ fn updating(from: Option<Recipe>) -> Updating {
         needs: None,
         moves: false,
     }
+}
+
+#[test]
+fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
+    let zone = |number: u16| Domain {
+        region: "north".into(),
+        zone: format!("z{number}"),
+    };
+    let mut run = Run::new(|_| {});
+    for seat in run.model.record.seats.values_mut() {
+        seat.placement.as_mut().unwrap().domain = Some(zone(seat.pod.0));
+    }
+    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
+    let offers = [0, 1, 2].map(|number| Offer {
+        domain: Some(zone(number)),
+        free: room(&run, 4096),
+        ..offer_of(7 + number, run.now)
+    });
+    run.model.apply(Event::Offers(offers.into()), run.now);
+    for _ in 0..3 {
+        run.wait(1);
+        run.model.apply(Event::Tick, run.now);
+        let decision = plan(&run.model, &turn_at(run.now));
+        run.model.absorb(decision, run.now);
+    }
+    assert!(has_begun(&run));
+    assert_eq!(run.placement(1).hostname.0, "10.0.0.8");
 }

@@ -46,7 +46,8 @@ pub(super) struct Score<'a> {
 }
 
 impl<'a> Choice<'a> {
-    pub(super) fn new(rules: &Rules<'_>, offer: &'a Offer) -> Self {
+    /// `staying` are the other members, without the one that the pod replaces.
+    pub(super) fn new(rules: &Rules<'_>, staying: &[Spot<'_>], offer: &'a Offer) -> Self {
         let spot = Spot::from(offer);
         let others = rules.others;
         let needs = &rules.target.needs;
@@ -62,10 +63,10 @@ impl<'a> Choice<'a> {
                 abandoned.pod == rules.pod
                     && abandoned.placement.agent_id == offer.agent_id
             }),
-            in_group: members_in_groups(rules, spot),
+            in_group: members_in_groups(rules, staying, spot),
             in_zone: spot.domain.map_or(0, |domain| {
                 let same = |other: &&Spot<'_>| other.domain == Some(domain);
-                others.iter().filter(same).count()
+                staying.iter().filter(same).count()
             }),
             on_host: others
                 .iter()
@@ -82,7 +83,7 @@ impl<'a> Choice<'a> {
     }
 }
 
-fn members_in_groups(rules: &Rules<'_>, spot: Spot<'_>) -> usize {
+fn members_in_groups(rules: &Rules<'_>, staying: &[Spot<'_>], spot: Spot<'_>) -> usize {
     rules
         .target
         .placement
@@ -90,7 +91,7 @@ fn members_in_groups(rules: &Rules<'_>, spot: Spot<'_>) -> usize {
         .iter()
         .filter(|constraint| matches!(constraint.rule, Rule::GroupBy(_)))
         .map(|constraint| {
-            let counts = constraints::members_by_value(&constraint.field, rules.others);
+            let counts = constraints::members_by_value(&constraint.field, staying);
             let here = spot.values(&constraint.field);
             let in_group = |value: &str| counts.get(value).copied().unwrap_or(0);
             here.into_iter().map(in_group).sum::<usize>()
