@@ -192,6 +192,7 @@ async fn every_request_works_after_every_operation() {
         json!(format!("file://{}", store.display())),
     );
     service.set_option("backup", "verify", json!(false));
+    service.set_option("backup", "continuous", json!(true));
     service.set_option(
         "scheduler",
         "etcd_dir",
@@ -218,6 +219,8 @@ async fn every_request_works_after_every_operation() {
             assert!(error.contains("invalid auth token"), "{error}");
         }
         requests::change_and_undo(&mut service).await;
+        let moment = format!("backup get /step/{number} --at 0s");
+        assert_eq!(run(&service, &moment).await.trim(), "kept");
         requests::read_all(&service, steps[..=number].contains(&Step::Tls)).await;
         for earlier in 0..=number {
             assert!(

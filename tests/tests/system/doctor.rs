@@ -11,14 +11,13 @@ use crate::shell::Shell;
 async fn each_finding_disappears_with_its_command() {
     let host = |zone| Host::new().zone("r", zone);
     let mut service =
-        Service::on(ClusterOptions::of(["a", "a", "b"].map(host)).region("r"))
+        Service::on(ClusterOptions::of(["a", "a", "b", "b"].map(host)).region("r"))
             .await
             .unwrap();
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();
     let shell = Shell::for_service(&service, "");
     shell.healthy(3);
-    service.cluster.add_host(&host("c")).unwrap();
     shell.run("mkdir store; echo AWS_REGION=unused >credentials");
     assert_eq!(shell.output("dcos-etcd doctor").status.code(), Some(1));
 
@@ -31,8 +30,8 @@ async fn each_finding_disappears_with_its_command() {
         "no_verified_backup",
         "no_continuous_backup",
         "no_compaction",
-        "one_zone",
         "runs_as_root",
+        "one_zone",
         "no_tls",
         "plaintext_accepted",
         "no_client_certificates",
@@ -47,8 +46,7 @@ async fn each_finding_disappears_with_its_command() {
                     it.contains("plan resume")
                 }))
             }
-            // Every member moves, and the only free agent is in a zone that has one.
-            "runs_as_root" => _ = service.cluster.add_host(&host("d")).unwrap(),
+            "one_zone" => _ = service.cluster.add_host(&host("c")).unwrap(),
             _ => {}
         }
         let all = findings(&shell.run("dcos-etcd doctor --json || true"));

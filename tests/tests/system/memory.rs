@@ -226,6 +226,8 @@ async fn copies_beside_the_database_stay_within_the_disk() {
     write(&before, &load).await;
     let command_line = service.command_line().unwrap();
     for words in ["backup create", "pod replace etcd-0 --wait"] {
+        // Large values make the executors restart etcd.
+        service.wait_until_healthy().await.unwrap();
         command_line.succeed(words).await.unwrap();
     }
     let verified = async || {
