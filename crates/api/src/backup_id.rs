@@ -11,6 +11,7 @@ pub const UNLEASED: &str = "_unleased";
 /// A moment of the continuous backup, as an operator asks for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {
+    /// A revision of etcd.
     Revision(i64),
     /// In milliseconds since 1970.
     Time(u64),
@@ -50,6 +51,7 @@ pub fn parse(id: &str) -> Option<(&str, Option<Point>, Leases)> {
     Some((backup, point, leases))
 }
 
+/// Whether an id names a moment of the continuous backup.
 #[must_use]
 pub fn is_moment(id: &str) -> bool {
     matches!(parse(id), Some((_, Some(_), _)))
