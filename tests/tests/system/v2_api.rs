@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use etcd_api::ServiceStatus;
 use etcd_tests::service::{PATIENCE, task_ids};
-use etcd_tests::{Service, etcd, programs};
+use etcd_tests::{Service, etcd, programs, tls};
 use serde_json::{Value, json};
 
 use crate::etcd_versions::{all_run, restart_with_etcd};
@@ -24,7 +24,7 @@ async fn the_quick_start_works_with_v2_enabled() {
         let url = status.pods[pod].client_url.clone().unwrap();
         format!("{url}/v2/keys/hello")
     };
-    let client = reqwest::Client::new();
+    let client = tls::http_client().unwrap();
     let form = "application/x-www-form-urlencoded";
     let put = client.put(key(0)).header("content-type", form);
     let put = answer(put.body("value=world")).await;
