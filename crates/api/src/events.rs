@@ -186,7 +186,7 @@ pub enum What {
     },
     /// A backup failed.
     BackupFailed {
-        /// The id of the cluster that ends.
+        /// The id that it would have had.
         id: String,
     },
     /// A backup was restored into a temporary etcd, and has all data.
@@ -253,7 +253,7 @@ pub enum What {
     },
     /// A new cluster replaces this one, after a failed bootstrap or for a restore.
     BirthAbandoned {
-        /// The id that it would have had.
+        /// The id of the cluster that ends.
         cluster_id: String,
     },
     /// Something that a newer scheduler knows of and this reader does not.
