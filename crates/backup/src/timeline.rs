@@ -136,10 +136,13 @@ impl<'a> Timeline<'a> {
         (from <= to && reached >= to).then_some(chain)
     }
 
-    /// The newest full backup from which a revision can be built.
+    /// The newest full backup from which a revision can be built. One from after `at_ms` may have other
+    /// users at the same revision, and does not count.
     #[must_use]
-    pub fn base_for(&self, revision: i64) -> Option<&'a Manifest> {
-        let base = self.bases.iter().rfind(|it| it.revision <= revision)?;
+    pub fn base_for(&self, revision: i64, at_ms: Option<u64>) -> Option<&'a Manifest> {
+        let base = self.bases.iter().rfind(|it| {
+            it.revision <= revision && at_ms.is_none_or(|at_ms| it.begun_at_ms <= at_ms)
+        })?;
         self.chain(base.revision, revision).map(|_| *base)
     }
 
@@ -198,24 +201,28 @@ impl<'a> Timeline<'a> {
         let ranges = self.ranges();
         let newest = ranges.last().copied();
         let kept = |it: &&Range| it.until_ms >= since_ms || Some(**it) == newest;
-        let anchors = ranges.iter().filter(kept).filter_map(|range| {
-            let within =
-                |it: &&&Manifest| (range.first..=range.last).contains(&it.revision);
-            let mut bases = self.bases.iter().filter(within);
-            let before = bases.clone().rfind(|it| it.begun_at_ms <= since_ms);
-            Some((*before.or(bases.next())?, range))
-        });
-        let anchors: Vec<_> = anchors.collect();
-        let spans = anchors.iter().filter(|(_, it)| it.until_ms > it.from_ms);
+        let kept = ranges.iter().filter(kept);
+        let spans = kept.clone().filter(|it| it.until_ms > it.from_ms);
+        let backups = spans.flat_map(|it| self.needed_bases(it, since_ms));
+        let oldest = kept.flat_map(|it| self.needed_bases(it, since_ms)).next();
         // Segments without a full backup wait for one that may still be copied into the store.
         let expired = self.segments.iter().take_while(|it| it.until_ms < since_ms);
         let expired = expired.map(|it| it.last).max().unwrap_or_default();
         Needed {
-            backups: spans.map(|(base, _)| base.id.as_str()).collect(),
-            after: anchors
-                .first()
-                .map_or(expired, |it| it.0.revision.min(expired)),
+            backups: backups.map(|it| it.id.as_str()).collect(),
+            after: oldest.map_or(expired, |it| it.revision.min(expired)),
         }
+    }
+
+    /// A range's last full backup before a time, and the later ones with changed users or roles. Also one
+    /// a day: without a successor for the first, no segment could ever expire.
+    fn needed_bases(&self, range: &Range, since_ms: u64) -> Vec<&'a Manifest> {
+        let mut bases = self.bases.clone();
+        bases.retain(|it| (range.first..=range.last).contains(&it.revision));
+        let before = bases.iter().rposition(|it| it.begun_at_ms <= since_ms);
+        bases.drain(..before.unwrap_or_default());
+        bases.dedup_by_key(|it| (it.auth, it.begun_at_ms / FULL_EVERY_MS));
+        bases
     }
 }
 

@@ -82,7 +82,7 @@ fn how_a_moment_is_built() {
             (20, Some((14, vec![12, 16]))),
             (21, None),
         ] {
-            let found = timeline.base_for(revision).map(|base| {
+            let found = timeline.base_for(revision, None).map(|base| {
                 let chain = timeline.chain(base.revision, revision).unwrap();
                 (base.revision, chain.iter().map(|it| it.first).collect())
             });
@@ -148,4 +148,50 @@ fn what_the_window_needs() {
     check(&[3, 7, 14], 999, &["14"], 14);
     check(&[3, 7, 14, 30], 999, &[], 20);
     check(&[], 100, &[], 9);
+}
+
+#[test]
+fn a_moment_has_the_users_of_its_time() {
+    with(&[3, 5, 5, 9], &[(4, 9)], None, |timeline| {
+        let mut bases: Vec<Manifest> = timeline.bases.into_iter().cloned().collect();
+        (bases[2].id, bases[2].begun_at_ms) = ("new users".to_owned(), 55);
+        for base in &mut bases[2..] {
+            base.auth = Some(Auth {
+                revision: 5,
+                ..AUTH
+            });
+        }
+        let timeline = Timeline {
+            bases: bases.iter().collect(),
+            ..timeline
+        };
+        let base = |at_ms| timeline.base_for(5, at_ms).unwrap().id.as_str();
+        assert_eq!(
+            [Some(54), Some(55), None].map(base),
+            ["5", "new users", "new users"]
+        );
+        assert_eq!(timeline.needed(0).backups, ["3", "new users"]);
+    });
+}
+
+#[test]
+fn the_window_moves_on_if_only_the_newest_backup_is_kept_otherwise() {
+    let day = i64::try_from(FULL_EVERY_MS / 10).unwrap();
+    let (mut bases, mut segments) = (vec![0], Vec::new());
+    for now in (1..=4 * 30).map(|it| it * day / 4) {
+        segments.push((now - day / 4 + 1, now));
+        bases.push(now);
+        let since = (now - 7 * day).max(0);
+        with(&bases.clone(), &segments.clone(), None, |timeline| {
+            let needed = timeline.needed(10 * since.unsigned_abs());
+            bases.retain(|it| *it == now || needed.backups.contains(&&*it.to_string()));
+            segments.retain(|it| it.1 > needed.after);
+        });
+        let ranges = with(&bases, &segments, None, |it| it.ranges());
+        assert!(
+            ranges[0].first <= since && ranges[0].last == now,
+            "{ranges:?}"
+        );
+        assert!(bases.len() <= 9 && segments[0].0 > since - day, "{bases:?}");
+    }
 }

@@ -118,17 +118,17 @@ impl Backups {
             Some((*id, timeline, range))
         });
         let (cluster_id, timeline, range) = found.ok_or_else(not_covered)?;
-        let revision = match point {
-            Point::Revision(revision) => revision,
+        let (revision, asked_ms) = match point {
+            Point::Revision(revision) => (revision, None),
             Point::Time(at_ms) => {
-                self.revision_at(store, cluster_id, &timeline, range, at_ms)
-                    .await?
+                let found = self.revision_at(store, cluster_id, &timeline, range, at_ms);
+                (found.await?, Some(at_ms))
             }
         };
         let mut bases = named
             .iter()
             .filter(|it| !is_bad(it))
-            .chain(timeline.base_for(revision));
+            .chain(timeline.base_for(revision, asked_ms));
         let way = bases.find_map(|it| Some((it, timeline.chain(it.revision, revision)?)));
         let (base, segments) = way.ok_or_else(not_covered)?;
         let mut at_ms = base.begun_at_ms;

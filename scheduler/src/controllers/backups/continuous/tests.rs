@@ -105,7 +105,7 @@ async fn the_retention_keeps_what_the_window_needs() {
     let left = store.list().await.unwrap();
     assert_eq!(
         left.iter().map(|it| it.revision).collect::<Vec<_>>(),
-        [4, 10]
+        [4, 7, 10]
     );
     assert_eq!(store.segments().await.unwrap()[&cluster_id][0].first, 5);
     let ranges = backups.recoverable().await;
