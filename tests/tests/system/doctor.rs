@@ -25,9 +25,11 @@ async fn each_finding_disappears_with_its_command() {
         |json: &str| serde_json::from_str::<DoctorReport>(json).unwrap().findings;
     for code in [
         "local_backups",
-        "no_backup_schedule",
-        "backups_fail",
+        "no_backup",
         "no_verified_backup",
+        "backup_damaged",
+        "backups_fail",
+        "no_backup_schedule",
         "no_continuous_backup",
         "no_compaction",
         "runs_as_root",
@@ -38,8 +40,13 @@ async fn each_finding_disappears_with_its_command() {
         "no_auth",
     ] {
         match code {
+            "backup_damaged" => {
+                shell.run("dcos-etcd backup create");
+                shell.run("shred --exact $(find store -name '*.gz' | sort | tail -n 1)");
+                shell.run("! dcos-etcd backup verify latest");
+            }
             "backups_fail" => {
-                drop(shell.run("rmdir store; ! dcos-etcd backup create; mkdir store"))
+                drop(shell.run("mv store away; ! dcos-etcd backup create; mv away store"))
             }
             "plaintext_accepted" => {
                 drop(shell.wait_for("dcos-etcd plan status switch-tls", |it| {

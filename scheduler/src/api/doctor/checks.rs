@@ -106,21 +106,21 @@ fn backups(facts: &Facts<'_>, found: &mut Findings) {
             &set("backup.continuous=true"),
         );
     }
+    let verify = if backup.verify {
+        ""
+    } else {
+        " && dcos-etcd backup verify latest"
+    };
     if let Some(why) = &facts.backup_failure {
         found.add(
             Serious,
             "backups_fail",
             &format!("{why}. Fix the cause first."),
-            create,
+            &format!("{create}{verify}"),
         );
     } else if !facts.has_backup {
         found.add(Serious, "no_backup", "The store has no backup.", create);
     } else if facts.last_verification == Some(false) {
-        let verify = if backup.verify {
-            ""
-        } else {
-            " && dcos-etcd backup verify latest"
-        };
         found.add(
             Serious,
             "backup_damaged",
@@ -204,7 +204,9 @@ fn access(facts: &Facts<'_>, found: &mut Findings) {
         .0
         .iter()
         .any(|it| it.option == "scheduler.ca_key_file");
-    if target.tls == TlsStage::Off {
+    if options.signer() == Signer::Members {
+        self_signed(facts, found);
+    } else if target.tls == TlsStage::Off {
         let key = match facts.is_on_dcos {
             true => "etcd.tls_ca_key_uri=KEY_URL",
             false => "scheduler.ca_key_file=KEY_FILE",
@@ -233,15 +235,6 @@ fn access(facts: &Facts<'_>, found: &mut Findings) {
             "dcos-etcd plan resume switch-tls",
         );
     }
-    if options.signer() == Signer::Members {
-        let text = "Self-signed certificates authenticate nobody. The CA can change only while TLS is off.";
-        found.add(
-            Serious,
-            "self_signed",
-            text,
-            &set_at_start(facts, "etcd.use_auto_tls=false"),
-        );
-    }
     if !target.tuning.client_cert_auth {
         let text = "Anyone who reaches a member can read and write all keys. Enable TLS and give each client a certificate (`tls issue`) first.";
         found.add(
@@ -263,6 +256,29 @@ fn access(facts: &Facts<'_>, found: &mut Findings) {
             &set("service.user=nobody"),
         );
     }
+}
+
+/// The CA can change only while no member has certificates.
+fn self_signed(facts: &Facts<'_>, found: &mut Findings) {
+    let Published { target, record, .. } = facts.published;
+    let (step, command) = if target.tls != TlsStage::Off {
+        (
+            "To change to a CA, disable TLS first.",
+            set("etcd.tls_enabled=false"),
+        )
+    } else if record.recipes().any(|it| it.tls.has_certificates()) {
+        (
+            "When the plan switch-tls pauses, move all clients to http first.",
+            "dcos-etcd plan resume switch-tls".to_owned(),
+        )
+    } else {
+        (
+            "TLS is off; change to a CA before you enable it.",
+            set_at_start(facts, "etcd.use_auto_tls=false"),
+        )
+    };
+    let text = format!("Self-signed certificates authenticate nobody. {step}");
+    found.add(Serious, "self_signed", &text, &command);
 }
 
 /// The command for options that only a start of the scheduler changes.

@@ -47,7 +47,9 @@ fn with(options: &Options, file: &str) -> Options {
 
 #[test]
 fn each_command_is_accepted_and_removes_its_finding() {
-    let mut options = with(&samples::options(), r#"{"node": {"count": 1}}"#);
+    let file =
+        r#"{"node": {"count": 1}, "etcd": {"tls_enabled": true, "use_auto_tls": true}}"#;
+    let mut options = with(&samples::options(), file);
     let (mut fixed, sum) = (Vec::new(), "0".repeat(64));
     while let Some(finding) = findings(&options, &[])
         .into_iter()
@@ -79,11 +81,16 @@ fn each_command_is_accepted_and_removes_its_finding() {
         };
         let changed = with(&options, &file.to_string());
         judge_change(&options, &changed, asked).unwrap();
+        let keeps_ca = changed.signer() == options.signer();
+        assert!(
+            keeps_ca || !options.etcd.tls_enabled,
+            "{finding:?} is refused"
+        );
         options = changed;
         fixed.push(finding);
     }
     let codes: std::collections::BTreeSet<_> = fixed.iter().map(|it| &it.code).collect();
-    assert_eq!(codes.len(), 12, "{codes:?}");
+    assert_eq!(codes.len(), 13, "{codes:?}");
 }
 
 #[test]
