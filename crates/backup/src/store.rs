@@ -32,7 +32,7 @@ mod segments;
 
 pub use halves::Half;
 pub use listing::{Known, Listed, SILENT_FOR};
-pub use segments::Segment;
+pub use segments::{PackedSegment, Segment};
 
 /// The archive of a backup.
 pub const ARCHIVE: &str = "etcd_snapshot.tar.gz";

@@ -208,8 +208,10 @@ async fn keeps_backups(store: &Store) {
     assert!(gone.await.is_err());
 
     assert!(store.segments().await.unwrap().is_empty());
-    let segment = store.put_segment("c1", Segment::default(), &[b"changes"]);
-    let segment = segment.await.unwrap();
+    let packed = store.pack_segment(Segment::default(), &[b"changes"]);
+    let packed = packed.await.unwrap();
+    store.put_segment("c1", &packed).await.unwrap();
+    let segment = packed.segment;
     assert_eq!(store.segments().await.unwrap()["c1"], [segment]);
     let read: Vec<_> = store.read_segments("c1", vec![segment]).collect().await;
     assert_eq!(read[0].1.as_ref().unwrap(), b"changes");

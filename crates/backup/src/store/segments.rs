@@ -45,7 +45,21 @@ pub struct Segment {
     pub is_damaged: bool,
 }
 
+/// A segment that is ready for its upload.
+pub struct PackedSegment {
+    /// Its name and size.
+    pub segment: Segment,
+    file: PutPayload,
+}
+
 impl Segment {
+    /// An empty buffer for a segment's content or file, of which only the written pages take memory.
+    #[must_use]
+    pub fn buffer() -> Vec<u8> {
+        // glibc keeps smaller blocks after they are freed, once per thread (mallopt(3): M_MMAP_THRESHOLD).
+        Vec::with_capacity(33 << 20)
+    }
+
     /// The name of its file.
     #[must_use]
     pub fn name(&self) -> String {
@@ -113,22 +127,21 @@ impl Store {
         Ok(all)
     }
 
-    /// Stores the content of a segment, and returns the segment with its size.
+    /// Compresses the content of a segment, and encrypts it if the store has a key.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
-    pub async fn put_segment(
+    /// If the encryption fails.
+    pub async fn pack_segment(
         &self,
-        cluster_id: &str,
         segment: Segment,
         content: &[&[u8]],
-    ) -> Result<Segment, BackupError> {
+    ) -> Result<PackedSegment, BackupError> {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         let mut age = self.key.as_ref().map(Encrypting::new).transpose()?;
-        let mut stored = Vec::new();
+        let mut file = Segment::buffer();
         let mut seal = |packed: Vec<u8>| {
-            stored.push(match &mut age {
+            file.extend(match &mut age {
                 Some(age) => age.encrypt(&packed)?,
                 None => packed,
             });
@@ -140,17 +153,33 @@ impl Store {
             tokio::task::yield_now().await;
         }
         seal(gzip.finish()?)?;
-        stored.extend(age.map(Encrypting::finish).transpose()?);
-        let payload: PutPayload = stored.into_iter().map(bytes::Bytes::from).collect();
+        if let Some(age) = age {
+            file.extend(age.finish()?);
+        }
         let segment = Segment {
-            bytes: payload.content_length() as u64,
+            bytes: file.len() as u64,
             is_encrypted: self.key.is_some(),
             ..segment
         };
-        let path = self.segment_path(cluster_id, &segment);
-        let put = self.store.put(&path, payload);
-        self.answer(TRANSFERRED_WITHIN, put).await?;
-        Ok(segment)
+        Ok(PackedSegment {
+            segment,
+            file: file.into(),
+        })
+    }
+
+    /// Stores a segment.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn put_segment(
+        &self,
+        cluster_id: &str,
+        packed: &PackedSegment,
+    ) -> Result<(), BackupError> {
+        let path = self.segment_path(cluster_id, &packed.segment);
+        let put = self.store.put(&path, packed.file.clone());
+        self.answer(TRANSFERRED_WITHIN, put).await.map(drop)
     }
 
     /// The content of segments, in this order. One that is missing or damaged has

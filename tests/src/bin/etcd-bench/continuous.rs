@@ -17,9 +17,10 @@ use crate::backups::{large_service, p99};
 use crate::footprint::{resident, resident_at_most};
 use crate::{Build, Goal, Row, median};
 
-const ROUNDS: usize = 4;
-/// At 1,000 a second, each round has two segments.
-const WRITES_PER_ROUND: usize = 21_000;
+/// The p99 of equal rounds varies by more than the goal allows, so many short ones alternate.
+const ROUNDS: usize = 11;
+/// At 1,000 a second, each round has a segment.
+const WRITES_PER_ROUND: usize = 11_000;
 const CHANGES: usize = 1_000_000;
 const REPLAYED: usize = 50_000;
 const WRITERS: usize = 200;
@@ -63,6 +64,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     fs::rename(&away, &store)?;
     stored(&service, &client).await?;
     let memory = resident_at_most(pid)? - at_rest;
+    eprintln!("{memory:.1} MB above rest");
 
     service.command_line()?.succeed("backup create").await?;
     write_changes(&client).await?;
@@ -140,6 +142,11 @@ async fn stored(service: &Service, client: &KvClient) -> Result<i64> {
         answer.header().context("no header")?.revision(),
         Instant::now(),
     );
+    // This stores the segment early, or fails until there is a full backup.
+    service
+        .command_line()?
+        .run(&format!("backup show --revision {revision}"))
+        .await?;
     loop {
         let list: BackupList =
             serde_json::from_str(&service.get("/v1/backups").await?.1)?;

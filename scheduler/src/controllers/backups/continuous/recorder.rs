@@ -66,6 +66,8 @@ pub(super) struct Recorder {
     reached: Option<Checkpoint>,
     ahead: VecDeque<Checkpoint>,
     pub(super) open: Option<Unstored>,
+    /// Whether a full segment is being compressed, which takes the memory of two.
+    pub(super) is_packing: bool,
     /// No more changes will come.
     pub(super) has_ended: bool,
 }
@@ -78,6 +80,7 @@ impl Recorder {
             reached: None,
             ahead: VecDeque::new(),
             open: None,
+            is_packing: false,
             has_ended: false,
         };
         recorder.note(first);
@@ -123,7 +126,7 @@ impl Recorder {
                 ..Segment::default()
             },
             opened_ms: now_ms,
-            encoded: Vec::new(),
+            encoded: Segment::buffer(),
             leases: BTreeMap::new(),
         });
         (open.segment.last, open.segment.until_ms) = (revision, now_ms);
@@ -140,8 +143,10 @@ impl Recorder {
         Ok(())
     }
 
+    /// Whether the watch has to wait before it adds more.
     pub(super) fn is_full(&self) -> bool {
-        (self.open.as_ref()).is_some_and(|it| it.encoded.len() >= SEGMENT_BYTES)
+        self.is_packing
+            || (self.open.as_ref()).is_some_and(|it| it.encoded.len() >= SEGMENT_BYTES)
     }
 
     /// Whether the open segment has to be stored now.
@@ -152,6 +157,7 @@ impl Recorder {
 
     /// Ends the open segment.
     pub(super) fn seal(&mut self) -> Option<Unstored> {
+        self.is_packing = self.is_full();
         let mut sealed = self.open.take()?;
         if let Some(reached) = self.reached {
             // Each revision since then took a Raft entry of its own.
@@ -231,6 +237,8 @@ mod tests {
                 recorder.add((5, vec![vec![0; bytes]]), 1_000).unwrap();
             }
             assert_eq!(recorder.is_due(now_ms), expected, "{bytes:?} at {now_ms}");
+            recorder.seal();
+            assert_eq!(recorder.is_full(), bytes == Some(SEGMENT_BYTES));
         }
     }
 }

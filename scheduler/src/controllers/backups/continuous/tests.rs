@@ -84,7 +84,8 @@ async fn the_retention_keeps_what_the_window_needs() {
             until_ms: time(day + 1),
             ..Segment::default()
         };
-        store.put_segment(&cluster_id, segment, &[]).await.unwrap();
+        let packed = store.pack_segment(segment, &[]).await.unwrap();
+        store.put_segment(&cluster_id, &packed).await.unwrap();
         if day % 3 == 1 {
             let manifest = Manifest {
                 id: etcd_backup::store::id(segment.from_ms),

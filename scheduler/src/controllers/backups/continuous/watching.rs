@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use etcd_admin::watching::{AuthStatus, Watch, WatchError};
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_backup::manifest::Auth;
-use etcd_backup::store::Segment;
+use etcd_backup::store::PackedSegment;
 use etcd_backup::timeline::Head;
 use etcd_launch::{LogPosition, PodIndex};
 use futures_util::{StreamExt, future, stream};
@@ -261,7 +261,7 @@ impl Session<'_> {
             recorder.send_modify(|it| sealed = it.seal());
             changes.mark_unchanged();
             if let Some(sealed) = sealed
-                && !self.store(sealed).await
+                && self.store(sealed, recorder).await.is_none()
             {
                 // Later segments must not move the head beyond this one.
                 return;
@@ -286,22 +286,36 @@ impl Session<'_> {
         answers.filter_map(future::ready).collect().await
     }
 
-    /// Tries until the store has the segment, or the options have changed. Returns whether it has.
-    async fn store(&self, mut sealed: Unstored) -> bool {
+    /// `None` if the options have changed before the store took the segment.
+    async fn store(
+        &self,
+        mut sealed: Unstored,
+        recorder: &watch::Sender<Recorder>,
+    ) -> Option<()> {
         let ttls = self.ttls(sealed.unasked_leases()).await;
         sealed.leases.extend(ttls);
-        let (backups, url) = (self.backups, &self.config.url);
-        while backups.config().url == *url {
-            let why = match self.put(&sealed).await {
-                Ok(segment) => {
-                    backups.note_for(url, |index| {
-                        index.put(&self.cluster_id, segment);
-                        index
-                            .stored_meanwhile
-                            .push((self.cluster_id.clone(), segment));
-                    });
-                    return true;
-                }
+        let packed = self.retry(|| self.pack(&sealed)).await?;
+        drop(sealed);
+        recorder.send_if_modified(|it| std::mem::take(&mut it.is_packing));
+        self.retry(|| self.put(&packed)).await?;
+        self.backups.note_for(&self.config.url, |index| {
+            index.put(&self.cluster_id, packed.segment);
+            index
+                .stored_meanwhile
+                .push((self.cluster_id.clone(), packed.segment));
+        });
+        Some(())
+    }
+
+    /// Tries until it succeeds, or the options have changed.
+    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Option<T>
+    where
+        F: Future<Output = Result<T, NoBackup>>,
+    {
+        let backups = self.backups;
+        while backups.config().url == self.config.url {
+            let why = match attempt().await {
+                Ok(result) => return Some(result),
                 Err(why) => why.to_string(),
             };
             if backups
@@ -318,18 +332,22 @@ impl Session<'_> {
             }
             sleep(RETRY_STORE_AFTER).await;
         }
-        false
+        None
     }
 
-    async fn put(&self, sealed: &Unstored) -> Result<Segment, NoBackup> {
+    async fn pack(&self, sealed: &Unstored) -> Result<PackedSegment, NoBackup> {
         let (store, trailer) = (self.backups.store().await?, sealed.trailer());
-        if let Some(directory) = store.segment_directory() {
-            taking::judge_room(&directory, sealed.encoded.len() as u64)?;
-        }
-        let content = [&sealed.encoded[..], &trailer];
         Ok(store
-            .put_segment(&self.cluster_id, sealed.segment, &content)
+            .pack_segment(sealed.segment, &[&sealed.encoded, &trailer])
             .await?)
+    }
+
+    async fn put(&self, packed: &PackedSegment) -> Result<(), NoBackup> {
+        let store = self.backups.store().await?;
+        if let Some(directory) = store.segment_directory() {
+            taking::judge_room(&directory, packed.segment.bytes)?;
+        }
+        Ok(store.put_segment(&self.cluster_id, packed).await?)
     }
 
     fn note_head(&self, head: Head) {
