@@ -3,6 +3,7 @@
 use etcd_api::doctor::DoctorReport;
 use etcd_local::cluster::{ClusterOptions, Host};
 use etcd_tests::Service;
+use etcd_tests::scheduler::PATIENCE;
 use serde_json::json;
 
 use crate::shell::Shell;
@@ -53,7 +54,12 @@ async fn each_finding_disappears_with_its_command() {
                     it.contains("plan resume")
                 }))
             }
-            "one_zone" => _ = service.cluster.add_host(&host("c")).unwrap(),
+            "one_zone" => {
+                service.cluster.add_host(&host("c")).unwrap();
+                let master = service.cluster.master();
+                master.wait_until_registered(5, PATIENCE).await.unwrap();
+                shell.healthy(3);
+            }
             _ => {}
         }
         let all = findings(&shell.run("dcos-etcd doctor --json || true"));
