@@ -30,6 +30,9 @@ async fn client_of(url: &str) -> Client {
 }
 
 /// Returns the error of each write, or `None` where it succeeded.
+///
+/// The last write starts after `stop` is set. An earlier one may still time out by then: a leader
+/// that is transferring its leadership drops forwarded proposals without telling the follower.
 async fn write(
     url: String,
     reconnects: bool,
@@ -37,15 +40,18 @@ async fn write(
 ) -> Vec<Option<String>> {
     let mut client = client_of(&url).await;
     let mut outcomes = Vec::new();
-    while !stop.load(Ordering::Relaxed) {
+    loop {
+        let is_last = stop.load(Ordering::Relaxed);
         let error = client.put("key", "value", None).await.err();
         outcomes.push(error.map(|error| error.to_string()));
+        if is_last {
+            return outcomes;
+        }
         if reconnects {
             client = client_of(&url).await;
         }
         sleep(REQUEST_INTERVAL).await;
     }
-    outcomes
 }
 
 /// Runs a command under several writers, and returns the outcomes of each.
