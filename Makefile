@@ -115,7 +115,8 @@ release: protoc
 packages: release
 	packages/build $(RELEASE) target/packages
 
-# The harness measures the binaries beside it.
+# The harness measures the binaries beside it. Unoptimised, its clients would take the CPU that etcd needs.
 bench: release build-tests
-	cp $(LOCAL) $(BIN)/etcd-bench $(RELEASE)
+	$(CARGO) build --release -p etcd-tests --bin etcd-bench
+	cp $(LOCAL) $(RELEASE)
 	$(RELEASE)/etcd-bench $(B)
