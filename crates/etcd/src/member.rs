@@ -426,17 +426,26 @@ impl MemberClient {
         })
     }
 
+    /// The number of keys at `revision`.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::Compacted`], [`EtcdError::FutureRevision`], [`EtcdError::NoQuorum`].
+    pub async fn count_keys(&self, revision: i64) -> Result<u64, EtcdError> {
+        let options = GetOptions::new().with_all_keys().with_count_only();
+        let mut kv = self.client.kv_client();
+        let count = kv.get("", Some(options.with_revision(revision)));
+        let answer = self.bounded("count", self.limits.hash, count).await?;
+        Ok(u64::try_from(answer.count()).unwrap_or_default())
+    }
+
     /// All keys at `revision`.
     ///
     /// # Errors
     ///
     /// [`EtcdError::Compacted`], [`EtcdError::FutureRevision`], [`EtcdError::NoQuorum`].
     pub async fn content(&self, revision: i64) -> Result<Content, EtcdError> {
-        let options = GetOptions::new().with_all_keys().with_count_only();
-        let mut kv = self.client.kv_client();
-        let count = kv.get("", Some(options.with_revision(revision)));
-        let answer = self.bounded("count", self.limits.hash, count).await?;
-        let keys = u64::try_from(answer.count()).unwrap_or_default();
+        let keys = self.count_keys(revision).await?;
         let KvHash {
             hash,
             compact_revision,

@@ -52,3 +52,22 @@ pub struct Content {
     /// Hashes can be compared only if this is equal: the revision of the last compaction.
     pub compact_revision: i64,
 }
+
+impl Content {
+    /// A `compact_revision` that etcd never reports, so that 1.0.0 too compares only the count.
+    const NOT_HASHED: i64 = -2;
+
+    /// Keys that were only counted.
+    pub const fn without_hash(keys: u64) -> Self {
+        Content {
+            keys,
+            hash: 0,
+            compact_revision: Self::NOT_HASHED,
+        }
+    }
+
+    /// `None` if the keys were only counted.
+    pub fn known_hash(self) -> Option<u32> {
+        (self.compact_revision != Self::NOT_HASHED).then_some(self.hash)
+    }
+}

@@ -82,6 +82,35 @@ fn restored(status: &ServiceStatus) -> bool {
     is_healthy(status) && plan.is_some_and(|plan| plan.status == "COMPLETE")
 }
 
+/// A member serves no client while it hashes.
+#[tokio::test]
+async fn a_backup_of_a_large_database_is_verified_without_a_hash() {
+    const MEMORY_MB: u64 = 256;
+    let mut service = Service::on_agents(1).await.unwrap();
+    service.set_option("node", "count", json!(1));
+    service.set_option("node", "mem", json!(MEMORY_MB));
+    service.set_option("etcd", "quota", json!(100));
+    service.start_scheduler(None).unwrap();
+    let status = service.wait_until_healthy().await.unwrap();
+    let operator = service.command_line().unwrap();
+    for (megabytes, is_hashed) in [(1, true), (MEMORY_MB / 4 + 1, false)] {
+        for key in 0..megabytes {
+            let (key, value) = (key.to_string(), "x".repeat(1 << 20));
+            etcd::put(&status, &key, &value).await.unwrap();
+        }
+        let has_grown =
+            |it: &ServiceStatus| it.pods[0].db_size_in_use_bytes >= Some(megabytes << 20);
+        service.wait_for("it has grown", has_grown).await.unwrap();
+        operator.succeed("backup create").await.unwrap();
+        let is_verified = |it: &Backup| it.verified.is_some();
+        let backup = wait_for_backup(&service, "latest", is_verified).await;
+        assert_eq!(backup.verified.unwrap().error, None);
+        let content = backup.content.unwrap();
+        assert_eq!(content.keys, Some(megabytes));
+        assert_eq!(content.hash.is_some(), is_hashed);
+    }
+}
+
 #[tokio::test]
 async fn a_backup_brings_back_what_was_acknowledged_before() {
     let mut service = Service::on_agents(3).await.unwrap();

@@ -314,7 +314,7 @@ pub(super) fn shown(manifest: Manifest, store: &Store) -> Backup {
             etcd_version: manifest.etcd_version,
             revision: manifest.revision,
             keys: manifest.content.map(|it| it.keys),
-            hash: manifest.content.map(|it| it.hash),
+            hash: manifest.content.and_then(|it| it.known_hash()),
             location,
             ended_at_ms: manifest.ended_at_ms,
             archive_bytes: manifest.archive_bytes,

@@ -88,7 +88,8 @@ pub(super) async fn take(
     };
     let mut writing = store.begin(&cluster_id, backup.begun_at_ms, begun.length)?;
     let copy = backups.in_time(copy(backups, begun, &mut writing));
-    let (copied, content) = tokio::join!(copy, content(&source.url, manifest.revision));
+    let content = content(&published, &source.url, manifest.revision);
+    let (copied, content) = tokio::join!(copy, content);
     if let Err(why) = copied {
         writing.abort().await;
         return Err(why);
@@ -112,10 +113,18 @@ async fn auth(published: &Published) -> Option<Auth> {
     None
 }
 
-/// All keys of a member, to compare them with those of the backup.
-async fn content(url: &str, revision: i64) -> Option<Content> {
-    let connect = MemberClient::connect(url, certificates::for_url(url));
-    let found = Box::pin(async { connect.await?.content(revision).await }).await;
+/// All keys of a member, to compare them with those of the backup. Those of a large database are only
+/// counted, since a member serves no client while it hashes.
+async fn content(published: &Published, url: &str, revision: i64) -> Option<Content> {
+    let found = Box::pin(async {
+        let member = MemberClient::connect(url, certificates::for_url(url)).await?;
+        if members::hashing::fit_in_memory(published) {
+            member.content(revision).await
+        } else {
+            member.count_keys(revision).await.map(Content::without_hash)
+        }
+    })
+    .await;
     if let Err(why) = &found {
         warn!(%why, "the keys of the backup are not counted");
     }
