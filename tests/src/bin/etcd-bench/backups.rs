@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use etcd_client::Client;
 use etcd_local::cluster::{ClusterOptions, Host};
 use etcd_tests::{Service, programs};
@@ -14,6 +14,8 @@ use etcd_tests::{Service, programs};
 use crate::footprint::{resident, resident_at_most};
 use crate::gaps::at_rest;
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
+use crate::scheduler::ticks;
+use crate::spent::TICK;
 use crate::{Build, Goal, Row, median, shown};
 
 /// One round differs from the next by a fifth.
@@ -28,6 +30,7 @@ pub(crate) async fn large_service(build: &Build) -> Result<(Service, String, Str
     let mut service = Service::on(ClusterOptions::of(hosts)).await?;
     service.use_programs_in(&build.directory);
     start_large(&mut service).await?;
+    wait_until_idle(&service).await?;
     let status = at_rest(&mut service).await?;
     let url = |leads: bool| {
         let pod = status.pods.iter().find(|pod| pod.leader == leads);
@@ -35,6 +38,20 @@ pub(crate) async fn large_service(build: &Build) -> Result<(Service, String, Str
         url.context("no leader, or no follower")
     };
     Ok((service, url(true)?, url(false)?))
+}
+
+/// Within 30 s, the scheduler starts to compare the snapshots of a large database.
+async fn wait_until_idle(service: &Service) -> Result<()> {
+    const WINDOW: Duration = Duration::from_secs(35);
+    let pid = service.scheduler_pid().context("no scheduler runs")?;
+    for _ in 0..15 {
+        let before = ticks(pid)?;
+        tokio::time::sleep(WINDOW).await;
+        if TICK.mul_f64(ticks(pid)? - before) < WINDOW / 20 {
+            return Ok(());
+        }
+    }
+    bail!("the scheduler does not become idle")
 }
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
@@ -120,6 +137,7 @@ async fn encrypted_backups(service: &mut Service) -> Result<Vec<Duration>> {
     service.set_option("backup", "credentials", serde_json::json!(credentials));
     service.kill_scheduler()?;
     service.start_scheduler(None)?;
+    wait_until_idle(service).await?;
     at_rest(service).await?;
     let (operator, mut times) = (service.command_line()?, Vec::new());
     for _ in 0..ROUNDS {

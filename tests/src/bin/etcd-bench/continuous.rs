@@ -4,20 +4,17 @@ use std::fs;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_api::backups::BackupList;
 use etcd_client::{Client, KvClient};
 use etcd_local::addresses::Lease;
 use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
 use etcd_tests::{Service, programs};
-use rustix::process::Pid;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
 use crate::backups::{large_service, p99};
 use crate::footprint::{resident, resident_at_most};
-use crate::scheduler::ticks;
-use crate::spent::TICK;
 use crate::{Build, Goal, Row, median};
 
 /// The p99 of equal rounds varies by more than the goal allows, so many short ones alternate.
@@ -35,7 +32,6 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let store = service.root().join("store");
     fs::create_dir(&store)?;
     let pid = service.scheduler_pid().context("no scheduler runs")?;
-    wait_until_idle(pid).await?;
     let at_rest = resident(pid)?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
     set(
@@ -132,19 +128,6 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
             start.max(list) <= Duration::from_secs(1),
         ),
     ])
-}
-
-/// The scheduler compares the snapshots of all members once their databases are large.
-async fn wait_until_idle(pid: Pid) -> Result<()> {
-    const WINDOW: Duration = Duration::from_secs(5);
-    for _ in 0..100 {
-        let before = ticks(pid)?;
-        sleep(WINDOW).await;
-        if TICK.mul_f64(ticks(pid)? - before) < WINDOW / 20 {
-            return Ok(());
-        }
-    }
-    bail!("the scheduler does not become idle")
 }
 
 async fn set(service: &Service, option: &str) -> Result<()> {
