@@ -14,8 +14,7 @@ use etcd_tests::{Service, programs};
 use crate::footprint::{resident, resident_at_most};
 use crate::gaps::at_rest;
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
-use crate::scheduler::ticks;
-use crate::spent::TICK;
+use crate::scheduler::spent_during;
 use crate::{Build, Goal, Row, median, shown};
 
 /// One round differs from the next by a fifth.
@@ -43,11 +42,8 @@ pub(crate) async fn large_service(build: &Build) -> Result<(Service, String, Str
 /// Within 30 s, the scheduler starts to compare the snapshots of a large database.
 async fn wait_until_idle(service: &Service) -> Result<()> {
     const WINDOW: Duration = Duration::from_secs(35);
-    let pid = service.scheduler_pid().context("no scheduler runs")?;
     for _ in 0..15 {
-        let before = ticks(pid)?;
-        tokio::time::sleep(WINDOW).await;
-        if TICK.mul_f64(ticks(pid)? - before) < WINDOW / 20 {
+        if spent_during(service, WINDOW).await?.cpu < WINDOW / 20 {
             return Ok(());
         }
     }

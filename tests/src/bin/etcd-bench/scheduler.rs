@@ -25,7 +25,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     service.use_programs_in(&build.directory);
     let (birth, _) = birth::birth(&mut service).await?;
     tokio::time::sleep(SETTLES_WITHIN).await;
-    let at_rest = at_rest(&service).await?;
+    let at_rest = spent_during(&service, RESTS_FOR).await?;
     let share = 100.0 * at_rest.cpu.div_duration_f64(at_rest.time);
     let first_answer = first_answer(&mut service).await?;
     drop(service);
@@ -61,10 +61,10 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
 }
 
 /// Only the scheduler's own work counts.
-async fn at_rest(service: &Service) -> Result<Spent> {
+pub(crate) async fn spent_during(service: &Service, time: Duration) -> Result<Spent> {
     let pid = service.scheduler_pid().context("no scheduler runs")?;
     let (before, started) = (ticks(pid)?, Instant::now());
-    tokio::time::sleep(RESTS_FOR).await;
+    tokio::time::sleep(time).await;
     Ok(Spent {
         time: started.elapsed(),
         cpu: TICK.mul_f64(ticks(pid)? - before),
