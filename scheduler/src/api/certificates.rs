@@ -72,7 +72,9 @@ fn in_use(published: &Published) -> Result<Authority, Refusal> {
 
 /// What clients need to trust the members.
 pub(crate) async fn authority(State(state): State<ApiState>) -> Answer {
-    let numbers = &in_use(&state.published())?;
+    let published = state.published();
+    let numbers = &in_use(&published)?;
+    state.certificates.complete_self_signed(&published).await?;
     let certificates = state.certificates.for_clients(numbers)?;
     Ok(answer::text(StatusCode::OK, certificates))
 }

@@ -16,6 +16,7 @@
 //! | how does DC/OS sign, if it has the authority? | `dcos.rs` |
 //! | which executor gets certificates? | `requests.rs` |
 //! | which certificates do members use? | `watching.rs` |
+//! | how are self-signed certificates trusted? | `self_signed.rs` |
 
 pub mod api_tls;
 mod authorities;
@@ -25,6 +26,7 @@ mod given;
 pub(crate) mod reading;
 mod requests;
 mod sealing;
+mod self_signed;
 mod trying;
 mod watching;
 
@@ -126,6 +128,18 @@ pub enum CertificateError {
         "there is no CA, since members use self-signed certificates. See etcd.tls_ca"
     )]
     MembersSign,
+    /// The self-signed certificate of a healthy member is not known.
+    #[error(
+        "{0} has not presented its self-signed certificate. Check that the scheduler can reach its \
+         client port, and try again"
+    )]
+    NotPresented(PodIndex),
+    /// No self-signed certificate is known.
+    #[error(
+        "no member has presented its self-signed certificate yet. Try again when `status` shows a \
+         healthy member"
+    )]
+    NonePresented,
     /// There is no authority yet.
     #[error("the service has no CAs")]
     NoAuthority,
@@ -529,18 +543,6 @@ impl Certificates {
         let handshakes = handshakes.map(|(peer, client)| [peer, client]);
         self.change(|opened| opened.handshakes = handshakes);
         Ok(renew_after(&as_client).unsigned_abs())
-    }
-
-    /// Trusts what a member has signed itself. Nobody vouches for it.
-    fn trust(
-        &self,
-        pod: PodIndex,
-        executor: String,
-        certificate: String,
-    ) -> Result<(), CertificateError> {
-        self.change(|it| it.self_signed.insert(pod, (executor, certificate)));
-        let all = self.for_clients(&Numbers::default())?;
-        write(&self.state_dir.join(OWN_FILES[0]), &all)
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Opened) -> T) -> T {

@@ -12,7 +12,6 @@ use etcd_launch::PodIndex;
 use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
 use etcd_planner::record::Authority;
 use etcd_planner::{Event, Timestamp};
-use pem::Pem;
 use rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -43,10 +42,10 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
 const CLOCK_STEPS_MS: u64 = 60_000;
 
 /// The ports of one member.
-struct Ports {
-    pod: PodIndex,
-    executor: String,
-    clients: (String, u16),
+pub(super) struct Ports {
+    pub(super) pod: PodIndex,
+    pub(super) executor: String,
+    pub(super) clients: (String, u16),
     peers: Option<(String, u16)>,
 }
 
@@ -109,7 +108,7 @@ pub async fn watch(
             cannot_sign = Some(why);
         }
         if certificates.signer == Signer::Members {
-            trust_members(&certificates, &now).await;
+            certificates.trust_members(&now).await;
         }
         if is_time || has_new {
             looked = Some(Instant::now());
@@ -120,26 +119,6 @@ pub async fn watch(
                 .collect();
         }
         tokio::time::sleep(LOOK_EVERY_IN_ROTATION).await;
-    }
-}
-
-/// Trusts each member as it shows itself first.
-async fn trust_members(certificates: &Certificates, now: &Published) {
-    let Some([config, _]) = certificates.opened().handshakes.clone() else {
-        return;
-    };
-    for ports in members(now) {
-        let pod = ports.pod;
-        let known = certificates.opened().self_signed.get(&pod).cloned();
-        if known.is_some_and(|(of, _)| of == ports.executor) {
-            continue;
-        }
-        if let Some(der) = certificate_of(Arc::clone(&config), ports.clients).await {
-            let pem = reading::encoded(&Pem::new(reading::CERTIFICATE, &*der));
-            if let Err(error) = certificates.trust(pod, ports.executor, pem) {
-                warn!(%error, %pod, "cannot trust the member's own certificate");
-            }
-        }
     }
 }
 
@@ -164,7 +143,7 @@ async fn look(
     answered
 }
 
-fn members(published: &Published) -> impl Iterator<Item = Ports> {
+pub(super) fn members(published: &Published) -> impl Iterator<Item = Ports> {
     published.record.seats.iter().filter_map(|(index, pod)| {
         let launch = pod.running()?;
         let placement = pod.placement.as_ref()?;
@@ -202,7 +181,7 @@ async fn ask(
     (ports.pod, seen)
 }
 
-async fn certificate_of(
+pub(super) async fn certificate_of(
     config: Arc<ClientConfig>,
     (host, port): (String, u16),
 ) -> Option<CertificateDer<'static>> {

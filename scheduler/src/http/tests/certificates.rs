@@ -6,6 +6,7 @@ use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
 use rcgen::{CertificateParams, KeyPair};
 
 use super::*;
+use crate::controllers::certificates::api_tls::Tls;
 
 #[tokio::test]
 async fn clients_get_certificates_and_operators_see_when_members_expire() {
@@ -56,4 +57,77 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
         serde_json::from_str(&issue(WRITE).await.body).unwrap();
     let authority = service.ask("GET", "/v1/tls/authority", Some(READ)).await;
     assert_eq!(issued.authority, authority.body);
+}
+
+/// Stands in for the client port of a member with `--auto-tls`. Returns its port and certificate.
+async fn self_signed_member() -> (u16, String) {
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let directory = tempfile::tempdir().unwrap();
+    let [certificate, key] =
+        ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    std::fs::write(&certificate, own.cert.pem()).unwrap();
+    std::fs::write(&key, own.signing_key.serialize_pem()).unwrap();
+    let acceptor = Tls::new(&certificate, &key, None).unwrap().acceptor();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let _ = acceptor.accept(stream).await;
+        }
+    });
+    (port, own.cert.pem())
+}
+
+/// Nothing can listen on this port.
+const UNREACHABLE: u16 = 0;
+
+/// A scheduler that has just started, and healthy self-signing members on these client ports.
+fn restarted_with_members_on(ports: [u16; 3], change: fn(&mut Model)) -> Service {
+    let mut model = samples::healthy_model();
+    let recipe = model.target.recipe(TlsStage::On);
+    for (seat, port) in model.record.seats.values_mut().zip(ports) {
+        seat.wish.recipe = Some(recipe.clone());
+        let placement = seat.placement.as_mut().unwrap();
+        placement.address = "127.0.0.1".into();
+        placement.needs.client_port = port;
+    }
+    change(&mut model);
+    let mut service = Service::of(&model);
+    let mut options = samples::options_in(service._directory.path());
+    options.etcd.use_auto_tls = true;
+    let store = Arc::clone(&service.state.store);
+    service.state.certificates = Arc::new(Certificates::new(store, &options, None));
+    service
+}
+
+#[tokio::test]
+async fn the_ca_bundle_has_the_self_signed_certificate_of_every_serving_member() {
+    let (first, first_pem) = self_signed_member().await;
+    let (second, second_pem) = self_signed_member().await;
+    let (third, third_pem) = self_signed_member().await;
+    let bundle = async |ports, change| {
+        let service = restarted_with_members_on(ports, change);
+        let answer = service.get("/v1/tls/authority").await;
+        (answer.status, answer.body)
+    };
+    let two = first_pem + &second_pem;
+    let all = two.clone() + &third_pem;
+    assert_eq!(bundle([first, second, third], |_| {}).await, (200, all));
+
+    let one_missing = [first, second, UNREACHABLE];
+    let (status, refusal) = bundle(one_missing, |_| {}).await;
+    assert_eq!(status, 409, "{refusal}");
+    assert!(refusal.contains("etcd-2"), "{refusal}");
+    assert!(!refusal.contains("etcd-1"), "{refusal}");
+
+    // A member that is down does not keep clients from the others.
+    let third_is_down = |model: &mut Model| model.see(PodIndex(2), |it| it.probe = None);
+    assert_eq!(bundle(one_missing, third_is_down).await, (200, two));
+
+    let all_are_down = |model: &mut Model| {
+        (0..3).for_each(|pod| model.see(PodIndex(pod), |it| it.probe = None));
+    };
+    let (status, refusal) = bundle([UNREACHABLE; 3], all_are_down).await;
+    assert_eq!(status, 409, "an empty bundle is no answer: {refusal}");
 }
