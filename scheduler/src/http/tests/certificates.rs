@@ -130,4 +130,8 @@ async fn the_ca_bundle_has_the_self_signed_certificate_of_every_serving_member()
     };
     let (status, refusal) = bundle([UNREACHABLE; 3], all_are_down).await;
     assert_eq!(status, 409, "an empty bundle is no answer: {refusal}");
+
+    let without_tls = |model: &mut Model| *model = samples::healthy_model();
+    let (status, refusal) = bundle([first, second, third], without_tls).await;
+    assert_eq!(status, 404, "{refusal}");
 }
