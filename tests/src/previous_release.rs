@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Release 1.0.0.
-const COMMIT: &str = "3c3ba17";
+/// Release 1.1.0.
+const COMMIT: &str = "e6bfeaf4";
 
 /// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
 /// dependencies of this checkout: naming a test gives them the same features.
