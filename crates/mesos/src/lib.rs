@@ -74,5 +74,5 @@ pub use executor_session::{ExecutorHandle, ExecutorSession, SessionOver};
 pub use executor_subscription::ExecutorEvent;
 pub use http::{Access, CALL_TIMEOUT, CallError, ClientSetupError, Credential};
 pub use operator::{FILE_PIECE, OperatorClient, OperatorError};
-pub use scheduler_session::{SchedulerHandle, SchedulerSession, SessionConfig};
+pub use scheduler_session::{Election, SchedulerHandle, SchedulerSession, SessionConfig};
 pub use subscription::{Epoch, SessionEvent, SubscriptionError};

@@ -1,5 +1,6 @@
 //! Runs a [`Subscription`] with tokio and reqwest.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -11,6 +12,7 @@ use crate::http::{
     Access, CALL_TIMEOUT, CallError, ClientSetupError, HttpClient, STREAM_ID, Streams,
     send,
 };
+use crate::link::Input;
 use crate::scheduler::Call;
 use crate::subscription::{
     Action, CallRoute, Epoch, FIRST_BACKOFF, SessionEvent, Subscription,
@@ -57,6 +59,12 @@ impl SessionConfig {
     }
 }
 
+/// The leader election among the schedulers of one framework. Mesos has none: the last to subscribe wins.
+pub trait Election: std::fmt::Debug + Send + Sync {
+    /// Whether this scheduler is certainly the leader right now.
+    fn is_leader(&self) -> bool;
+}
+
 /// Starts sessions.
 #[derive(Debug)]
 pub struct SchedulerSession;
@@ -67,6 +75,15 @@ impl SchedulerSession {
     /// tokio runtime.
     pub fn start(
         config: SessionConfig,
+    ) -> Result<(SchedulerHandle, mpsc::Receiver<SessionEvent>), ClientSetupError> {
+        Self::start_elected(config, None)
+    }
+
+    /// As [`SchedulerSession::start`]. With an election, only its leader subscribes and sends calls, and
+    /// the leader subscribes again after another scheduler has taken the framework over.
+    pub fn start_elected(
+        config: SessionConfig,
+        election: Option<Arc<dyn Election>>,
     ) -> Result<(SchedulerHandle, mpsc::Receiver<SessionEvent>), ClientSetupError> {
         let scheme = config.masters.scheme();
         let timeout = Some(config.call_timeout);
@@ -82,6 +99,7 @@ impl SchedulerSession {
             disowned,
             route: route_sender,
             events: event_sender,
+            election: election.clone(),
         };
         tokio::spawn(driver.run());
         Ok((
@@ -89,6 +107,7 @@ impl SchedulerSession {
                 calls,
                 route,
                 disowned: disowned_sender,
+                election,
             },
             events,
         ))
@@ -101,6 +120,7 @@ pub struct SchedulerHandle {
     calls: HttpClient,
     route: watch::Receiver<Option<CallRoute>>,
     disowned: mpsc::UnboundedSender<(Epoch, String)>,
+    election: Option<Arc<dyn Election>>,
 }
 
 impl SchedulerHandle {
@@ -109,6 +129,9 @@ impl SchedulerHandle {
     /// Await each call before you send one that depends on it, since parallel calls may
     /// arrive in any order.
     pub async fn call(&self, epoch: Epoch, mut call: Call) -> Result<(), CallError> {
+        if self.election.as_deref().map(Election::is_leader) == Some(false) {
+            return Err(CallError::NotConnected);
+        }
         let route = self.route_of(epoch)?;
         call.framework_id = Some(route.framework_id);
         let request = self.calls.post(&route.master.url(SCHEDULER_PATH), &call);
@@ -154,12 +177,18 @@ struct Driver {
     disowned: mpsc::UnboundedReceiver<(Epoch, String)>,
     route: watch::Sender<Option<CallRoute>>,
     events: mpsc::Sender<SessionEvent>,
+    election: Option<Arc<dyn Election>>,
 }
 
 /// The application has dropped its receiver.
 struct Abandoned;
 
 impl Driver {
+    /// `None` without an election.
+    fn is_leader(&self) -> Option<bool> {
+        self.election.as_deref().map(Election::is_leader)
+    }
+
     async fn run(mut self) {
         let ended = loop {
             if let Err(Abandoned) = self.perform_actions().await {
@@ -175,6 +204,7 @@ impl Driver {
                 () = self.events.closed() => break "the application has left",
                 Some((attempt, input)) = self.streams.inputs.recv() => {
                     let now = Instant::now().into_std();
+                    self.subscription.is_elected = self.is_leader() == Some(true);
                     self.subscription.handle_input(now, attempt, input);
                 }
                 Some((epoch, why)) = self.disowned.recv() => {
@@ -198,6 +228,16 @@ impl Driver {
         }
         while let Some(action) = self.subscription.poll_action() {
             match action {
+                Action::Open { attempt, .. } if self.is_leader() == Some(false) => {
+                    let skipped = Input::End(
+                        "not contacted until this scheduler holds the lock".to_owned(),
+                    );
+                    self.subscription.handle_input(
+                        Instant::now().into_std(),
+                        attempt,
+                        skipped,
+                    );
+                }
                 Action::Open {
                     attempt,
                     master,

@@ -80,6 +80,8 @@ pub(crate) struct Subscription {
     /// Why each master refused, since the last successful subscription.
     refusals: BTreeMap<Endpoint, String>,
     actions: VecDeque<Action>,
+    /// Whether this scheduler takes the framework back from another one.
+    pub(crate) is_elected: bool,
 }
 
 #[derive(Debug)]
@@ -109,6 +111,7 @@ impl Subscription {
             last_leader: None,
             refusals: BTreeMap::new(),
             actions: VecDeque::new(),
+            is_elected: false,
         }
     }
 
@@ -198,7 +201,12 @@ impl Subscription {
         match event.r#type() {
             event::Type::Error => {
                 let message = event.error.map(|error| error.message).unwrap_or_default();
-                self.fail(SubscriptionError::of_error_event(message));
+                match SubscriptionError::of_error_event(message) {
+                    error @ SubscriptionError::FailedOver if self.is_elected => {
+                        self.end_attempt(now, error.to_string());
+                    }
+                    error => self.fail(error),
+                }
             }
             event::Type::Subscribed => {
                 if let Some(subscribed) = event.subscribed {

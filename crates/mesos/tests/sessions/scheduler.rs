@@ -1,9 +1,11 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mesos_v1::scheduler::{Call, Event, call, event};
 use mesos_v1::v1::{FrameworkId, FrameworkInfo, Offer};
 use mesos_v1::{
-    CallError, Credential, Epoch, Masters, SchedulerHandle, SchedulerSession,
+    CallError, Credential, Election, Epoch, Masters, SchedulerHandle, SchedulerSession,
     SessionConfig, SessionEvent, SubscriptionError,
 };
 use tokio::net::TcpListener;
@@ -306,21 +308,60 @@ async fn a_call_that_is_not_answered_ends_in_time() {
     assert!(why.contains("timed out"), "{why}");
 }
 
+fn failed_over() -> Event {
+    Event {
+        r#type: Some(event::Type::Error.into()),
+        error: Some(event::Error {
+            message: "Framework failed over".to_owned(),
+        }),
+        ..Event::default()
+    }
+}
+
+#[derive(Debug, Default)]
+struct StandInElection(AtomicBool);
+
+impl Election for StandInElection {
+    fn is_leader(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+#[tokio::test]
+async fn only_the_elected_scheduler_subscribes_and_it_takes_the_framework_back() {
+    let mut master = StandIn::start().await;
+    let election = Arc::new(StandInElection::default());
+    let config = SessionConfig::new(
+        master.address.to_string().parse().unwrap(),
+        FrameworkInfo::default(),
+    );
+    let (handle, events) =
+        SchedulerSession::start_elected(config, Some(election.clone())).unwrap();
+    let mut session = Session { handle, events };
+    assert!(session.hear().await.ends_with("holds the lock"));
+
+    election.0.store(true, Ordering::Relaxed);
+    let (mut stream, _) = subscribe(&mut master, "S1", 15.0).await;
+    assert_eq!(session.hear().await, "connected 1 F1");
+    stream.send(&failed_over()).await;
+    assert!(session.hear().await.starts_with("disconnected 1"));
+    let (mut stream, _) = subscribe(&mut master, "S2", 15.0).await;
+    assert_eq!(session.hear().await, "connected 2 F1");
+
+    election.0.store(false, Ordering::Relaxed);
+    let call = session.handle.call(Epoch(2), Call::revive()).await;
+    assert_eq!(call, Err(CallError::NotConnected));
+    stream.send(&failed_over()).await;
+    assert!(session.hear().await.starts_with("failed"));
+}
+
 #[tokio::test]
 async fn an_error_event_ends_the_session() {
     let mut master = StandIn::start().await;
     let mut session = Session::start(&master.address.to_string());
     let (mut stream, _) = subscribe(&mut master, "S1", 15.0).await;
     assert_eq!(session.hear().await, "connected 1 F1");
-    stream
-        .send(&Event {
-            r#type: Some(event::Type::Error.into()),
-            error: Some(event::Error {
-                message: "Framework failed over".to_owned(),
-            }),
-            ..Event::default()
-        })
-        .await;
+    stream.send(&failed_over()).await;
     let event = within("the end", session.events.recv()).await;
     let error = SubscriptionError::FailedOver;
     assert_eq!(event, Some(SessionEvent::Failed { error }));
