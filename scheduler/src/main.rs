@@ -1,7 +1,9 @@
 //! `etcd-scheduler`: a Mesos framework that runs one etcd cluster.
 
 use std::io::Write;
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::Parser;
@@ -12,7 +14,7 @@ use etcd_scheduler::start;
 use etcd_scheduler::start::command_line::{CommandLine, PlanUpdate, Task};
 use etcd_scheduler::start::logging;
 use etcd_scheduler::start::plan_update;
-use etcd_scheduler::start::{EXIT_OPTIONS, StartError};
+use etcd_scheduler::start::{EXIT_OPTIONS, EXIT_SYSTEM, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -63,13 +65,28 @@ fn main() -> ExitCode {
     }
     // One TLS provider for the whole process; a second call would only say so.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    // Read now: after a package upgrade, the kernel names the deleted file.
+    let binary = std::env::current_exe();
     match run(Started::with(&loaded, marathon)) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if options.scheduler.standby && error.is_lock_lost() => {
+            tracing::warn!("standing by again: {}", chain(&error));
+            let error = binary.map_or_else(|error| error, restart);
+            tracing::error!(%error, "cannot restart as a standby");
+            ExitCode::from(EXIT_SYSTEM)
+        }
         Err(error) => {
             tracing::error!("{}", chain(&error));
             ExitCode::from(error.exit_code())
         }
     }
+}
+
+/// Replaces this process, so that no thread, connection or cached state outlives the lock.
+fn restart(binary: PathBuf) -> std::io::Error {
+    Command::new(binary)
+        .args(std::env::args_os().skip(1))
+        .exec()
 }
 
 /// Prints what other options would change. Refusals go to standard error.
@@ -135,7 +152,10 @@ fn run(started: Started) -> Result<(), StartError> {
                 stop.send_replace(true);
             }
         });
-        Box::pin(start::run(started, shutdown)).await
+        match Box::pin(start::run(started, shutdown.clone())).await {
+            Err(error) if error.is_lock_lost() && *shutdown.borrow() => Ok(()),
+            ended => ended,
+        }
     });
     // All tasks belong to the runtime, and end with it.
     runtime.shutdown_timeout(TASKS_END_WITHIN);

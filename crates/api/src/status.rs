@@ -38,11 +38,43 @@ pub struct ServiceStatus {
     /// With a continuous backup, only writes after this time would be lost with all members.
     #[serde(default)]
     pub recovery_point_ms: Option<u64>,
+    /// The schedulers that wait to take over.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<StandbyStatus>,
     /// Why the service as a whole is waiting.
     pub waiting: Option<Waiting>,
     /// What an operator should know although nothing is blocked: known data bugs of
     /// the etcd version, alarms, reservations that nobody knows.
     pub warnings: Vec<String>,
+}
+
+/// A scheduler that waits for the lock in ZooKeeper.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StandbyStatus {
+    /// Its host and process.
+    pub name: String,
+    /// The URL of its API.
+    pub url: Option<String>,
+    /// Its version. Null until it has validated its setup, which releases before 1.2.0 never do.
+    pub version: Option<String>,
+    /// What would fail after a takeover.
+    pub problems: Vec<String>,
+    /// The options and binaries that a takeover would change.
+    pub differences: Vec<String>,
+}
+
+impl StandbyStatus {
+    /// Whether it has validated its setup and found no problem.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.version.is_some() && self.problems.is_empty()
+    }
+
+    /// Its URL, or else its name.
+    #[must_use]
+    pub fn label(&self) -> &str {
+        self.url.as_deref().unwrap_or(&self.name)
+    }
 }
 
 /// A backup that was taken before members got another etcd.

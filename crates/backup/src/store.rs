@@ -94,6 +94,8 @@ pub struct Store {
     cache: Option<Box<Store>>,
     /// Their URLs, and why.
     not_opened: Vec<(String, String)>,
+    /// Asked before each write and deletion.
+    fence: Arc<dyn Fn() -> Result<(), BackupError> + Send + Sync>,
 }
 
 impl Store {
@@ -123,7 +125,20 @@ impl Store {
             earlier: Vec::new(),
             cache: None,
             not_opened: Vec::new(),
+            fence: Arc::new(|| Ok(())),
         })
+    }
+
+    /// The same store, which starts a write or deletion only if `check` passes.
+    #[must_use]
+    pub fn fenced(
+        self,
+        check: impl Fn() -> Result<(), BackupError> + Send + Sync + 'static,
+    ) -> Self {
+        Store {
+            fence: Arc::new(check),
+            ..self
+        }
     }
 
     /// The same store, with what was read of it before.
@@ -253,6 +268,7 @@ impl Store {
         begun_at_ms: u64,
         length: u64,
     ) -> Result<Writing, BackupError> {
+        (self.fence)()?;
         Ok(Writing::new(
             Arc::clone(&self.store),
             Arc::clone(&self.place),
@@ -318,6 +334,7 @@ impl Store {
     pub async fn update(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let store = self.of(manifest);
         let folder = self.folder_of(manifest);
+        (store.fence)()?;
         let put = put_manifest(&*store.store, &folder, manifest);
         store.answer(SILENT_FOR, put).await?;
         store.note(&folder.join(MANIFEST), Some(manifest));
@@ -330,6 +347,7 @@ impl Store {
     ///
     /// If the store refuses it or does not answer.
     pub async fn try_writing(&self) -> Result<(), BackupError> {
+        (self.fence)()?;
         let path = self.service.clone().join("write-test");
         self.answer(SILENT_FOR, self.store.put(&path, "test".into()))
             .await?;
@@ -356,6 +374,7 @@ impl Store {
     }
 
     async fn remove(&self, path: Path) -> Result<(), BackupError> {
+        (self.fence)()?;
         let deleting = async {
             match self.store.delete(&path).await {
                 // Somebody else was faster.

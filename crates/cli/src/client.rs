@@ -35,6 +35,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// The same behind Admin Router, which refreshes its routes every 25 s.
 const ROUTED_WITHIN: Duration = Duration::from_secs(30);
+/// A standby answers by then.
+pub(crate) const TAKEOVER_WITHIN: Duration = Duration::from_secs(30);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// The scheduler's largest answer, a thousand events, is below one megabyte.
@@ -182,9 +184,14 @@ impl Client {
     ///
     /// If no answer comes in time, or the answer is an error.
     pub(crate) async fn ask(&self, request: &Request) -> Result<Answer, Failure> {
+        let direct = if self.standbys.is_empty() {
+            STARTS_WITHIN
+        } else {
+            TAKEOVER_WITHIN
+        };
         let within = self
             .dcos_service()
-            .map_or(STARTS_WITHIN, |_| ROUTED_WITHIN)
+            .map_or(direct, |_| ROUTED_WITHIN)
             .min(self.answer_within);
         let until = Instant::now() + within;
         let mut is_silent = self.is_silent || request.changes_nothing();
@@ -285,7 +292,7 @@ impl Client {
         }
     }
 
-    /// The scheduler that passes its liveness check, or else the first one. A command is only ever sent to one.
+    /// The scheduler that passes its liveness check, or else a standby, or else the first one. A command is only ever sent to one.
     async fn active(&self) -> Url {
         let mut checks = tokio::task::JoinSet::new();
         let all = self.standbys.iter().chain([&self.base]);
@@ -294,16 +301,22 @@ impl Client {
                 .http
                 .get(Request::get(&["v1", "livez"]).url(&base))
                 .timeout(CONNECT_WITHIN);
-            checks.spawn(
-                async move { check.send().await?.error_for_status().map(|_| base) },
-            );
+            checks.spawn(async move {
+                check.send().await.map(|response| (response.status(), base))
+            });
         }
+        let mut fallback = self.base.clone();
         while let Some(checked) = checks.join_next().await {
-            if let Ok(Ok(base)) = checked {
-                return base;
+            match checked {
+                Ok(Ok((status, base))) if status.is_success() => return base,
+                // It can say why no scheduler is active.
+                Ok(Ok((reqwest::StatusCode::SERVICE_UNAVAILABLE, base))) => {
+                    fallback = base
+                }
+                _ => {}
             }
         }
-        self.base.clone()
+        fallback
     }
 
     async fn send(

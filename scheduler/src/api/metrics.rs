@@ -12,9 +12,10 @@ use super::refusal::{Answer, Refused};
 use super::{ApiState, answer};
 use crate::adapters::members::metrics_page;
 use crate::adapters::members::probing::running_members;
-use crate::told::metrics::{is_suppressed, plan_status_number};
+use crate::told::metrics::{SchedulerGauges, is_suppressed, plan_status_number};
 
-const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const OPENMETRICS: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Prometheus waits for 10 seconds.
 const MEMBER_ANSWERS_WITHIN: Duration = Duration::from_secs(8);
@@ -40,6 +41,17 @@ pub(crate) async fn of_member(
 }
 
 pub(crate) async fn openmetrics(State(state): State<ApiState>) -> Response {
+    state.metrics.set_scheduler(&SchedulerGauges {
+        is_active: state.store.fence().check().is_ok(),
+        is_standby_enabled: state.options.scheduler.standby,
+        ready_standbys: state
+            .store
+            .standbys()
+            .iter()
+            .filter(|standby| standby.is_ready())
+            .count(),
+        is_ca_unusable: state.ca_failure().is_some(),
+    });
     match state.metrics.openmetrics(&state.published()) {
         Ok(page) => ([(header::CONTENT_TYPE, OPENMETRICS)], page).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),

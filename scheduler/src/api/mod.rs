@@ -34,7 +34,7 @@ pub(crate) mod events;
 mod health;
 mod keys;
 pub(crate) mod logs;
-mod metrics;
+pub(crate) mod metrics;
 mod openapi;
 pub(crate) mod orders;
 mod plan_commands;
@@ -44,6 +44,7 @@ pub(crate) mod refusal;
 mod reservations;
 pub(crate) mod routes;
 pub mod snapshot;
+mod standbys;
 mod state;
 pub(crate) mod status;
 mod token_keys;
@@ -59,8 +60,8 @@ use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::agents::ListAge;
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::backups::Backups;
-use crate::controllers::certificates::Certificates;
 use crate::controllers::certificates::api_tls::Tls;
+use crate::controllers::certificates::{Certificates, are_needed};
 use crate::controllers::options::options_in_use::Started;
 use crate::state::commands::Order;
 use crate::state::published::{Published, PublishedReceiver};
@@ -114,6 +115,13 @@ pub struct ApiState {
 }
 
 impl ApiState {
+    /// Why the CAs cannot be used, if members need them.
+    fn ca_failure(&self) -> Option<String> {
+        let published = self.published();
+        let is_needed = are_needed(&published.target, &published.record);
+        self.certificates.failure().filter(|_| is_needed)
+    }
+
     /// The newest picture.
     pub(crate) fn published(&self) -> Arc<Published> {
         Arc::clone(&self.published.borrow())

@@ -21,8 +21,7 @@ use etcd_planner::overrides::PlanName;
 use etcd_planner::plans::PlanView;
 
 use super::plans::progress;
-use super::{ApiState, alarms, answer, certificates as of_tls};
-use crate::controllers::certificates;
+use super::{ApiState, alarms, answer, certificates as of_tls, standbys};
 use crate::state::published::Published;
 
 pub(crate) async fn status(State(state): State<ApiState>) -> Response {
@@ -40,8 +39,13 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
             .map(|it| format!("{}. {}", it.cause, it.advice));
         status.warnings.extend(slow);
     }
-    let is_needed = certificates::are_needed(&published.target, &published.record);
-    let why = state.certificates.failure().filter(|_| is_needed);
+    status.standbys = state.store.standbys();
+    let of_standbys =
+        standbys::warnings(state.options.scheduler.standby, &status.standbys);
+    status
+        .warnings
+        .extend(of_standbys.iter().map(ToString::to_string));
+    let why = state.ca_failure();
     status
         .warnings
         .extend(why.map(|why| format!("The scheduler cannot use its CAs: {why}")));
@@ -79,6 +83,7 @@ fn service_status(published: &Published) -> ServiceStatus {
         update_snapshot: published.record.snapshot.as_ref().map(snapshot_file),
         newest_backup_at_ms: None,
         recovery_point_ms: None,
+        standbys: Vec::new(),
         waiting: published.service_waiting.as_ref().map(waiting),
         warnings: warnings(published),
     }

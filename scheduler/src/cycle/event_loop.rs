@@ -342,10 +342,19 @@ impl EventLoop {
         let urls = self.client_urls(&effect);
         let delay = self.drain_before(&effect).unwrap_or_default();
         let backups = Arc::clone(&self.wiring.backups);
+        let fence = self.store.fence();
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             if matches!(effect, Effect::Compact { .. }) {
                 backups.flush_changes(COMPACTION_WAITS_FOR).await;
+            }
+            if let Err(error) = fence.check() {
+                let outcome = Outcome::Failed {
+                    why: error.to_string(),
+                };
+                // Fails only when the event loop is gone.
+                let _ = results.send(Event::EffectDone { id, outcome }).await;
+                return;
             }
             Box::pin(effects::ask_etcd(
                 id, effect, urls, readers, results, metrics,

@@ -3,6 +3,7 @@
 mod access_check;
 pub(crate) mod server;
 mod silence;
+pub(crate) mod standby;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -54,6 +55,10 @@ fn guarded(routes: Routes, state: ApiState) -> Router {
         .fallback(async |uri: Uri| Refusal::NoSuchPath(uri.path().to_owned()))
         .method_not_allowed_fallback(async || Refusal::NoSuchMethod)
         .layer(DefaultBodyLimit::max(BODY_LIMIT_BYTES))
+        .layer(middleware::from_fn_with_state(
+            Arc::clone(&state.store),
+            standby::check_term,
+        ))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.access),
             access_check::check,

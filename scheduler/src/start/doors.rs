@@ -29,9 +29,7 @@ impl Doors {
     pub(super) async fn open(options: &Options) -> Result<Self, StartError> {
         let scheduler = &options.scheduler;
         let (api, address) = listen(scheduler.listen).await?;
-        let (Some(certificate), Some(key)) =
-            (&scheduler.tls_certificate, &scheduler.tls_key)
-        else {
+        let Some(tls) = tls(options)? else {
             let base_url = scheduler.advertised_url(address);
             return Ok(Doors {
                 api,
@@ -41,7 +39,6 @@ impl Doors {
                 base_url,
             });
         };
-        let tls = Tls::new(certificate, key, scheduler.client_ca.as_deref())?;
         let wanted = scheduler.programs_listen.as_ref();
         let wanted = wanted.and_then(|address| address.parse().ok());
         let beside = SocketAddr::new(address.ip(), 0);
@@ -54,6 +51,13 @@ impl Doors {
             web_url: with_tls(&base_url, address.port()),
             base_url,
         })
+    }
+
+    /// Serves other routes at the API's address until the future is dropped.
+    pub(super) async fn serve_router(self, router: axum::Router) {
+        // Agents must not wait at a port that nobody serves.
+        drop(self.programs);
+        http::server::serve(self.api, router, self.tls, std::future::pending()).await;
     }
 
     /// Answers requests until the scheduler is told to stop. Returns the URL for agents, with the key for
@@ -73,6 +77,19 @@ impl Doors {
             tokio::spawn(server),
         )
     }
+}
+
+pub(super) fn tls(options: &Options) -> Result<Option<Tls>, StartError> {
+    let scheduler = &options.scheduler;
+    let (Some(certificate), Some(key)) = (&scheduler.tls_certificate, &scheduler.tls_key)
+    else {
+        return Ok(None);
+    };
+    Ok(Some(Tls::new(
+        certificate,
+        key,
+        scheduler.client_ca.as_deref(),
+    )?))
 }
 
 /// The same host, where the API has TLS.

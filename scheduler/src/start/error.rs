@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use mesos_v1::ClientSetupError;
+use mesos_v1::{ClientSetupError, SubscriptionError};
 use thiserror::Error;
 
 use crate::adapters::artifacts::ArtifactError;
@@ -82,6 +82,22 @@ impl StartError {
             StartError::Loop(LoopError::Mesos(_) | LoopError::FrameworkRemoved(_)) => {
                 EXIT_MESOS
             }
+        }
+    }
+
+    /// Whether another scheduler may have taken over, so that this one can stand by again.
+    pub fn is_lock_lost(&self) -> bool {
+        match self {
+            StartError::Store(error)
+            | StartError::Begin(BeginError::Store(error))
+            | StartError::Loop(LoopError::Store(error)) => matches!(
+                error,
+                StoreError::NoLock { .. }
+                    | StoreError::Unreachable { .. }
+                    | StoreError::Conflict { .. }
+            ),
+            StartError::Loop(LoopError::Mesos(SubscriptionError::FailedOver)) => true,
+            _ => false,
         }
     }
 

@@ -6,6 +6,7 @@ mod error;
 pub mod logging;
 pub mod masters;
 pub mod plan_update;
+mod standby;
 mod store;
 mod subscribing;
 mod teardown;
@@ -61,14 +62,26 @@ pub async fn run(
     started: Started,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
+    refuse_other_app(&started)?;
+    let store = tokio::select! {
+        store = store::acquire(&started) => Arc::new(store?),
+        () = stopped(shutdown.clone()) => return Ok(()),
+    };
+    tokio::select! {
+        biased;
+        error = store::end_of_term(&store) => Err(error.into()),
+        ended = Box::pin(run_active(started, Arc::clone(&store), shutdown)) => ended,
+    }
+}
+
+async fn run_active(
+    started: Started,
+    store: Arc<Store>,
+    shutdown: watch::Receiver<bool>,
+) -> Result<(), StartError> {
     let (commands_sender, commands) = mpsc::channel(QUEUE_LENGTH);
     let (results_sender, results) = mpsc::channel(RESULTS_AT_MOST);
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
-    refuse_other_app(&started)?;
-    let store = tokio::select! {
-        store = store::acquire(&started.options) => Arc::new(store?),
-        () = stopped(shutdown.clone()) => return Ok(()),
-    };
     let prepared = prepare(started, store, commands_sender, &results_sender).await?;
     let (mut api, published, beginning) = prepared;
     let Beginning {
@@ -162,7 +175,7 @@ async fn prepare(
     }
     let metrics = Arc::new(Metrics::default());
     let readers = Readers::default();
-    let backups = Backups::new(
+    let mut backups = Backups::new(
         options,
         published.clone(),
         readers.clone(),
@@ -170,6 +183,7 @@ async fn prepare(
         Arc::clone(&events),
         Arc::clone(&metrics),
     );
+    backups.fence = store.fence();
     let api = ApiState {
         published,
         commands,

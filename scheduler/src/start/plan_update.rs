@@ -96,7 +96,7 @@ fn told(preview: &Preview) -> String {
 }
 
 /// Programs that would change.
-fn other_programs(present: &Programs, wanted: &Programs) -> Vec<String> {
+pub(super) fn other_programs(present: &Programs, wanted: &Programs) -> Vec<String> {
     let executor = (executor(present), executor(wanted));
     let etcd = (etcd(present), etcd(wanted));
     [("the executor", executor), ("etcd", etcd)]

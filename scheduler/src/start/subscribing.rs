@@ -65,15 +65,17 @@ pub(super) async fn subscribe(
     };
     let (options, results) = (options.clone(), results.clone());
     let metrics = Arc::clone(&api.metrics);
+    let election = api.store.fence().0;
     let subscribe = move |record: &Record| {
         let framework = v1::FrameworkInfo {
             webui_url: Some(web_url),
             ..framework::framework_info(&options, record)
         };
-        let (handle, session) = SchedulerSession::start(SessionConfig {
+        let config = SessionConfig {
             access,
             ..SessionConfig::new(masters, framework)
-        })?;
+        };
+        let (handle, session) = SchedulerSession::start_elected(config, election)?;
         tokio::spawn(effects::send_to_master(handle, jobs, results, metrics));
         Ok::<_, ClientSetupError>(session)
     };

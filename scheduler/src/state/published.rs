@@ -156,6 +156,14 @@ impl Published {
         !self.waiting.is_empty() || self.service_waiting.is_some()
     }
 
+    /// Why the scheduler cannot use its state store, and so must not act.
+    pub(crate) fn store_failure(&self) -> Option<&str> {
+        match &self.service_waiting {
+            Some(WaitingReason::NoStore { why }) => Some(why),
+            _ => None,
+        }
+    }
+
     /// Every pod that is wanted or recorded, by number.
     pub fn pods(&self) -> BTreeSet<PodIndex> {
         let is_kept = self.record.uninstall.is_none();

@@ -60,6 +60,36 @@ pub struct Metrics {
     backup_lag: Level,
     failed_backups: Counter,
     backup_troubles: Family<One, Level>,
+    active: Level,
+    standby_enabled: Level,
+    ready_standbys: Level,
+    ca_unusable: Level,
+}
+
+/// The state of the process that the event loop does not publish.
+pub(crate) struct SchedulerGauges {
+    pub(crate) is_active: bool,
+    pub(crate) is_standby_enabled: bool,
+    pub(crate) ready_standbys: usize,
+    pub(crate) is_ca_unusable: bool,
+}
+
+fn register_active(registry: &mut Registry) -> Level {
+    new(
+        registry,
+        "active",
+        "Whether this scheduler holds the lock. A standby has only this metric",
+    )
+}
+
+/// The OpenMetrics page of a standby.
+pub(crate) fn standby_page() -> String {
+    let mut registry = Registry::with_prefix(PREFIX);
+    register_active(&mut registry);
+    let mut page = String::new();
+    // Writing to a string cannot fail.
+    let _ = text::encode(&mut page, &registry);
+    page
 }
 
 impl Default for Metrics {
@@ -116,12 +146,36 @@ impl Default for Metrics {
                 "What is wrong with the backups, by kind. `not_deleted` counts backups that the \
                  store does not delete",
             ),
+            active: register_active(ours),
+            standby_enabled: new(
+                ours,
+                "standby_enabled",
+                "Whether `scheduler.standby` is set",
+            ),
+            ready_standbys: new(
+                ours,
+                "ready_standbys",
+                "Standbys that have validated their setup and found no problem",
+            ),
+            ca_unusable: new(
+                ours,
+                "ca_unusable",
+                "Whether members need certificates that the scheduler cannot sign",
+            ),
             registry,
         }
     }
 }
 
 impl Metrics {
+    pub(crate) fn set_scheduler(&self, gauges: &SchedulerGauges) {
+        self.active.set(gauges.is_active.into());
+        self.standby_enabled.set(gauges.is_standby_enabled.into());
+        self.ready_standbys
+            .set(gauges.ready_standbys.try_into().unwrap_or(i64::MAX));
+        self.ca_unusable.set(gauges.is_ca_unusable.into());
+    }
+
     /// When the newest complete backup was begun, in milliseconds since 1970.
     pub fn note_backup(&self, begun_at_ms: u64) {
         let seconds = i64::try_from(begun_at_ms / 1000).unwrap_or(i64::MAX);

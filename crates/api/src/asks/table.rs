@@ -70,8 +70,8 @@ pub static ASKS: &[Ask] = {
         .reads("/v1/doctor", &[gives::<DoctorReport>("200", "The findings.")]),
     api("The state of the service as one number.").with(&[parameter("verbose", Switch, "With reasons.")])
         .reads("/v1/health", &[gives::<Health>("default", "The status is the number.")]),
-    api("Whether the scheduler passes its liveness check.").at(Get, "/v1/livez", Anyone)
-        .answers(&[says("200", "It does."), says("503", "Its event loop hangs; restart it.")]),
+    api("Whether the scheduler passes its liveness check. A standby passes only with `?standby=true`.").at(Get, "/v1/livez", Anyone)
+        .answers(&[says("200", "It does."), says("503", "It stands by, or its event loop hangs and it needs a restart.")]),
 
     ask("plan", "Show and control plans: deploy, recovery, update and others.").alias("plans"),
     ask("plan list", "List the names of the plans.").reads("/v1/plans", NAMES),

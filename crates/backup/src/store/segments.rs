@@ -177,6 +177,7 @@ impl Store {
         cluster_id: &str,
         packed: &PackedSegment,
     ) -> Result<(), BackupError> {
+        (self.fence)()?;
         let path = self.segment_path(cluster_id, &packed.segment);
         let put = self.store.put(&path, packed.file.clone());
         self.answer(TRANSFERRED_WITHIN, put).await.map(drop)

@@ -15,11 +15,12 @@ pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> Str
         .next_step()
         .map(|it| format!("Next step: {}\n", one_line(&it.advice)));
     let mut text = format!(
-        "{}\n{}\n{} (scheduler {})\n{}\n{}\n{}\n\n{}{}",
+        "{}\n{}\n{} (scheduler {})\n{}{}\n{}\n{}\n\n{}{}",
         one_line(&status.headline()),
         next.unwrap_or_default(),
         status.service,
         status.version,
+        standbys(status, paint),
         mesos(status, paint),
         cluster(status, paint),
         newest_backup(status),
@@ -44,6 +45,18 @@ pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> Str
         ));
     }
     text
+}
+
+fn standbys(status: &ServiceStatus, paint: Paint) -> String {
+    let lines = status.standbys.iter().map(|standby| {
+        let state = match &standby.version {
+            None => paint.tone(Tone::Busy, "not validated"),
+            Some(_) if standby.is_ready() => paint.tone(Tone::Good, "ready"),
+            Some(_) => paint.tone(Tone::Bad, "not ready"),
+        };
+        format!("Standby: {}, {state}\n", one_line(standby.label()))
+    });
+    lines.collect()
 }
 
 /// How much would be lost with all members.

@@ -43,7 +43,7 @@ pub async fn compare_members(
     while !results.is_closed() {
         tokio::time::sleep(LOOK_AGAIN).await;
         let now = published.borrow().clone();
-        if !schedule.is_due(&now, Instant::now()) {
+        if now.store_failure().is_some() || !schedule.is_due(&now, Instant::now()) {
             continue;
         }
         if let Some(round) = compare(&now).await

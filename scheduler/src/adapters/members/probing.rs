@@ -50,7 +50,7 @@ pub async fn probe_members(
     loop {
         let now = published.borrow_and_update().clone();
         let running = running_members(&now);
-        let needs_entry = next_entry.is_due(&running);
+        let needs_entry = now.store_failure().is_none() && next_entry.is_due(&running);
         for (pod, url) in running {
             if !asked.insert(pod) {
                 continue;

@@ -28,6 +28,12 @@ pub enum StoreError {
         /// Who, as it wrote there.
         holder: String,
     },
+    /// A standby may have taken over.
+    #[error("this scheduler does not hold the lock of the state store {}", .place.display())]
+    NoLock {
+        /// The store.
+        place: PathBuf,
+    },
     /// ZooKeeper does not answer, or refuses.
     #[error("cannot reach the state store {}: {why}", .place.display())]
     Unreachable {

@@ -4,7 +4,9 @@ use std::fs::{self, File, TryLockError};
 use std::io::{Read, Seek, Write};
 use std::path::Path;
 
-use super::StoreError;
+use rustix::fs::{Access, access};
+
+use super::{Store, StoreError};
 
 /// A file of its own and not the store's, so that the lock is held before the
 /// store is made, and so that it can say who holds it.
@@ -42,6 +44,18 @@ pub(super) fn acquire(directory: &Path) -> Result<DirectoryLock, StoreError> {
     }
     write_holder(&mut file).map_err(not_locked)?;
     Ok(DirectoryLock { file })
+}
+
+impl Store {
+    /// Creates the state directory, and checks that it is writable.
+    pub(crate) fn check_directory(directory: &Path) -> Result<(), StoreError> {
+        make_private_directory(directory)
+            .and_then(|()| Ok(access(directory, Access::WRITE_OK)?))
+            .map_err(StoreError::system(
+                "create or use state directory",
+                directory,
+            ))
+    }
 }
 
 impl Drop for DirectoryLock {

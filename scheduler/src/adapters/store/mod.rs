@@ -22,6 +22,7 @@
 //! the file.
 
 mod error;
+pub(crate) mod fence;
 mod file;
 mod guarded;
 mod last_change;
@@ -35,6 +36,7 @@ mod zookeeper;
 
 use std::path::{Path, PathBuf};
 
+use etcd_api::status::StandbyStatus;
 use etcd_config::{Options, option_table};
 use etcd_planner::offer::FrameworkId;
 use etcd_planner::record::{RECORD_FORMAT, RECORD_LIMIT_BYTES, TargetId};
@@ -44,6 +46,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub use error::StoreError;
+pub(crate) use fence::Fence;
+pub use fence::LockNotHeld;
 use file::FileStore;
 pub use past::PAST_LIMIT_BYTES;
 use zookeeper::ZooKeeper;
@@ -204,6 +208,37 @@ impl Store {
         Self::read_whole(place.shown(), Backend::ZooKeeper(zookeeper))
     }
 
+    /// Opens the store in ZooKeeper read-only, without the lock.
+    pub(crate) fn observe(place: &ZooKeeperPlace) -> Result<Self, StoreError> {
+        Ok(Store {
+            path: place.shown(),
+            backend: Backend::ZooKeeper(ZooKeeper::observe(place)?),
+        })
+    }
+
+    pub(crate) fn zookeeper(&self) -> Option<&ZooKeeper> {
+        match &self.backend {
+            Backend::ZooKeeper(zookeeper) => Some(zookeeper),
+            Backend::File(_) => None,
+        }
+    }
+
+    pub(crate) fn fence(&self) -> Fence {
+        self.zookeeper().map(ZooKeeper::fence).unwrap_or_default()
+    }
+
+    /// Fails when this scheduler has to stand by again. It does not block.
+    pub(crate) fn check_term(&self) -> Result<(), StoreError> {
+        self.zookeeper().map_or(Ok(()), ZooKeeper::check_term)
+    }
+
+    /// The schedulers that wait for the lock. It does not block.
+    pub(crate) fn standbys(&self) -> Vec<StandbyStatus> {
+        self.zookeeper()
+            .map(ZooKeeper::standbys)
+            .unwrap_or_default()
+    }
+
     /// A store that cannot be read must be known before Mesos is told that the framework
     /// is back.
     fn read_whole(path: PathBuf, backend: Backend) -> Result<Self, StoreError> {
@@ -235,6 +270,7 @@ impl Store {
         let stored = self.load().inspect_err(|_| zookeeper.note_loss(true))?;
         let stored = stored.map_or(0, |stored| stored.version);
         if stored != version {
+            zookeeper.note_loss(true);
             return Err(StoreError::Conflict {
                 expected: version,
                 stored,

@@ -12,20 +12,25 @@
 //! Servers from version 3.4 on will do, which DC/OS has. They close the connection on requests that
 //! they do not know.
 
+mod acl;
+mod standbys;
+
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use etcd_api::status::StandbyStatus;
 use etcd_config::text_file;
+use mesos_v1::Election;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::AbortHandle;
 use zookeeper_client::{
     Acls, Client, CreateMode, Error, LockOptions, LockPrefix, OwnedLockClient,
 };
 
-use super::{StoreError, Table};
+use super::{Fence, StoreError, Table};
 
 /// ZooKeeper forgets a scheduler that it has not heard of for so long. The servers may
 /// choose another time, within their limits.
@@ -129,13 +134,41 @@ struct Held {
     /// When the last write was begun that ZooKeeper has confirmed. From then on nobody else
     /// can have the lock for as long as a session lasts.
     sure_since: Instant,
-    /// It was lost and taken again: somebody else may have written meanwhile.
+    /// It was lost, and perhaps taken again: somebody else may have written meanwhile.
     was_lost: bool,
     /// What went wrong since.
     trouble: Option<Trouble>,
+    standbys: Vec<StandbyStatus>,
+    is_world_writable: bool,
+}
+
+struct Lock(Mutex<Held>);
+
+impl Lock {
+    fn client(&self) -> Client {
+        lock_of(&self.0).lock.client().clone()
+    }
+}
+
+impl std::fmt::Debug for Lock {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Lock")
+    }
+}
+
+impl Election for Lock {
+    fn is_leader(&self) -> bool {
+        let held = lock_of(&self.0);
+        held.is_confirmed() && !held.was_lost
+    }
 }
 
 impl Held {
+    fn is_confirmed(&self) -> bool {
+        // Half of it, so that what is started now ends in time.
+        self.sure_since.elapsed() < self.lock.client().session_timeout() / 2
+    }
+
     /// Notes a write that was begun at this moment. The lock may be another one since.
     fn confirm(&mut self, lock: &Arc<OwnedLockClient>, asked: Instant) {
         if Arc::ptr_eq(&self.lock, lock) {
@@ -164,41 +197,82 @@ impl Trouble {
     }
 }
 
-pub(super) struct ZooKeeper {
+enum Session {
+    Holder {
+        lock: Arc<Lock>,
+        keeping: AbortHandle,
+    },
+    /// Reads the state without the lock.
+    Observer(Box<Client>),
+}
+
+pub(crate) struct ZooKeeper {
     place: ZooKeeperPlace,
     /// A thread of its own: it looks after the lock, and whoever asks waits for the answer.
     runtime: Option<Runtime>,
-    held: Arc<Mutex<Held>>,
-    keeping: AbortHandle,
+    session: Session,
 }
 
 impl ZooKeeper {
     pub(super) fn open(place: &ZooKeeperPlace) -> Result<Self, StoreError> {
+        let at = place.clone();
+        Self::with_session(place, async move {
+            let lock = Arc::new(Lock(Mutex::new(take(&at, at.is_standby).await?)));
+            tokio::spawn(standbys::watch(at.clone(), Arc::clone(&lock)));
+            let keeping = tokio::spawn(keep(at, Arc::clone(&lock))).abort_handle();
+            Ok(Session::Holder { lock, keeping })
+        })
+    }
+
+    pub(super) fn observe(place: &ZooKeeperPlace) -> Result<Self, StoreError> {
+        let at = place.clone();
+        Self::with_session(place, async move {
+            Ok(Session::Observer(Box::new(connect(&at).await?)))
+        })
+    }
+
+    fn with_session(
+        place: &ZooKeeperPlace,
+        session: impl Future<Output = Result<Session, Trouble>> + Send + 'static,
+    ) -> Result<Self, StoreError> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("zookeeper")
             .enable_all()
             .build()
             .map_err(|error| Trouble::of(error).at(place))?;
-        let at = place.clone();
-        let held = ask(&runtime, async move { take(&at, at.is_standby).await });
-        let held = held.map_err(|trouble| trouble.at(place))?;
-        let held = Arc::new(Mutex::new(held));
-        let keeping = runtime.spawn(keep(place.clone(), Arc::clone(&held)));
         Ok(ZooKeeper {
-            keeping: keeping.abort_handle(),
+            session: ask(&runtime, session).map_err(|trouble| trouble.at(place))?,
             place: place.clone(),
             runtime: Some(runtime),
-            held,
         })
+    }
+
+    pub(super) fn fence(&self) -> Fence {
+        Fence(self.lock().ok().map(|lock| Arc::clone(lock) as _))
+    }
+
+    /// Fails once a standby may have taken over. Only with `scheduler.standby`.
+    pub(super) fn check_term(&self) -> Result<(), StoreError> {
+        let held = lock_of(&self.lock()?.0);
+        let has_expired =
+            held.sure_since.elapsed() >= held.lock.client().session_timeout();
+        if self.place.is_standby && (has_expired || held.was_lost) {
+            return Err(self.no_lock());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_world_writable(&self) -> bool {
+        self.lock()
+            .is_ok_and(|lock| lock_of(&lock.0).is_world_writable)
     }
 
     /// Whether this scheduler has held the lock ever since its last look at the record.
     pub(super) fn has_always_been_held(&self) -> Result<bool, StoreError> {
-        let held = lock_of(&self.held);
-        // Half of it, so that what is started now ends in time.
-        let session = held.lock.client().session_timeout();
-        if held.sure_since.elapsed() >= session / 2 {
+        self.check_term()?;
+        let held = lock_of(&self.lock()?.0);
+        if !held.is_confirmed() {
             let trouble = held.trouble.clone();
             let silent = || Trouble::of("ZooKeeper does not answer");
             return Err(trouble.unwrap_or_else(silent).at(&self.place));
@@ -208,7 +282,9 @@ impl ZooKeeper {
 
     /// Whether the record must be read before it counts again.
     pub(super) fn note_loss(&self, was_lost: bool) {
-        lock_of(&self.held).was_lost = was_lost;
+        if let Ok(lock) = self.lock() {
+            lock_of(&lock.0).was_lost = was_lost;
+        }
     }
 
     pub(super) fn read(
@@ -228,9 +304,9 @@ impl ZooKeeper {
     ) -> Result<(), StoreError> {
         let found = self.find(table, key)?;
         check(found.value.as_deref())?;
-        let (lock, path) = (self.lock(), self.path(table, key));
+        let (held, asked) = (Arc::clone(self.lock()?), Instant::now());
+        let (lock, path) = (Arc::clone(&lock_of(&held.0).lock), self.path(table, key));
         let (value, acls) = (value.to_vec(), acls(&self.place));
-        let (held, asked) = (Arc::clone(&self.held), Instant::now());
         let written = self.ask(async move {
             let version = match found.version {
                 Some(version) => version,
@@ -243,15 +319,15 @@ impl ZooKeeper {
                 }
             };
             lock.set_data(&path, &value, Some(version)).await?;
-            lock_of(&held).confirm(&lock, asked);
+            lock_of(&held.0).confirm(&lock, asked);
             Ok(())
         });
         written.map_err(|error| Trouble::of(error).at(&self.place))
     }
 
     pub(super) fn names(&self, table: Table) -> Result<Vec<String>, StoreError> {
-        let (lock, path) = (self.lock(), self.table(table));
-        let names = self.ask(async move { lock.client().list_children(&path).await });
+        let (client, path) = (self.client(), self.table(table));
+        let names = self.ask(async move { client.list_children(&path).await });
         let mut names = match names {
             Ok(names) => names,
             // Everything was deleted.
@@ -265,13 +341,14 @@ impl ZooKeeper {
     /// Deletes what this store has made, the lock last. It is not taken again. The path may
     /// have other things below it, which stay.
     pub(super) fn delete(&self) -> Result<(), StoreError> {
-        self.keeping.abort();
-        let (lock, path) = (self.lock(), self.place.path.clone());
-        let tables = Table::ALL.map(|table| self.table(table));
+        let Session::Holder { keeping, .. } = &self.session else {
+            return Err(self.no_lock());
+        };
+        keeping.abort();
+        let (client, path) = (self.client(), self.place.path.clone());
         let deleted = self.ask(async move {
-            let client = lock.client();
-            for own in tables.into_iter().chain([format!("{path}/lock")]) {
-                delete_all(client, own).await?;
+            for own in own_nodes() {
+                delete_all(&client, format!("{path}/{own}")).await?;
             }
             match client.delete(&path, None).await {
                 Ok(()) | Err(Error::NoNode | Error::NotEmpty) => Ok(()),
@@ -282,8 +359,8 @@ impl ZooKeeper {
     }
 
     fn find(&self, table: Table, key: &str) -> Result<Found, StoreError> {
-        let (lock, path) = (self.lock(), self.path(table, key));
-        match self.ask(async move { lock.client().get_data(&path).await }) {
+        let (client, path) = (self.client(), self.path(table, key));
+        match self.ask(async move { client.get_data(&path).await }) {
             Ok((value, stat)) => {
                 let is_new = value.is_empty() && stat.version == NEW;
                 Ok(Found {
@@ -306,8 +383,24 @@ impl ZooKeeper {
         }
     }
 
-    fn lock(&self) -> Arc<OwnedLockClient> {
-        Arc::clone(&lock_of(&self.held).lock)
+    fn lock(&self) -> Result<&Arc<Lock>, StoreError> {
+        match &self.session {
+            Session::Holder { lock, .. } => Ok(lock),
+            Session::Observer(_) => Err(self.no_lock()),
+        }
+    }
+
+    fn no_lock(&self) -> StoreError {
+        StoreError::NoLock {
+            place: self.place.shown(),
+        }
+    }
+
+    fn client(&self) -> Client {
+        match &self.session {
+            Session::Holder { lock, .. } => lock.client(),
+            Session::Observer(client) => Client::clone(client),
+        }
     }
 
     fn table(&self, table: Table) -> String {
@@ -326,6 +419,14 @@ impl Drop for ZooKeeper {
             runtime.shutdown_background();
         }
     }
+}
+
+/// The children that this store creates below its path, the lock last.
+fn own_nodes() -> impl Iterator<Item = &'static str> {
+    Table::ALL
+        .map(Table::name)
+        .into_iter()
+        .chain([standbys::NODE, "lock"])
 }
 
 /// With credentials, the state is this user's alone.
@@ -368,10 +469,11 @@ async fn within<T>(question: impl Future<Output = Result<T, Error>>) -> Result<T
 
 /// Confirms the lock for as long as the store is open, and takes it again when the
 /// session has expired. Other writes confirm it, too.
-async fn keep(place: ZooKeeperPlace, held: Arc<Mutex<Held>>) {
+async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
+    let held = &shared.0;
     loop {
         let (lock, sure_since) = {
-            let held = lock_of(&held);
+            let held = lock_of(held);
             (Arc::clone(&held.lock), held.sure_since)
         };
         let pause = lock.client().session_timeout() / CONFIRMATIONS;
@@ -383,13 +485,18 @@ async fn keep(place: ZooKeeperPlace, held: Arc<Mutex<Held>>) {
         let asked = Instant::now();
         let trouble = match within(check(&lock)).await {
             Ok(()) => {
-                lock_of(&held).confirm(&lock, asked);
+                lock_of(held).confirm(&lock, asked);
                 continue;
             }
             Err(Error::NoNode | Error::SessionExpired | Error::ClientClosed) => {
+                if place.is_standby {
+                    // It queues again as a standby, with nothing left of this term.
+                    lock_of(held).was_lost = true;
+                    return;
+                }
                 match take(&place, false).await {
                     Ok(again) => {
-                        *lock_of(&held) = Held {
+                        *lock_of(held) = Held {
                             was_lost: true,
                             ..again
                         };
@@ -400,7 +507,7 @@ async fn keep(place: ZooKeeperPlace, held: Arc<Mutex<Held>>) {
             }
             Err(error) => Trouble::of(error),
         };
-        lock_of(&held).trouble = Some(trouble);
+        lock_of(held).trouble = Some(trouble);
         tokio::time::sleep(pause).await;
     }
 }
@@ -413,15 +520,19 @@ async fn check(lock: &OwnedLockClient) -> Result<(), Error> {
     Ok(())
 }
 
-/// Connects, makes what is missing, and waits for the lock.
-async fn take(place: &ZooKeeperPlace, is_standby: bool) -> Result<Held, Trouble> {
+async fn connect(place: &ZooKeeperPlace) -> Result<Client, Error> {
     let mut connector = Client::connector()
         .with_session_timeout(SESSION)
         .with_server_version(OLDEST.0, OLDEST.1, OLDEST.2);
     if let Some(credentials) = &place.credentials {
         connector = connector.with_auth("digest", credentials);
     }
-    let client = within(connector.connect(&place.servers)).await?;
+    within(connector.connect(&place.servers)).await
+}
+
+/// Connects, makes what is missing, and waits for the lock.
+async fn take(place: &ZooKeeperPlace, is_standby: bool) -> Result<Held, Trouble> {
+    let client = connect(place).await?;
     let options = CreateMode::Persistent.with_acls(acls(place));
     let locks = format!("{}/lock", place.path);
     let tables = Table::ALL.map(|table| format!("{}/{}", place.path, table.name()));
@@ -442,7 +553,8 @@ async fn take(place: &ZooKeeperPlace, is_standby: bool) -> Result<Held, Trouble>
             break lock;
         }
         // Asked before the wait is given up: version 3.4 breaks the connection then.
-        let active = first_holder(&client, &locks).await;
+        let active = within(first_holder(&client, &locks)).await;
+        let active = active.unwrap_or_else(|_| "another scheduler".to_owned());
         if !is_standby {
             return Err(Trouble::HeldBy(active));
         }
@@ -454,6 +566,7 @@ async fn take(place: &ZooKeeperPlace, is_standby: bool) -> Result<Held, Trouble>
         }
     };
     let lock = lock?.into_owned();
+    let is_world_writable = acl::restrict(&client, place).await?;
     // What this server has may be older than what the last holder wrote. After a write it is not.
     let asked = Instant::now();
     within(check(&lock)).await?;
@@ -462,6 +575,8 @@ async fn take(place: &ZooKeeperPlace, is_standby: bool) -> Result<Held, Trouble>
         sure_since: asked,
         was_lost: false,
         trouble: None,
+        standbys: Vec::new(),
+        is_world_writable,
     })
 }
 
@@ -496,18 +611,12 @@ fn holder() -> String {
 }
 
 /// Who has waited for longest.
-async fn first_holder(client: &Client, locks: &str) -> String {
-    let found = within(async {
-        let names = client.list_children(locks).await?;
-        let number = |name: &String| name.rsplit('-').next().map(str::to_owned);
-        let first = names.into_iter().min_by_key(number).unwrap_or_default();
-        client.get_data(&format!("{locks}/{first}")).await
-    });
-    let found = found.await;
-    found.map_or_else(
-        |_| "another scheduler".to_owned(),
-        |(text, _)| String::from_utf8_lossy(&text).into_owned(),
-    )
+async fn first_holder(client: &Client, locks: &str) -> Result<String, Error> {
+    let names = client.list_children(locks).await?;
+    let number = |name: &String| name.rsplit('-').next().map(str::to_owned);
+    let first = names.into_iter().min_by_key(number).ok_or(Error::NoNode)?;
+    let (text, _) = client.get_data(&format!("{locks}/{first}")).await?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 #[cfg(test)]

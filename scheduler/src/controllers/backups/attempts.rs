@@ -126,7 +126,7 @@ impl Backups {
         backup: &Backup,
         copy: impl Future<Output = Result<Manifest, NoBackup>>,
     ) -> Result<Manifest, NoBackup> {
-        let copied = caught(copy).await;
+        let copied = caught(async { self.fence.run(copy).await? }).await;
         let id = backup.id.clone();
         let event = match &copied {
             Ok(manifest) => {

@@ -23,6 +23,7 @@ impl Backups {
     pub async fn compare_large_databases(self: Arc<Self>) {
         while !self.results.is_closed() {
             sleep(POLL_INTERVAL).await;
+            self.fence.wait().await;
             let published = self.published.borrow().clone();
             if fit_in_memory(&published) || published.healthy.len() < 2 {
                 self.state().not_compared = None;

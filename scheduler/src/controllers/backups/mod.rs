@@ -55,6 +55,7 @@ pub use importing::Upload;
 pub use looking::{Doing, aside};
 pub use no_backup::NoBackup;
 pub use no_keys::NoKeys;
+pub(crate) use stores::validate_store;
 pub use usage::Measured;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,7 @@ use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
 
 use crate::adapters::members::reading::Readers;
+use crate::adapters::store::Fence;
 use crate::state::clock;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::EventLog;
@@ -118,6 +120,7 @@ pub struct Backups {
     reading_keys: tokio::sync::Mutex<()>,
     scratch: Scratch,
     partial: partial_restore::Newest,
+    pub(crate) fence: Fence,
 }
 
 /// What is known without asking the store.
@@ -218,6 +221,7 @@ impl Backups {
                 stays_free: taking::STAYS_FREE_BYTES,
             },
             partial: partial_restore::Newest::default(),
+            fence: Fence::default(),
         }
     }
 

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use etcd_backup::BackupError;
 
+use crate::adapters::store::LockNotHeld;
+
 /// Why there is no backup.
 #[derive(Debug, thiserror::Error)]
 pub enum NoBackup {
@@ -17,6 +19,9 @@ pub enum NoBackup {
     /// The store does not work.
     #[error(transparent)]
     Store(#[from] BackupError),
+    /// Only the holder of the lock writes.
+    #[error(transparent)]
+    Lock(#[from] LockNotHeld),
     /// The settings of the store are wrong.
     #[error("{from}: {why}")]
     Settings {

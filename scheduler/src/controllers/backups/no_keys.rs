@@ -66,6 +66,7 @@ impl NoKeys {
                 why,
                 NoBackup::NoSource(_)
                     | NoBackup::BrokenOff(_)
+                    | NoBackup::Lock(_)
                     | NoBackup::StillReading(_)
                     | NoBackup::Store(BackupError::Store(_) | BackupError::Silent(..))
             ),

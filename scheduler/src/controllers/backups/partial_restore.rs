@@ -227,7 +227,8 @@ impl Backups {
                     None => &*backup.insert(self.values_for(&order).await?),
                 };
                 self.save_present(store).await?;
-                self.write_back(&order, Arc::clone(backup)).await
+                let written = self.fence.run(self.write_back(&order, Arc::clone(backup)));
+                written.await.map_err(NoBackup::from)?
             };
             let why = match tried.await {
                 Err(why) if why.may_pass() => why,

@@ -60,6 +60,7 @@ impl Backups {
     pub async fn keep_schedule(self: Arc<Self>) {
         let mut config = self.config.subscribe();
         loop {
+            self.fence.wait().await;
             let pause = Box::pin(caught(async { Ok(self.take_if_due().await) })).await;
             self.tell_troubles();
             self.expire_derived().await;

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use etcd_backup::store::SILENT_FOR;
-use etcd_backup::{BackupError, Store};
+use etcd_backup::{BackupError, Known, Store};
+use etcd_config::Options;
 use etcd_launch::write_private;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{Backups, NoBackup, settings};
+use super::{Backups, NoBackup, is_bad, settings};
 
 /// In the state directory.
 const FILE: &str = "backup-stores.json";
@@ -94,6 +96,32 @@ impl Stores {
     }
 }
 
+/// Checks that this host can list `backup.store` and decrypt its newest backup. Writes nothing.
+pub(crate) async fn validate_store(
+    options: &Options,
+    known: &Arc<Known>,
+) -> Result<(), BackupError> {
+    let Some(url) = &options.backup.store else {
+        return Ok(());
+    };
+    let settings = settings::read(options.backup.credentials.as_deref()).await;
+    let store = Store::open(
+        url,
+        settings.map_err(BackupError::Setting)?,
+        options.service.name.as_str(),
+    )?
+    .knowing(known);
+    store.look_for_directory(false, SILENT_FOR).await?;
+    let manifests = store.list().await?;
+    let Some(newest) = manifests.iter().rfind(|manifest| !is_bad(manifest)) else {
+        return Ok(());
+    };
+    let opened = tokio::time::timeout(SILENT_FOR, store.read(newest, 0)).await;
+    opened
+        .map_err(|_| BackupError::Silent(url.clone(), SILENT_FOR))?
+        .map(drop)
+}
+
 impl Backups {
     /// Opened for each use, so that changed credentials need no restart.
     pub(super) async fn store(&self) -> Result<Store, NoBackup> {
@@ -103,7 +131,15 @@ impl Backups {
         };
         let settings = settings::read(self.config().credentials.as_deref()).await;
         let settings = settings.map_err(wrong)?;
-        let open = |url: &str| Store::open(url, settings.clone(), &self.service);
+        let open = |url: &str| {
+            let fence = self.fence.clone();
+            let store = Store::open(url, settings.clone(), &self.service)?;
+            Ok(store.fenced(move || {
+                fence
+                    .check()
+                    .map_err(|error| BackupError::Store(error.to_string()))
+            }))
+        };
         let mut store = open(&self.config().url).map_err(|why| match why {
             BackupError::Setting(why) => wrong(why),
             why => why.into(),
@@ -131,7 +167,7 @@ impl Backups {
             store = store.beside(&url, open(&url));
         }
         // Its directory exists only while a snapshot is in it.
-        Ok(open(&self.cache_url())
+        Ok(Store::open(&self.cache_url(), settings, &self.service)
             .into_iter()
             .fold(store, Store::with_cache))
     }

@@ -188,6 +188,7 @@ impl Backups {
     pub async fn watch_usage(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY).await;
+            self.fence.wait().await;
             let Some(fill) = Fill::near_quota(&self.published.borrow()) else {
                 self.state().usages.of_full.take_if(|it| !it.0.is_fresh());
                 continue;

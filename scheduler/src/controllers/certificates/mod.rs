@@ -62,6 +62,7 @@ use sealing::Sealing;
 
 pub use given::judge_given;
 pub use requests::{NoCertificates, Refusals, Wanted};
+pub(crate) use sealing::validate_key;
 pub use watching::watch;
 
 /// For the scheduler's own calls to etcd: the authorities, its certificate, and its key.

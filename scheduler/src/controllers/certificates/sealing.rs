@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use etcd_api::sealed::{self, KeptAuthorities};
-use etcd_config::Options;
+use etcd_config::{Options, Signer};
 use rcgen::KeyPair;
 
 use super::{CertificateError, write};
@@ -28,6 +28,22 @@ pub(super) enum Sealing {
     File(PathBuf),
     /// A file beside the state store, which is made when it is first needed.
     OwnFile(PathBuf),
+}
+
+/// Checks that the key decrypts the stored CAs, or could encrypt the first ones. Writes nothing.
+pub(crate) async fn validate_key(
+    options: &Options,
+    sealed: Option<&str>,
+) -> Result<(), CertificateError> {
+    if !options.etcd.tls_enabled || options.signer() != Signer::Scheduler {
+        return Ok(());
+    }
+    let sealing = Sealing::new(options);
+    sealing.fetch().await;
+    match sealed {
+        Some(sealed) => sealing.open(sealed).map(drop),
+        None => sealing.key().map(drop),
+    }
 }
 
 impl Sealing {

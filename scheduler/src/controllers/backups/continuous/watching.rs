@@ -94,7 +94,8 @@ impl Backups {
         let (mut config, mut last_pod) = (self.config.subscribe(), None);
         while !self.results.is_closed() {
             let _ = config.wait_for(|it| it.options.continuous).await;
-            let Err(why) = Box::pin(caught(self.record(&mut last_pod))).await;
+            let recording = self.fence.run(self.record(&mut last_pod));
+            let Err(why) = caught(async { recording.await? }).await;
             let is_of_store = !matches!(why, NoBackup::NoSource(_));
             let why = why.to_string();
             {

@@ -1,0 +1,52 @@
+//! Who else can write the state. A node does not inherit the ACL of its parent.
+
+use zookeeper_client::{Acls, Client, Error, Permission};
+
+use super::{ZooKeeperPlace, own_nodes, within};
+
+/// With credentials, restricts the nodes that were created without. Returns whether anyone can write the state.
+pub(super) async fn restrict(
+    client: &Client,
+    place: &ZooKeeperPlace,
+) -> Result<bool, Error> {
+    let mut paths = Vec::new();
+    let mut is_root_shared = false;
+    for name in within(client.list_children(&place.path)).await? {
+        if !own_nodes().any(|own| own == name) {
+            is_root_shared = true;
+            continue;
+        }
+        let path = format!("{}/{name}", place.path);
+        let children = within(client.list_children(&path)).await?;
+        paths.extend(children.iter().map(|child| format!("{path}/{child}")));
+        paths.push(path);
+    }
+    if !is_root_shared {
+        paths.push(place.path.clone());
+    }
+    let mut is_open = false;
+    for path in paths {
+        if !is_world_writable(client, &path).await? {
+            continue;
+        }
+        if place.credentials.is_none() {
+            return Ok(true);
+        }
+        match within(client.set_acl(&path, &Acls::creator_all(), None)).await {
+            Ok(_) | Err(Error::NoNode) => {}
+            Err(Error::NoAuth) => is_open = true,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(is_open)
+}
+
+async fn is_world_writable(client: &Client, path: &str) -> Result<bool, Error> {
+    match within(client.get_acl(path)).await {
+        Ok((acls, _)) => Ok(acls.iter().any(|acl| {
+            acl.scheme() == "world" && !Permission::READ.has(acl.permission())
+        })),
+        Err(Error::NoNode | Error::NoAuth) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
