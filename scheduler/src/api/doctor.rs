@@ -1,6 +1,7 @@
 //! `/v1/doctor`: gathers the facts for the production check.
 
 mod checks;
+mod scheduler;
 #[cfg(test)]
 mod tests;
 
@@ -10,8 +11,10 @@ use axum::extract::State;
 use axum::response::Response;
 use etcd_api::doctor::DoctorReport;
 
+use super::access::Access;
 use super::{ApiState, answer};
 use checks::Facts;
+use scheduler::SchedulerFacts;
 
 pub(crate) async fn show(State(state): State<ApiState>) -> Response {
     answer::ok(&report(&state))
@@ -34,5 +37,14 @@ pub(crate) fn report(state: &ApiState) -> DoctorReport {
         last_verification: backups.last_verification(),
         ca_expiry: state.certificates.warning(&published.record.authority),
         api_expiry: state.tls.as_ref().and_then(|tls| tls.warning()),
+        scheduler: SchedulerFacts {
+            ca_failure: state.ca_failure(),
+            is_api_open: matches!(*state.access, Access::Open),
+            is_state_world_writable: state
+                .store
+                .zookeeper()
+                .is_some_and(|zookeeper| zookeeper.is_world_writable()),
+            standbys: state.store.standbys(),
+        },
     })
 }

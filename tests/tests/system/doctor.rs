@@ -82,6 +82,6 @@ async fn each_finding_disappears_with_its_command() {
         .into_iter()
         .map(|it| it.code)
         .collect();
-    // A directory is only as safe as its disk. `standby::` moves the state.
-    assert_eq!(left, ["local_backups", "state_on_one_disk"]);
+    // A directory is only as safe as its disk. `standby::` moves the state, and `production::` has API TLS.
+    assert_eq!(left, ["local_backups", "state_on_one_disk", "no_api_tls"]);
 }

@@ -25,6 +25,8 @@ pub(crate) async fn run(
         .unwrap_or_default();
     for finding in &mut report.findings {
         if let Some(arguments) = finding.command.strip_prefix("dcos-etcd") {
+            let arguments =
+                arguments.replace("&& dcos-etcd", &format!("&& {typed}{name}"));
             finding.command = format!("{typed}{name}{arguments}");
         }
     }

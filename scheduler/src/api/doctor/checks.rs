@@ -11,6 +11,7 @@ use etcd_config::{Options, Signer};
 use etcd_launch::{EtcdVersion, PodIndex, TlsStage};
 use etcd_planner::alarms::megabytes;
 
+use super::scheduler::{self, SchedulerFacts};
 use crate::state::published::Published;
 use crate::told::history::{Sample, largest_database};
 
@@ -31,12 +32,19 @@ pub(super) struct Facts<'a> {
     pub(super) last_verification: Option<bool>,
     pub(super) ca_expiry: Option<String>,
     pub(super) api_expiry: Option<String>,
+    pub(super) scheduler: SchedulerFacts,
 }
 
-struct Findings(Vec<Finding>);
+pub(super) struct Findings(Vec<Finding>);
 
 impl Findings {
-    fn add(&mut self, severity: Severity, code: &str, text: &str, command: &str) {
+    pub(super) fn add(
+        &mut self,
+        severity: Severity,
+        code: &str,
+        text: &str,
+        command: &str,
+    ) {
         self.0.push(Finding {
             severity,
             code: code.to_owned(),
@@ -56,12 +64,15 @@ fn set(options: &str) -> String {
 pub(super) fn run(facts: &Facts<'_>) -> DoctorReport {
     let mut found = Findings(Vec::new());
     for check in [
+        scheduler::health,
         backups,
         database,
         access,
         certificates,
         availability,
         etcd_bugs,
+        scheduler::access,
+        scheduler::standbys,
     ] {
         check(facts, &mut found);
     }
@@ -282,7 +293,7 @@ fn self_signed(facts: &Facts<'_>, found: &mut Findings) {
 }
 
 /// The command for options that only a start of the scheduler changes.
-fn set_at_start(facts: &Facts<'_>, options: &str) -> String {
+pub(super) fn set_at_start(facts: &Facts<'_>, options: &str) -> String {
     match facts.is_on_dcos {
         true => set(options),
         false => set(options).replace(

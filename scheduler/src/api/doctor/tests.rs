@@ -1,20 +1,29 @@
 //! The commands that only set options are applied here. The system test `doctor::` types the others.
 
-use etcd_api::doctor::Finding;
+use etcd_api::doctor::{Finding, Severity};
+use etcd_api::status::StandbyStatus;
 use etcd_config::load::Origin;
 use etcd_config::{Asked, GivenOptions, Options, judge_change};
 use etcd_launch::PodIndex;
-use etcd_planner::Timestamp;
 use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
+use etcd_planner::{Timestamp, WaitingReason};
 use serde_json::json;
 
 use super::checks::{Facts, run};
+use super::scheduler::SchedulerFacts;
 use crate::controllers::options::target::target;
 use crate::samples;
+use crate::state::published::Published;
 use crate::told::history::Sample;
 
 /// The findings for a service with 1,500 MB and a verified backup, once it has these options.
 fn findings(options: &Options, samples: &[Sample]) -> Vec<Finding> {
+    findings_after(options, samples, |_, _| {})
+}
+
+type Fault = fn(&mut Published, &mut SchedulerFacts);
+
+fn findings_after(options: &Options, samples: &[Sample], fault: Fault) -> Vec<Finding> {
     let mut published = samples::published(&samples::healthy_model());
     published.target = target(options, published.target.program.clone());
     for seat in published.record.seats.values_mut() {
@@ -24,10 +33,24 @@ fn findings(options: &Options, samples: &[Sample]) -> Vec<Finding> {
         answer.db_size_bytes = 1500 << 20;
         answer.version = options.etcd.version.clone().unwrap_or("3.5.10".to_owned());
     }
+    published.healthy = (0..3).map(PodIndex).collect();
+    let mut scheduler = SchedulerFacts {
+        ca_failure: None,
+        is_api_open: options.scheduler.token_file.is_none()
+            && options.scheduler.dcos_url.is_none(),
+        is_state_world_writable: options.scheduler.zookeeper.is_some()
+            && options.scheduler.zookeeper_credentials.is_none(),
+        standbys: vec![StandbyStatus {
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            ..StandbyStatus::default()
+        }],
+    };
+    fault(&mut published, &mut scheduler);
     let facts = Facts {
         published: &published,
         options,
-        is_on_dcos: false,
+        is_on_dcos: options.scheduler.dcos_url.is_some(),
+        scheduler,
         samples,
         has_backup: true,
         unsaved_for: None,
@@ -90,7 +113,7 @@ fn each_command_is_accepted_and_removes_its_finding() {
         fixed.push(finding);
     }
     let codes: std::collections::BTreeSet<_> = fixed.iter().map(|it| &it.code).collect();
-    assert_eq!(codes.len(), 13, "{codes:?}");
+    assert_eq!(codes.len(), 16, "{codes:?}");
 }
 
 #[test]
@@ -100,11 +123,11 @@ fn the_production_examples_leave_only_what_depends_on_the_site() {
         include_str!("../../../../config/examples/production-dcos.json"),
     ] {
         let mut options = with(&samples::options(), file);
-        // The DC/OS package has this default.
-        options
-            .scheduler
-            .zookeeper
-            .get_or_insert("zk://master.mesos:2181".to_owned());
+        if options.scheduler.zookeeper.is_none() {
+            // The DC/OS package has these defaults.
+            options.scheduler.zookeeper = Some("zk://master.mesos:2181".to_owned());
+            options.scheduler.dcos_url = Some("http://master.mesos".to_owned());
+        }
         assert_eq!(options.check().0, []);
         let codes: Vec<_> = findings(&options, &[])
             .into_iter()
@@ -155,6 +178,7 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
             published: &published,
             options: &options,
             is_on_dcos: false,
+            scheduler: SchedulerFacts::default(),
             samples: &[],
             has_backup: true,
             unsaved_for: None,
@@ -176,4 +200,54 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
     ];
     assert_eq!(commands(2, Some("It expires in 2 days")), expected);
     assert_eq!(commands(300, None), [""; 0]);
+}
+
+#[test]
+fn each_fault_of_the_production_example_adds_its_finding() {
+    use Severity::{Serious, Warning};
+    let example = include_str!("../../../../config/examples/production-mesos.json");
+    let mut options = with(&samples::options(), example);
+    let usual = findings(&options, &[]);
+    let added = |options: &Options, fault| -> Vec<_> {
+        let all = findings_after(options, &[], fault).into_iter();
+        all.filter(|finding| !usual.contains(finding))
+            .map(|finding| (finding.code, finding.severity))
+            .collect()
+    };
+    let cases: [(&str, Severity, Fault); 10] = [
+        ("no_quorum", Serious, |service, _| {
+            service.healthy.retain(|pod| pod.0 < 1)
+        }),
+        ("degraded", Warning, |service, _| {
+            service.healthy.retain(|pod| pod.0 < 2)
+        }),
+        ("no_state_store", Serious, |service, _| {
+            service.service_waiting = Some(WaitingReason::NoStore { why: String::new() })
+        }),
+        ("ca_unusable", Serious, |_, facts| {
+            facts.ca_failure = Some(String::new())
+        }),
+        ("open_api", Serious, |_, facts| facts.is_api_open = true),
+        ("open_state", Serious, |_, facts| {
+            facts.is_state_world_writable = true
+        }),
+        ("no_standby", Warning, |_, facts| facts.standbys.clear()),
+        ("standby_not_validated", Warning, |_, facts| {
+            facts.standbys[0].version = None
+        }),
+        ("standby_differs", Warning, |_, facts| {
+            facts.standbys[0].version = Some("9.0.0".to_owned())
+        }),
+        ("standby_not_ready", Serious, |_, facts| {
+            facts.standbys[0].problems.push(String::new())
+        }),
+    ];
+    for (code, severity, fault) in cases {
+        assert_eq!(added(&options, fault), [(code.to_owned(), severity)]);
+    }
+    options.scheduler.tls_certificate = None;
+    assert_eq!(
+        added(&options, |_, _| {}),
+        [("no_api_tls".to_owned(), Serious)]
+    );
 }
