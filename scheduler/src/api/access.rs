@@ -12,6 +12,7 @@ use etcd_api::asks;
 use etcd_api::routes::Who;
 use etcd_config::load::nearest_word;
 use etcd_config::text_file;
+use rustix::process::{getegid, geteuid};
 use sha2::{Digest, Sha256};
 
 use super::admin_router::AdminRouter;
@@ -96,11 +97,16 @@ impl Access {
             why,
         };
         let text = text_file::read(path).map_err(unreadable)?;
-        let mode = fs::metadata(path).map_err(unreadable)?.mode();
-        if mode & 0o044 != 0 {
+        let metadata = fs::metadata(path).map_err(unreadable)?;
+        let is_owner = metadata.uid() == geteuid().as_raw();
+        if let Some(change) = advised_chmod(
+            metadata.mode(),
+            is_owner,
+            metadata.gid() == getegid().as_raw(),
+        ) {
             tracing::warn!(
                 file = %path.display(),
-                "other users of this machine can read the token file; run `chmod 600` on it"
+                "other users of this machine can read the token file; {change}"
             );
         }
         let mut tokens = Vec::new();
@@ -170,6 +176,18 @@ impl Access {
         let token = find(tokens, given).ok_or(Refusal::WrongToken)?;
         judge_scope(token.scope, needed)?;
         Ok((token.holder.clone(), token.scope))
+    }
+}
+
+/// How to hide a file from other users so that the scheduler can still read it. `None` if it is hidden.
+fn advised_chmod(mode: u32, is_owner: bool, is_own_group: bool) -> Option<&'static str> {
+    let others = if is_own_group { 0o004 } else { 0o044 };
+    if mode & others == 0 {
+        None
+    } else if is_owner {
+        Some("run `chmod 600` on it")
+    } else {
+        Some("give it the scheduler's group with `chgrp`, and run `chmod 640` on it")
     }
 }
 
@@ -286,6 +304,20 @@ mod tests {
     use axum::http::HeaderValue;
 
     use super::*;
+
+    #[test]
+    fn the_advice_for_a_token_file_never_locks_the_scheduler_out() {
+        // As the Debian package installs it.
+        assert_eq!(advised_chmod(0o640, false, true), None);
+        assert_eq!(advised_chmod(0o600, true, false), None);
+        assert!(advised_chmod(0o640, true, false).unwrap().contains("600"));
+        assert!(advised_chmod(0o644, false, true).unwrap().contains("640"));
+        assert!(
+            advised_chmod(0o644, false, false)
+                .unwrap()
+                .contains("chgrp")
+        );
+    }
 
     fn tokens(text: &str) -> Result<Access, TokenFileError> {
         let directory = tempfile::tempdir().unwrap();
