@@ -43,6 +43,7 @@ async fn create(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let backup = state.backups.begin(&by.to_string())?;
+    state.backups.persist().await;
     Ok(answer::json(StatusCode::ACCEPTED, &backup))
 }
 

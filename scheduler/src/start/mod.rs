@@ -92,6 +92,7 @@ async fn run_active(
     let doors = Doors::open(&options).await?;
     api.tls.clone_from(&doors.tls);
     api.backups.resume_partial_restore(&api.store).await;
+    tokio::spawn(Arc::clone(&api.backups).keep_persisted());
     tokio::spawn(Arc::clone(&api.backups).keep_schedule());
     tokio::spawn(Arc::clone(&api.backups).record_changes());
     tokio::spawn(Arc::clone(&api.backups).keep_continuous());
@@ -124,7 +125,7 @@ async fn run_active(
         offer_history: api.offer_history,
         frame: framework::launch_frame(&options, model.record.framework_id.as_ref()),
         claims: framework::claims(&options.service),
-        backups: api.backups,
+        backups: Arc::clone(&api.backups),
         files: FileSource {
             artifacts: api.artifacts,
             base_url,
@@ -138,6 +139,7 @@ async fn run_active(
     event_loop.run(shutdown).await?;
     // First, because the process may be killed soon.
     let _ = tokio::time::timeout(PAST_WRITTEN_WITHIN, past.end()).await;
+    api.backups.persist().await;
     // Requests under way are still answered.
     let _ = server.await;
     Ok(())
@@ -175,15 +177,15 @@ async fn prepare(
     }
     let metrics = Arc::new(Metrics::default());
     let readers = Readers::default();
-    let mut backups = Backups::new(
+    let backups = Backups::new(
         options,
         published.clone(),
         readers.clone(),
         results.clone(),
         Arc::clone(&events),
         Arc::clone(&metrics),
-    );
-    backups.fence = store.fence();
+    )
+    .with_state_store(&store)?;
     let api = ApiState {
         published,
         commands,

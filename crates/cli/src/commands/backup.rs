@@ -1,6 +1,6 @@
 //! `backup`: backups in the service's store.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_api::asks::Given;
 use etcd_api::backup_id::is_moment;
@@ -8,8 +8,8 @@ use etcd_api::backups::{Backup, BackupList, BackupState, RecoveryRange};
 use etcd_api::summary::bytes as mb;
 use sha2::{Digest, Sha256};
 
-use crate::client::Client;
 use crate::client::request::Request;
+use crate::client::{Client, TAKEOVER_WITHIN};
 use crate::commands::key_lines;
 use crate::commands::snapshot::{Part, Sums};
 use crate::failure::Failure;
@@ -73,10 +73,38 @@ pub(crate) fn is_elsewhere(name: &str) -> bool {
         || (name != "latest" && std::fs::exists(name).unwrap_or_default())
 }
 
+/// Reads a backup that was started, also across a restart or takeover of the scheduler.
+async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
+    let mut away_since = None;
+    loop {
+        match client.read(&Request::get(&path(id))).await {
+            Err(Failure::Refused(refusal))
+                if refusal.status == 404 && away_since.is_some() =>
+            {
+                let why =
+                    "was interrupted: the scheduler restarted, or a standby took over"
+                        .to_owned();
+                return Err(Failure::NoBackup {
+                    id: id.to_owned(),
+                    why,
+                });
+            }
+            Err(error)
+                if error.may_pass()
+                    && away_since.get_or_insert_with(Instant::now).elapsed()
+                        < TAKEOVER_WITHIN =>
+            {
+                progress("waiting for a scheduler");
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            result => return result,
+        }
+    }
+}
+
 /// Begins a backup, and waits for its end.
 async fn create(client: &Client) -> Result<Backup, Failure> {
     let begun: Backup = client.read(&Request::post(&["v1", "backups"])).await?;
-    let request = Request::get(&path(&begun.id));
     let mut backup = begun;
     while backup.state == BackupState::Running {
         progress(&format!(
@@ -85,7 +113,7 @@ async fn create(client: &Client) -> Result<Backup, Failure> {
             mb(backup.database_bytes)
         ));
         tokio::time::sleep(LOOK_AT_COPY_EVERY).await;
-        backup = client.read(&request).await?;
+        backup = poll(client, &backup.id).await?;
     }
     progress("");
     match &backup.error {
@@ -139,12 +167,11 @@ pub(crate) async fn import(
 /// Begins a verification, and waits for its end.
 async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
     let begun: Backup = client.read(&Request::of(given)).await?;
-    let request = Request::get(&path(&begun.id));
-    let mut backup: Backup = client.read(&request).await?;
+    let mut backup = poll(client, &begun.id).await?;
     while backup.is_being_verified {
         progress("a task restores the backup");
         tokio::time::sleep(LOOK_EVERY).await;
-        backup = client.read(&request).await?;
+        backup = poll(client, &begun.id).await?;
     }
     progress("");
     let moment = backup

@@ -8,6 +8,7 @@
 //! * the options of the newest start, to see whether those of the next one differ;
 //! * the options before the last change, for the way back;
 //! * the newest partial restore, which the next scheduler goes on with;
+//! * what controllers keep for the next scheduler (`entry.rs`);
 //! * events and samples, beside all this: losing them costs nothing else.
 //!
 //! A write has reached the disk when it returns. Reads come from the same file,
@@ -21,6 +22,7 @@
 //! when it is opened, and whatever is wrong ends in a [`StoreError`] that names
 //! the file.
 
+mod entry;
 mod error;
 pub(crate) mod fence;
 mod file;
@@ -45,6 +47,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+pub(crate) use entry::Entry;
 pub use error::StoreError;
 pub(crate) use fence::Fence;
 pub use fence::LockNotHeld;

@@ -10,7 +10,7 @@ use etcd_planner::Timestamp;
 use etcd_planner::record::{SnapshotTaken, TargetId};
 use tracing::{info, warn};
 
-use super::{Backups, NoBackup, caught, taking};
+use super::{Backups, Found, NoBackup, caught, taking};
 use crate::state::clock;
 use crate::told::events::NewEvent;
 
@@ -126,12 +126,15 @@ impl Backups {
         backup: &Backup,
         copy: impl Future<Output = Result<Manifest, NoBackup>>,
     ) -> Result<Manifest, NoBackup> {
+        self.persist().await;
         let copied = caught(async { self.fence.run(copy).await? }).await;
         let id = backup.id.clone();
         let event = match &copied {
             Ok(manifest) => {
                 let (revision, bytes) = (manifest.revision, manifest.archive_bytes);
                 info!(id, revision, bytes, "the backup is complete");
+                self.stores()
+                    .note(&self.config().url, Found::Backups, clock::now().0);
                 let mut state = self.state();
                 state.unknown = None;
                 state.known.push(manifest.clone());
@@ -140,21 +143,44 @@ impl Backups {
                 NewEvent::of_service(What::BackupComplete { id })
             }
             Err(why) => {
-                warn!(id = backup.id, %why, "the backup failed");
                 self.attempt.send_modify(|attempt| {
                     if let Some(backup) = &mut attempt.backup {
                         backup.state = BackupState::Failed;
                         backup.error = Some(why.to_string());
                     }
                 });
-                self.metrics.note_failed_backup();
-                let failed = NewEvent::of_service(What::BackupFailed { id });
-                failed.because(Some(why.to_string()))
+                self.failure_event(id, why)
             }
         };
         self.events.add(vec![event], clock::now());
         self.tell_troubles();
+        self.persist().await;
         copied
+    }
+
+    fn failure_event(&self, id: String, why: &NoBackup) -> NewEvent {
+        warn!(id, %why, "the backup failed");
+        self.metrics.note_failed_backup();
+        NewEvent::of_service(What::BackupFailed { id }).because(Some(why.to_string()))
+    }
+
+    /// Reports a backup that the previous scheduler did not finish.
+    pub(super) fn report_interrupted(&self, mut backup: Backup) {
+        let error = NoBackup::BrokenOff(
+            "the scheduler restarted, or a standby took over".to_owned(),
+        );
+        let event = self.failure_event(backup.id.clone(), &error);
+        self.events.add(vec![event], clock::now());
+        backup.state = BackupState::Failed;
+        backup.error = Some(error.to_string());
+        self.inherit_attempt(backup);
+    }
+
+    /// Shows the failed backup of the previous scheduler, unless this one has started another.
+    pub(super) fn inherit_attempt(&self, failed: Backup) {
+        self.attempt.send_modify(|attempt| {
+            attempt.backup.get_or_insert(failed);
+        });
     }
 
     /// Notes how much was copied.

@@ -73,7 +73,13 @@ impl Backups {
         state.known.clone_from(&manifests);
         state.unread.clone_from(&unread);
         state.halves = halves;
+        let interrupted = state.interrupted.take();
         drop(state);
+        if let Some(backup) = interrupted
+            && manifests.iter().all(|manifest| manifest.id != backup.id)
+        {
+            self.report_interrupted(backup);
+        }
         self.note_stores(&manifests, &unread, now);
         Ok(manifests)
     }

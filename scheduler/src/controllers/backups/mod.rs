@@ -24,6 +24,7 @@
 //! | how do changed options take effect? | `config.rs` |
 //! | how are changes recorded between backups? | `continuous/` |
 //! | how is a snapshot built from a backup? | `derived.rs` |
+//! | what does the next scheduler need to know? | `persisted.rs` |
 //! | what is wrong? | `trouble.rs` |
 
 mod attempts;
@@ -40,6 +41,7 @@ mod no_backup;
 mod no_keys;
 mod ownership;
 mod partial_restore;
+mod persisted;
 mod replaced_data;
 mod restoring;
 mod schedule;
@@ -75,7 +77,7 @@ use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
 
 use crate::adapters::members::reading::Readers;
-use crate::adapters::store::Fence;
+use crate::adapters::store::{Entry, Fence};
 use crate::state::clock;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::EventLog;
@@ -120,7 +122,8 @@ pub struct Backups {
     reading_keys: tokio::sync::Mutex<()>,
     scratch: Scratch,
     partial: partial_restore::Newest,
-    pub(crate) fence: Fence,
+    fence: Fence,
+    persisted: Option<Entry<persisted::Persisted>>,
 }
 
 /// What is known without asking the store.
@@ -154,6 +157,8 @@ struct State {
     verification: Option<verifying::Running>,
     /// The id of the backup that was verified last, if something is wrong with it, and what.
     not_verified: Option<(String, String)>,
+    /// The backup that the previous scheduler was taking, until the store shows whether it is complete.
+    interrupted: Option<Backup>,
     usages: usage::Usages,
     /// Why the last comparison of large databases has failed.
     not_compared: Option<String>,
@@ -222,6 +227,7 @@ impl Backups {
             },
             partial: partial_restore::Newest::default(),
             fence: Fence::default(),
+            persisted: None,
         }
     }
 

@@ -35,7 +35,7 @@ struct Stored {
 /// The stores that had backups.
 pub(super) struct Stores {
     file: PathBuf,
-    known: BTreeMap<String, u64>,
+    pub(super) known: BTreeMap<String, u64>,
 }
 
 /// What a look into a store has found.

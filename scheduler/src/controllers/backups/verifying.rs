@@ -74,6 +74,7 @@ impl Backups {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let followed = async {
                 this.follow(manifest.clone(), asked, told).await;
+                this.reread_damaged_segments().await;
                 this.verify_moment(&manifest).await;
                 Ok(())
             };
@@ -81,6 +82,8 @@ impl Backups {
                 this.state().not_verified =
                     Some((id, format!("was not verified: {why}")));
             }
+            this.tell_troubles();
+            this.persist().await;
             // Only now is the result written down.
             let is_it = |it: &mut Running| it.asked.task_id == task_id;
             this.state().verification.take_if(is_it);

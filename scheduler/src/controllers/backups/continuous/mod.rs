@@ -17,7 +17,7 @@ mod watching;
 pub(super) use moments::Moment;
 pub(super) use watching::auth_of;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -26,6 +26,7 @@ use etcd_backup::Manifest;
 use etcd_backup::manifest::Auth;
 use etcd_backup::store::Segment;
 use etcd_backup::timeline::{Gap, Head, Timeline};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -37,6 +38,8 @@ const LIST_EVERY: Duration = Duration::from_secs(600);
 /// `backup list` starts a listing if the last one is older, and waits briefly for it.
 const FRESH_FOR: Duration = Duration::from_secs(2);
 const LISTED_WITHIN: Duration = Duration::from_millis(500);
+/// The state store limits the size of an entry.
+const PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
 
 #[derive(Default)]
 pub(super) struct Continuous {
@@ -63,11 +66,41 @@ struct Index {
     failure: Option<String>,
     /// When the option was switched on, or the scheduler started with it.
     on_since: Option<Instant>,
+    findings: Findings,
+}
+
+/// The part of the index that a listing cannot rebuild. It is persisted.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Findings {
     /// The last comparison with the cluster, and the backup whose verification it was part of.
     verified: Option<(String, VerifiedMoment)>,
+    /// The paths of segments whose last read failed.
+    damaged: BTreeSet<String>,
+}
+
+fn segment_path(cluster_id: &str, segment: &Segment) -> String {
+    format!("{cluster_id}/{}", segment.name())
 }
 
 impl Index {
+    /// Records the result of reading a segment.
+    fn mark(&mut self, cluster_id: &str, segment: Segment, is_damaged: bool) {
+        let path = segment_path(cluster_id, &segment);
+        if is_damaged {
+            self.findings.damaged.insert(path);
+        } else {
+            self.findings.damaged.remove(&path);
+        }
+        self.put(
+            cluster_id,
+            Segment {
+                is_damaged,
+                ..segment
+            },
+        );
+    }
+
     /// Adds a segment, or replaces the one with its name.
     fn put(&mut self, cluster_id: &str, segment: Segment) {
         let all = Arc::make_mut(&mut self.segments);
@@ -84,14 +117,15 @@ impl Index {
 
     fn replace(&mut self, mut listed: BTreeMap<String, Vec<Segment>>) {
         // A listing does not see damaged content.
+        let mut marked = std::mem::take(&mut self.findings.damaged);
         for (cluster_id, all) in &mut listed {
-            let known = self.segments.get(cluster_id).map_or(&[][..], Vec::as_slice);
             for segment in all {
-                let damaged = Segment {
-                    is_damaged: true,
-                    ..*segment
-                };
-                segment.is_damaged |= known.binary_search(&damaged).is_ok();
+                if !marked.is_empty()
+                    && let Some(path) = marked.take(&segment_path(cluster_id, segment))
+                {
+                    segment.is_damaged = true;
+                    self.findings.damaged.insert(path);
+                }
             }
         }
         (self.segments, self.listed_at) = (Arc::new(listed), Some(Instant::now()));
@@ -104,6 +138,21 @@ impl Index {
 impl Continuous {
     fn index(&self) -> MutexGuard<'_, Index> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn findings(&self) -> Findings {
+        let mut findings = self.index().findings.clone();
+        findings.damaged = findings
+            .damaged
+            .into_iter()
+            .rev()
+            .take(PERSISTED_DAMAGED_SEGMENTS)
+            .collect();
+        findings
+    }
+
+    pub(super) fn set_findings(&self, findings: Findings) {
+        self.index().findings = findings;
     }
 
     /// For a change of `backup.store`.

@@ -190,23 +190,35 @@ impl Backups {
                 });
                 let batch = batch.map_err(|why| match why {
                     BackupError::Damaged(why) => {
-                        let (name, is_damaged) = (segment.name(), true);
+                        let name = segment.name();
                         warn!(name, why, "a segment is missing or damaged");
-                        self.note_for(&url, |it| {
-                            it.put(
-                                cluster_id,
-                                Segment {
-                                    is_damaged,
-                                    ..segment
-                                },
-                            )
+                        self.note_for(&url, |index| {
+                            index.mark(cluster_id, segment, true)
                         });
                         NoBackup::DamagedSegment { name, why }
                     }
                     why => why.into(),
                 });
+                if segment.is_damaged && batch.is_ok() {
+                    self.note_for(&url, |index| index.mark(cluster_id, segment, false));
+                }
                 (segment, batch)
             })
+    }
+
+    /// Finds the segments that an operator has repaired.
+    pub(crate) async fn reread_damaged_segments(&self) {
+        let Ok(store) = self.store().await else {
+            return;
+        };
+        for (cluster_id, segments) in self.timelines().segments.iter() {
+            let damaged = segments
+                .iter()
+                .filter(|segment| segment.is_damaged)
+                .copied()
+                .collect();
+            self.batches(&store, cluster_id, damaged).count().await;
+        }
     }
 
     async fn batch(
@@ -271,12 +283,11 @@ impl Backups {
             revision,
             error,
         };
-        self.continuous.index().verified = Some((with.id.clone(), verified));
-        self.tell_troubles();
+        self.continuous.index().findings.verified = Some((with.id.clone(), verified));
     }
 
     pub(crate) fn verified_moment(&self, id: &str) -> Option<VerifiedMoment> {
-        let verified = self.continuous.index().verified.clone();
+        let verified = self.continuous.index().findings.verified.clone();
         verified.filter(|(with, _)| with == id).map(|(_, it)| it)
     }
 

@@ -116,7 +116,7 @@ impl Backups {
     }
 
     pub(crate) fn continuous_troubles(&self) -> Vec<Trouble> {
-        let verified = self.continuous.index().verified.clone();
+        let verified = self.continuous.index().findings.verified.clone();
         let verified = verified.filter(|_| self.config().options.continuous);
         let wrong = verified.and_then(|(_, it)| it.error.map(Trouble::MomentNotVerified));
         self.behind().into_iter().chain(wrong).collect()
