@@ -15,6 +15,7 @@
 //!
 //! This crate makes no decisions. Ids are etcd's plain 64-bit numbers.
 
+pub mod counters;
 pub mod data_dir;
 mod error;
 mod holding;

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use etcd_admin::EtcdError;
-use etcd_admin::snapshot::{SUM_LENGTH, SnapshotStream};
+use etcd_admin::snapshot::SUM_LENGTH;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
 use etcd_launch::PodIndex;
 
@@ -22,7 +22,7 @@ use super::refusal::{Answer, Refusal};
 use super::{ApiState, answer};
 use crate::adapters::members::reading::Reading;
 use crate::adapters::members::snapshots::{
-    Begun, Donors, ENDED_WITHIN, Source, begin_any, file_name,
+    Begun, Donors, ENDED_WITHIN, GuardedStream, Source, begin_any, file_name,
 };
 use crate::state::commands::Actor;
 use crate::state::published::Published;
@@ -117,7 +117,7 @@ fn answer_with(
 
 /// What comes from the member, for as long as it may take.
 fn pieces(
-    stream: SnapshotStream,
+    stream: GuardedStream,
     first: Vec<u8>,
     pod: PodIndex,
     held: Held,

@@ -21,6 +21,7 @@ use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
 
 use crate::adapters::artifacts::Artifacts;
+use crate::adapters::members::breaker::Breaker;
 use crate::adapters::members::hashing;
 use crate::adapters::members::probing;
 use crate::adapters::members::reading::Readers;
@@ -176,7 +177,7 @@ async fn prepare(
         );
     }
     let metrics = Arc::new(Metrics::default());
-    let readers = Readers::default();
+    let readers = Readers::new(Breaker::open(&store, published.clone())?);
     let backups = Backups::new(
         options,
         published.clone(),
@@ -286,7 +287,13 @@ fn certificates(
 /// Asks members, for as long as the event loop runs.
 fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
     let published = &api.published;
-    tokio::spawn(hashing::compare_members(published.clone(), results.clone()));
+    let breaker = &api.readers.breaker;
+    tokio::spawn(breaker.clone().watch());
+    tokio::spawn(hashing::compare_members_behind(
+        breaker.clone(),
+        published.clone(),
+        results.clone(),
+    ));
     tokio::spawn(Arc::clone(&api.backups).compare_large_databases());
     tokio::spawn(certificates::watch(
         Arc::clone(&api.certificates),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_admin::EtcdError;
 use etcd_admin::maintenance::is_hashed_quickly;
 use etcd_admin::member::MemberClient;
 use etcd_launch::MemberId;
@@ -16,7 +17,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::tls;
+use super::breaker::{Breaker, Request};
+use super::{memory_bytes, tls, used_bytes};
 use crate::adapters::members::probing;
 use crate::state::clock;
 use crate::state::published::Published;
@@ -39,6 +41,14 @@ pub async fn compare_members(
     published: watch::Receiver<Arc<Published>>,
     results: mpsc::Sender<Event>,
 ) {
+    compare_members_behind(Breaker::default(), published, results).await;
+}
+
+pub(crate) async fn compare_members_behind(
+    breaker: Breaker,
+    published: watch::Receiver<Arc<Published>>,
+    results: mpsc::Sender<Event>,
+) {
     let mut schedule = Schedule::default();
     while !results.is_closed() {
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -46,7 +56,7 @@ pub async fn compare_members(
         if now.store_failure().is_some() || !schedule.is_due(&now, Instant::now()) {
             continue;
         }
-        if let Some(round) = compare(&now).await
+        if let Some(round) = Box::pin(compare(&now, &breaker)).await
             && results.send(Event::Hashed(round)).await.is_err()
         {
             return;
@@ -102,9 +112,7 @@ fn launches_in_good_health(published: &Published) -> BTreeSet<TaskId> {
 
 /// Larger databases are compared through snapshots, since a hash would stall their members.
 pub(crate) fn fit_in_memory(published: &Published) -> bool {
-    let memory = published.target.needs.mem.0 << 20;
-    let mut answers = published.probes.values().flat_map(|probe| &probe.answer);
-    answers.all(|answer| is_hashed_quickly(answer.db_size_in_use_bytes, memory))
+    is_hashed_quickly(used_bytes(published), memory_bytes(published))
 }
 
 fn is_corrupt(published: &Published) -> bool {
@@ -117,7 +125,7 @@ fn is_corrupt(published: &Published) -> bool {
 
 /// Asks every member for its hash at the newest revision that all of them have. None if
 /// no member answers.
-async fn compare(published: &Published) -> Option<HashRound> {
+async fn compare(published: &Published, breaker: &Breaker) -> Option<HashRound> {
     let at = clock::now();
     let mut clients = Vec::new();
     for (pod, url) in probing::running_members(published) {
@@ -135,8 +143,13 @@ async fn compare(published: &Published) -> Option<HashRound> {
     let revision = members.iter().map(|(_, _, status)| status.revision).min()?;
     let mut hashes = BTreeMap::new();
     for (pod, client, status) in members {
+        let permit = breaker
+            .admit(Request::Hash, pod, client.endpoint(), status.db_size_in_use)
+            .await
+            .ok()?;
         match client.hash_kv(revision).await {
             Ok(hash) => {
+                permit.succeeded().await;
                 let seen = HashSeen {
                     member_id: MemberId(status.member_id),
                     hash: hash.hash,
@@ -144,6 +157,8 @@ async fn compare(published: &Published) -> Option<HashRound> {
                 };
                 hashes.insert(pod, seen);
             }
+            // It is still hashing, and a second stalled member would cost the quorum.
+            Err(EtcdError::TimedOut { .. }) => break,
             Err(error) => debug!(%pod, %error, "the member gave no hash"),
         }
     }

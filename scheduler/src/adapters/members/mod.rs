@@ -1,6 +1,7 @@
 //! What is asked of the members' etcd beside the planner's steps.
 
-pub(crate) mod growth;
+pub(crate) mod breaker;
+mod growth;
 pub mod hashing;
 pub mod maintenance;
 pub(crate) mod metrics_page;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 use etcd_admin::{CallLimits, EtcdError, MemberClient};
 
+use crate::state::published::Published;
+
 /// A member that does not answer within these is as good as down for the planner; the next
 /// round asks again.
 const LIMITS: CallLimits = CallLimits {
@@ -27,4 +30,24 @@ const LIMITS: CallLimits = CallLimits {
 
 pub(crate) async fn connect(url: &str) -> Result<MemberClient, EtcdError> {
     MemberClient::connect_with(url, tls::for_url(url), LIMITS).await
+}
+
+/// The smallest memory limit of a member. During an update, some still have the former one.
+pub(crate) fn memory_bytes(published: &Published) -> u64 {
+    let placements = published
+        .record
+        .seats
+        .values()
+        .filter_map(|seat| seat.placement.as_ref());
+    let megabytes = placements.map(|placement| placement.needs.mem.0);
+    megabytes.fold(published.target.needs.mem.0, u64::min) << 20
+}
+
+/// The most data that a member has, with its history.
+pub(crate) fn used_bytes(published: &Published) -> u64 {
+    let answers = published.probes.values().flat_map(|probe| &probe.answer);
+    answers
+        .map(|answer| answer.db_size_in_use_bytes)
+        .max()
+        .unwrap_or_default()
 }

@@ -9,9 +9,14 @@ use etcd_launch::PodIndex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::breaker::Breaker;
+
 /// Counts readers by pod. Clones count together.
 #[derive(Clone, Debug, Default)]
-pub struct Readers(Arc<watch::Sender<BTreeMap<PodIndex, usize>>>);
+pub struct Readers {
+    counts: Arc<watch::Sender<BTreeMap<PodIndex, usize>>>,
+    pub(crate) breaker: Breaker,
+}
 
 /// Somebody reads, until this is dropped.
 #[derive(Debug)]
@@ -21,10 +26,17 @@ pub struct Reading {
 }
 
 impl Readers {
+    pub(crate) fn new(breaker: Breaker) -> Self {
+        Readers {
+            counts: Arc::default(),
+            breaker,
+        }
+    }
+
     /// Somebody begins to read a pod's database.
     #[must_use]
     pub fn begin(&self, pod: PodIndex) -> Reading {
-        self.0
+        self.counts
             .send_modify(|counts| *counts.entry(pod).or_insert(0) += 1);
         Reading {
             readers: self.clone(),
@@ -34,7 +46,7 @@ impl Readers {
 
     /// Waits until nobody reads a pod's database any more; whether that was so in time.
     pub async fn have_ended(&self, pod: PodIndex, within: Duration) -> bool {
-        let mut counts = self.0.subscribe();
+        let mut counts = self.counts.subscribe();
         let ended = counts.wait_for(|counts| !counts.contains_key(&pod));
         timeout(within, ended).await.is_ok()
     }
@@ -42,7 +54,7 @@ impl Readers {
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        self.readers.0.send_modify(|counts| {
+        self.readers.counts.send_modify(|counts| {
             if let Some(count) = counts.get_mut(&self.pod) {
                 *count -= 1;
                 if *count == 0 {

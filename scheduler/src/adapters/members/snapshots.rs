@@ -7,8 +7,10 @@ use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::WaitingReason;
 use etcd_planner::record::{Cluster, Membership};
+use tokio::sync::mpsc;
 
-use super::connect;
+use super::breaker::{Permit, Request};
+use super::{connect, growth, used_bytes};
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::reading::{Readers, Reading};
 use crate::state::published::Published;
@@ -20,6 +22,9 @@ const BEGUN_WITHIN: Duration = Duration::from_secs(12);
 /// How long a whole snapshot may take. At a slow 10 MB/s, an hour is enough for 8 GB.
 /// Meanwhile the database file of the member grows.
 pub(crate) const ENDED_WITHIN: Duration = Duration::from_secs(3600);
+
+/// Each has some ten kilobytes.
+const PIECES_AHEAD: usize = 32;
 
 /// Said where no member can provide a snapshot.
 pub(crate) const NO_FOLLOWER: &str = "no follower is healthy";
@@ -115,9 +120,63 @@ fn is_maintained(published: &Published, pod: PodIndex) -> bool {
     matches!(reason, Some(WaitingReason::Maintenance { .. }))
 }
 
+/// The rest of a snapshot. A task of its own reads ahead, and ends the snapshot before the member's
+/// database reaches its quota, even while the consumer is stuck.
+pub(crate) struct GuardedStream {
+    pieces: mpsc::Receiver<Result<Option<Vec<u8>>, EtcdError>>,
+    pod: PodIndex,
+}
+
+fn cancelled(pod: PodIndex, cause: &str) -> EtcdError {
+    EtcdError::BadSnapshot {
+        endpoint: pod.to_string(),
+        problem: format!("it was cancelled, because {cause}"),
+    }
+}
+
+impl GuardedStream {
+    fn start(
+        mut stream: SnapshotStream,
+        source: &Source,
+        quota: u64,
+        permit: Permit,
+    ) -> Self {
+        let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
+        let Source { pod, url, .. } = source.clone();
+        let length = stream.length();
+        tokio::spawn(async move {
+            let sender = &sender;
+            let forward = async move {
+                while let Some(piece) = stream.next().await? {
+                    let sent = sender.send(Ok(Some(piece))).await;
+                    sent.map_err(|_| cancelled(pod, "its reader has gone"))?;
+                }
+                permit.succeeded().await;
+                Ok(None)
+            };
+            let end = tokio::select! {
+                end = forward => end,
+                () = Box::pin(growth::nears_quota(&url, length, quota)) => Err(cancelled(
+                    pod,
+                    "writes meanwhile grew the database close to the quota. Try again when \
+                     clients write less, or raise etcd.quota",
+                )),
+            };
+            let _ = sender.send(end).await;
+        });
+        GuardedStream { pieces, pod }
+    }
+
+    /// As [`SnapshotStream::next`].
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, EtcdError> {
+        let piece = self.pieces.recv().await;
+        piece.ok_or_else(|| cancelled(self.pod, "its task has ended"))?
+    }
+}
+
 /// A snapshot whose first piece is here.
 pub(crate) struct Begun {
-    pub(crate) stream: SnapshotStream,
+    pub(crate) stream: GuardedStream,
     /// Of the whole snapshot, in bytes.
     pub(crate) length: u64,
     pub(crate) first: Vec<u8>,
@@ -135,8 +194,23 @@ pub(crate) async fn begin_any(
     let is_newest = !are_left(published, donors);
     for source in sources(published, donors) {
         let pod = source.pod;
+        let admitted = readers.breaker.admit(
+            Request::Snapshot,
+            pod,
+            &source.url,
+            used_bytes(published),
+        );
+        let permit = admitted.await.map_err(|suspended| suspended.to_string())?;
         let reading = readers.begin(pod);
-        match tokio::time::timeout(BEGUN_WITHIN, begin(&source, is_newest)).await {
+        let quota = published
+            .record
+            .seats
+            .get(pod)
+            .and_then(etcd_planner::alarms::quota);
+        let quota = quota.unwrap_or(published.target.tuning.quota_backend_bytes);
+        match tokio::time::timeout(BEGUN_WITHIN, begin(&source, is_newest, quota, permit))
+            .await
+        {
             Ok(Ok(begun)) => return Ok((source, begun, reading)),
             Ok(Err(error)) => failures.push(format!("{pod}: {error}")),
             Err(_) => failures.push(format!("{pod}: no answer within {BEGUN_WITHIN:?}")),
@@ -151,7 +225,12 @@ pub(crate) async fn begin_any(
 /// Begins a snapshot of this very member. What a linearizable read from it has seen
 /// it has applied, and what it has applied is in the snapshot. Without a quorum there is no such
 /// read, and the snapshot has what the member has.
-async fn begin(source: &Source, is_newest: bool) -> Result<Begun, EtcdError> {
+async fn begin(
+    source: &Source,
+    is_newest: bool,
+    quota: u64,
+    permit: Permit,
+) -> Result<Begun, EtcdError> {
     let client = connect(&source.url).await?;
     let status = client.status().await?;
     let answers = (ClusterId(status.cluster_id), MemberId(status.member_id));
@@ -172,7 +251,7 @@ async fn begin(source: &Source, is_newest: bool) -> Result<Begun, EtcdError> {
     let first = stream.next().await?.unwrap_or_default();
     Ok(Begun {
         length: stream.length(),
-        stream,
+        stream: GuardedStream::start(stream, source, quota, permit),
         first,
         revision,
         version: status.version,

@@ -31,12 +31,17 @@ impl Backups {
         self.attempt.borrow().backup.clone()
     }
 
-    /// Starts a backup in the background.
+    /// Starts a backup in the background for an operator, even if a member failed during the last one.
     ///
     /// # Errors
     ///
     /// If another one is under way.
     pub fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
+        self.readers.breaker.reset();
+        self.start(by)
+    }
+
+    pub(super) fn start(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
         let begun = self.enter(by)?;
         let (this, backup) = (Arc::clone(self), begun.clone());
         tokio::spawn(async move { this.take_and_verify(&backup).await });

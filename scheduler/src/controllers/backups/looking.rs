@@ -13,7 +13,6 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{MutexGuard, mpsc, oneshot};
 
 use super::{Backups, NoBackup, NoKeys};
-use crate::adapters::members::growth;
 use crate::adapters::members::snapshots::{self, Donors, Source};
 
 /// The network and the reader work side by side.
@@ -140,17 +139,7 @@ impl Backups {
             is_archive: false,
             pieces: stream::iter([Ok(begun.first.into())]).chain(rest).boxed(),
         };
-        let quota = published.target.tuning.quota_backend_bytes;
-        tokio::select! {
-            database = self.read_keys(coming, wanted, doing) => Ok((database?, source)),
-            () = Box::pin(growth::nears_quota(&source.url, begun.length, quota)) => {
-                Err(NoKeys::NoSnapshot(format!(
-                    "the snapshot of {} was cancelled, because writes meanwhile grew its database \
-                     close to the quota. Try again when clients write less, or raise etcd.quota",
-                    source.pod
-                )))
-            }
-        }
+        Ok((self.read_keys(coming, wanted, doing).await?, source))
     }
 
     async fn turn(&self, doing: &Doing) -> MutexGuard<'_, ()> {

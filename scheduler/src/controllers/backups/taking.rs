@@ -4,21 +4,19 @@ use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::time::Duration;
 
-use etcd_admin::{EtcdError, MemberClient};
+use etcd_admin::MemberClient;
 use etcd_api::backups::Backup;
 use etcd_backup::manifest::{Auth, Content, FORMAT};
 use etcd_backup::{Keep, Manifest, Store, Writing};
 use etcd_planner::alarms::megabytes;
-use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tracing::warn;
 
 use super::continuous::auth_of;
 use super::{BEFORE_RESTORE, Backups, NoBackup};
 use crate::adapters::members;
-use crate::adapters::members::snapshots::{self, Begun, Donors};
+use crate::adapters::members::breaker::Request;
+use crate::adapters::members::snapshots::{self, Begun, Donors, Source};
 use crate::controllers::certificates;
 use crate::state::clock;
 use crate::state::published::Published;
@@ -26,12 +24,6 @@ use crate::state::published::Published;
 /// Disk space that a backup leaves free, because the scheduler still writes its state store and
 /// program copies.
 pub(super) const STAYS_FREE_BYTES: u64 = 128 << 20;
-
-/// A member whose disk is busy may need a while for the next piece.
-const SILENT_FOR: Duration = Duration::from_secs(300);
-
-/// Each has some ten kilobytes.
-const PIECES_AHEAD: usize = 32;
 
 /// Takes a backup.
 pub(super) async fn take(
@@ -88,7 +80,7 @@ pub(super) async fn take(
     };
     let mut writing = store.begin(&cluster_id, backup.begun_at_ms, begun.length)?;
     let copy = backups.in_time(copy(backups, begun, &mut writing));
-    let content = content(&published, &source.url, manifest.revision);
+    let content = content(backups, &published, &source, manifest.revision);
     let (copied, content) = tokio::join!(copy, content);
     if let Err(why) = copied {
         writing.abort().await;
@@ -115,7 +107,24 @@ async fn auth(published: &Published) -> Option<Auth> {
 
 /// All keys of a member, to compare them with those of the backup. Those of a large database are only
 /// counted, since a member serves no client while it hashes.
-async fn content(published: &Published, url: &str, revision: i64) -> Option<Content> {
+async fn content(
+    backups: &Backups,
+    published: &Published,
+    source: &Source,
+    revision: i64,
+) -> Option<Content> {
+    let url = &source.url;
+    let permit = backups
+        .readers
+        .breaker
+        .admit(
+            Request::Hash,
+            source.pod,
+            url,
+            members::used_bytes(published),
+        )
+        .await
+        .ok()?;
     let found = Box::pin(async {
         let member = MemberClient::connect(url, certificates::for_url(url)).await?;
         if members::hashing::fit_in_memory(published) {
@@ -125,8 +134,9 @@ async fn content(published: &Published, url: &str, revision: i64) -> Option<Cont
         }
     })
     .await;
-    if let Err(why) = &found {
-        warn!(%why, "the keys of the backup are not counted");
+    match &found {
+        Ok(_) => permit.succeeded().await,
+        Err(why) => warn!(%why, "the keys of the backup are not counted"),
     }
     found.ok()
 }
@@ -134,40 +144,22 @@ async fn content(published: &Published, url: &str, revision: i64) -> Option<Cont
 /// Copies all of a snapshot. The end comes only when the checksum is right.
 async fn copy(
     backups: &Backups,
-    begun: Begun,
+    mut begun: Begun,
     writing: &mut Writing,
 ) -> Result<(), NoBackup> {
-    let length = begun.length;
-    let mut pieces = read_ahead(begun);
     let mut copied = 0;
-    // The time in which the store takes a piece does not count.
-    let silent =
-        |_| NoBackup::BrokenOff(format!("the member was silent for {SILENT_FOR:?}"));
-    while let Some(piece) = timeout(SILENT_FOR, pieces.recv()).await.map_err(silent)? {
-        let data = piece.map_err(|why| NoBackup::BrokenOff(why.to_string()))?;
+    let mut next = Ok(Some(begun.first));
+    while let Some(data) = next? {
         writing.put(&data).await?;
         copied += data.len() as u64;
-        backups.note_progress(copied, length);
+        backups.note_progress(copied, begun.length);
+        next = begun
+            .stream
+            .next()
+            .await
+            .map_err(|why| NoBackup::BrokenOff(why.to_string()));
     }
     Ok(())
-}
-
-/// Reads a snapshot while its last pieces are packed: one takes as long as the other. The reading ends
-/// with the receiver.
-fn read_ahead(begun: Begun) -> mpsc::Receiver<Result<Vec<u8>, EtcdError>> {
-    let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
-    let mut stream = begun.stream;
-    tokio::spawn(async move {
-        let mut next = Ok(Some(begun.first));
-        while let Some(piece) = next.transpose() {
-            let has_failed = piece.is_err();
-            if sender.send(piece).await.is_err() || has_failed {
-                return;
-            }
-            next = stream.next().await;
-        }
-    });
-    receiver
 }
 
 /// Whether a disk has room for a copy of a database. Asked before anything is read: a disk that

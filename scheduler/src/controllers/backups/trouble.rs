@@ -8,6 +8,7 @@ use etcd_backup::{Manifest, order};
 use super::newest_usual;
 use super::verifying::cannot_be_restored;
 use super::{Backups, is_bad, is_usual};
+use crate::adapters::members::breaker::Suspended;
 use crate::state::clock;
 use crate::told::events::NewEvent;
 
@@ -55,6 +56,8 @@ pub(crate) enum Trouble {
     Behind { seconds: u64, why: String },
     #[error("The continuous backup failed its verification: {0}")]
     MomentNotVerified(String),
+    #[error(transparent)]
+    Suspended(Suspended),
 }
 
 impl Trouble {
@@ -72,6 +75,7 @@ impl Trouble {
             Trouble::EarlierUnreadable { .. } => "earlier_unreadable",
             Trouble::Behind { .. } => "continuous_behind",
             Trouble::MomentNotVerified(_) => "continuous_not_verified",
+            Trouble::Suspended(_) => "requests_suspended",
         }
     }
 
@@ -185,6 +189,13 @@ false => "",
             .chain(not_verified(&known, state.not_verified.clone()))
             .chain(late)
             .chain(continuous)
+            .chain(
+                self.readers
+                    .breaker
+                    .suspensions()
+                    .into_iter()
+                    .map(Trouble::Suspended),
+            )
             .chain(worse)
             .chain(ahead(&known, now))
             .chain(not_deleted)
@@ -203,6 +214,7 @@ false => "",
                     Trouble::Failed(_)
                         | Trouble::Unreadable(_)
                         | Trouble::Late(_)
+                        | Trouble::Suspended(_)
                         | Trouble::Behind { .. }
                         | Trouble::MomentNotVerified(_)
                 )

@@ -57,7 +57,7 @@ impl Backups {
             match self.full_backup_due() {
                 _ if Instant::now() < not_before => {}
                 None => pause = FIRST_PAUSE,
-                Some(due) if self.can_take_full_backup() && self.begin(BY).is_ok() => {
+                Some(due) if self.can_take_full_backup() && self.start(BY).is_ok() => {
                     let (code, why) = reason(due);
                     self.announce(
                         What::BackupDue {

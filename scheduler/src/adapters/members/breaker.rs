@@ -1,0 +1,270 @@
+//! A circuit breaker for requests whose cost grows with the data. All members have the same data and
+//! limits, so a request that has killed one would kill the next.
+//!
+//! A request is persisted before it is sent. Unless it succeeds, it counts as fatal until the same etcd
+//! process answers again.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use etcd_admin::counters;
+use etcd_launch::PodIndex;
+use etcd_planner::offer::TaskId;
+use serde::{Deserialize, Serialize};
+
+use super::{memory_bytes, metrics_page};
+use crate::adapters::store::{Entry, Store, StoreError};
+use crate::state::clock;
+use crate::state::published::{Published, PublishedReceiver};
+
+const KEY: &str = "member-requests";
+const SUSPENSION_MS: u64 = 3_600_000;
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A request for less than this share of a member's memory is not what has exhausted it.
+const HARMLESS_SHARE: u64 = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    #[error("a snapshot")]
+    Snapshot,
+    #[error("a hash of its keys")]
+    Hash,
+    #[error("the changes that the continuous backup had missed")]
+    CatchUp,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{pod} failed while the scheduler was requesting {request}. To protect the other members, such requests \
+     are suspended for {minutes} more minutes. If {pod} ran out of memory, raise node.mem. `backup create` \
+     ends the suspension"
+)]
+pub(crate) struct Suspended {
+    request: Request,
+    pod: PodIndex,
+    minutes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Sent {
+    request: Request,
+    pod: PodIndex,
+    url: String,
+    /// Identifies the etcd process.
+    started_ms: u64,
+    at_ms: u64,
+    #[serde(skip)]
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// With the number of its permit.
+    Running(u128),
+    #[default]
+    Interrupted,
+    /// The process has restarted, or does not answer.
+    Fatal,
+}
+
+struct Shared {
+    sent: Mutex<Vec<Sent>>,
+    entry: Entry<Vec<Sent>>,
+    published: PublishedReceiver,
+}
+
+/// The default admits everything.
+#[derive(Clone, Default)]
+pub(crate) struct Breaker(Option<Arc<Shared>>);
+
+impl std::fmt::Debug for Breaker {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_list().entries(self.suspensions()).finish()
+    }
+}
+
+impl Breaker {
+    pub(crate) fn open(
+        store: &Arc<Store>,
+        published: PublishedReceiver,
+    ) -> Result<Self, StoreError> {
+        let (entry, sent) = Entry::open(store, KEY)?;
+        let sent = Mutex::new(sent);
+        Ok(Breaker(Some(Arc::new(Shared {
+            sent,
+            entry,
+            published,
+        }))))
+    }
+
+    /// Permits a request that makes a member read this many bytes.
+    pub(crate) async fn admit(
+        &self,
+        request: Request,
+        pod: PodIndex,
+        url: &str,
+        bytes: u64,
+    ) -> Result<Permit, Suspended> {
+        let Some(shared) = &self.0 else {
+            return Ok(Permit::default());
+        };
+        let published = shared.published.borrow().clone();
+        if bytes < memory_bytes(&published) / HARMLESS_SHARE {
+            return Ok(Permit::default());
+        }
+        shared.check_members().await;
+        if let Some(suspended) = self
+            .suspensions()
+            .into_iter()
+            .find(|suspended| suspended.request == request)
+        {
+            return Err(suspended);
+        }
+        let number = uuid::Uuid::new_v4().as_u128();
+        let launch = published
+            .record
+            .seats
+            .get(pod)
+            .and_then(|seat| seat.running());
+        // A member that is down already does not die of this request.
+        let (Some(launch), Some(started_ms)) = (launch, started_ms(url).await) else {
+            return Ok(Permit::default());
+        };
+        shared.sent().push(Sent {
+            request,
+            pod,
+            url: url.to_owned(),
+            started_ms,
+            at_ms: clock::now().0,
+            stage: Stage::Running(number),
+        });
+        let permit = Permit(Some(Tracked {
+            shared: Arc::clone(shared),
+            number,
+            task_id: launch.task_id.clone(),
+        }));
+        shared.save().await;
+        Ok(permit)
+    }
+
+    pub(crate) fn suspensions(&self) -> Vec<Suspended> {
+        let all = self.0.iter().flat_map(|shared| shared.sent().clone());
+        let fatal = all.filter(|sent| sent.stage == Stage::Fatal);
+        fatal
+            .map(|sent| Suspended {
+                request: sent.request,
+                pod: sent.pod,
+                minutes: sent.remaining_ms().div_ceil(60_000),
+            })
+            .collect()
+    }
+
+    /// Ends all suspensions, at an operator's request.
+    pub(crate) fn reset(&self) {
+        if let Some(shared) = &self.0 {
+            shared.sent().retain(Sent::is_running);
+        }
+    }
+
+    /// Keeps the suspensions current for as long as the scheduler runs.
+    pub(crate) async fn watch(self) {
+        while let Some(shared) = &self.0 {
+            shared.check_members().await;
+            shared.save().await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+impl Sent {
+    fn is_running(&self) -> bool {
+        matches!(self.stage, Stage::Running(_))
+    }
+
+    fn remaining_ms(&self) -> u64 {
+        SUSPENSION_MS.saturating_sub(clock::now().0.abs_diff(self.at_ms))
+    }
+}
+
+impl Shared {
+    fn sent(&self) -> MutexGuard<'_, Vec<Sent>> {
+        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn save(&self) {
+        self.entry.save(|| self.sent().clone()).await;
+    }
+
+    async fn check_members(&self) {
+        let mut ended = self.sent().clone();
+        ended.retain(|sent| !sent.is_running());
+        for checked in ended {
+            let is_over = checked.remaining_ms() == 0
+                || started_ms(&checked.url).await == Some(checked.started_ms);
+            let mut all = self.sent();
+            match all.iter().position(|sent| *sent == checked) {
+                Some(position) if is_over => drop(all.remove(position)),
+                Some(position) => all[position].stage = Stage::Fatal,
+                None => {}
+            }
+        }
+    }
+}
+
+async fn started_ms(url: &str) -> Option<u64> {
+    counters::started_ms(&metrics_page::read(url, METRICS_TIMEOUT).await?)
+}
+
+/// Whether the scheduler itself stops this task or removes its member.
+fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
+    let mut seats = published.record.seats.iter();
+    !seats.any(|(pod, seat)| {
+        let stays = !pod.is_leaving()
+            && pod.0 < published.target.members
+            && !seat.is_to_be_replaced();
+        stays
+            && seat.launch.as_ref().is_some_and(|launch| {
+                launch.task_id == *task_id && launch.stop_asked.is_none()
+            })
+    })
+}
+
+/// A request in progress. Dropping it means that the request has failed or was cancelled.
+#[derive(Default)]
+pub(crate) struct Permit(Option<Tracked>);
+
+struct Tracked {
+    shared: Arc<Shared>,
+    number: u128,
+    task_id: TaskId,
+}
+
+impl Permit {
+    pub(crate) async fn succeeded(self) {
+        if let Some(Tracked { shared, number, .. }) = &self.0 {
+            shared
+                .sent()
+                .retain(|sent| sent.stage != Stage::Running(*number));
+            shared.save().await;
+        }
+    }
+}
+
+impl Drop for Tracked {
+    fn drop(&mut self) {
+        let is_planned = is_stop_planned(&self.shared.published.borrow(), &self.task_id);
+        self.shared.sent().retain_mut(|sent| {
+            if sent.stage != Stage::Running(self.number) {
+                return true;
+            }
+            sent.stage = Stage::Interrupted;
+            sent.at_ms = clock::now().0;
+            !is_planned
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,123 @@
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use axum::Router;
+use etcd_planner::record::StopCause;
+use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use super::*;
+use crate::samples;
+
+const LARGE: u64 = 1 << 30;
+const FORMAT_1: &str = r#"{"format": 1, "value": [{"request": "snapshot", "pod": 1, "url": "URL", "started_ms": 5, "at_ms": TIME}]}"#;
+
+/// A state store, and a stand-in for a member's `/metrics`.
+struct Site {
+    store: Arc<Store>,
+    published: watch::Sender<Arc<Published>>,
+    url: String,
+    starts: Arc<AtomicU64>,
+    _directory: TempDir,
+}
+
+impl Site {
+    async fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let starts = Arc::new(AtomicU64::new(1));
+        let site = Site {
+            store: Arc::new(Store::open(directory.path()).unwrap()),
+            published: watch::Sender::new(Arc::new(samples::published(
+                &samples::healthy_model(),
+            ))),
+            url: format!("http://{}", listener.local_addr().unwrap()),
+            starts: Arc::clone(&starts),
+            _directory: directory,
+        };
+        let page =
+            move || async move { format!("process_start_time_seconds {starts:?}\n") };
+        tokio::spawn(axum::serve(listener, Router::new().fallback(page)).into_future());
+        site
+    }
+
+    fn scheduler(&self) -> Breaker {
+        Breaker::open(&self.store, self.published.subscribe()).unwrap()
+    }
+
+    fn restart_member(&self) {
+        self.starts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    async fn snapshot(&self, breaker: &Breaker, pod: u16) -> Result<Permit, Suspended> {
+        breaker
+            .admit(Request::Snapshot, PodIndex(pod), &self.url, LARGE)
+            .await
+    }
+}
+
+#[tokio::test]
+async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
+    let site = Site::new().await;
+    let first = site.scheduler();
+    let permit = site.snapshot(&first, 1).await.unwrap();
+    let next = site.scheduler();
+    site.restart_member();
+    drop(permit);
+    for breaker in [first, next] {
+        assert_eq!(
+            site.snapshot(&breaker, 2).await.err().unwrap().pod,
+            PodIndex(1)
+        );
+        for (request, bytes) in [(Request::Hash, LARGE), (Request::Snapshot, 1 << 20)] {
+            assert!(
+                breaker
+                    .admit(request, PodIndex(2), &site.url, bytes)
+                    .await
+                    .is_ok()
+            );
+        }
+        breaker.reset();
+        assert!(site.snapshot(&breaker, 2).await.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing() {
+    let site = Site::new().await;
+    let breaker = site.scheduler();
+    drop(site.snapshot(&breaker, 1).await.unwrap());
+    site.snapshot(&breaker, 1).await.unwrap().succeeded().await;
+    site.restart_member();
+    let breaker = site.scheduler();
+    let permit = site.snapshot(&breaker, 1).await.unwrap();
+    site.published.send_modify(|published| {
+        let seat = Arc::make_mut(published)
+            .record
+            .seats
+            .get_mut(PodIndex(1))
+            .unwrap();
+        seat.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    });
+    site.restart_member();
+    drop(permit);
+    assert!(site.snapshot(&breaker, 2).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_suspension_of_format_1_lasts_an_hour() {
+    let site = Site::new().await;
+    for (minutes, is_suspended) in [(55, true), (61, false)] {
+        let at_ms = clock::now().0 - minutes * 60_000;
+        site.store.put_sample(
+            KEY,
+            &FORMAT_1
+                .replace("URL", &site.url)
+                .replace("TIME", &at_ms.to_string()),
+        );
+        assert_eq!(
+            site.snapshot(&site.scheduler(), 2).await.is_err(),
+            is_suspended
+        );
+    }
+}
