@@ -134,6 +134,9 @@ pub struct BackupContent {
     /// etcd's hash of these keys, if it is known.
     #[serde(default)]
     pub hash: Option<u32>,
+    /// Of a moment that has been built: how many keys have a lease whose TTL was not recorded, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys_with_unknown_ttl: Option<u64>,
     /// Where the archive is: a path, or a URL.
     #[serde(default)]
     pub location: String,

@@ -58,6 +58,9 @@ pub struct Manifest {
     /// `verified` comes from the listing of the store, and no restore or verification has failed yet.
     #[serde(skip)]
     pub is_archive_incomplete: bool,
+    /// Of a snapshot that was built from segments: how many keys have a lease whose TTL was not recorded.
+    #[serde(skip)]
+    pub keys_with_unknown_ttl: u64,
 }
 
 /// Changes whenever users, roles or passwords do.

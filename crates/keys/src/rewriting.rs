@@ -1,6 +1,6 @@
 //! Writes changed copies of an etcd database, without etcd. The same input gives the same bytes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 
@@ -13,7 +13,7 @@ use crate::reading::{StoredKey, StoredLease, revision};
 use crate::sorting::Sorter;
 
 /// The TTL of a lease that had expired, or whose cluster was lost, before its TTL was asked.
-const UNKNOWN_TTL_SECONDS: i64 = 60;
+pub const UNKNOWN_TTL_SECONDS: i64 = 60;
 const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
 
 /// What becomes of leases and their keys.
@@ -42,7 +42,7 @@ fn record_key(main: i64, sub: i64, deletes: bool) -> Vec<u8> {
 ///
 /// If the database is damaged, or a temporary file cannot be written.
 pub fn compact(database: &File, leases: Leases, scratch: &Scratch) -> io::Result<File> {
-    rewrite(database, None, leases, scratch)
+    Ok(rewrite(database, None, leases, scratch)?.file)
 }
 
 /// The same at the target revision of `changes`, which may be earlier than the database's own.
@@ -56,15 +56,28 @@ pub fn recover(
     leases: Leases,
     scratch: &Scratch,
 ) -> io::Result<File> {
-    rewrite(database, Some(changes), leases, scratch)
+    Ok(rewrite(database, Some(changes), leases, scratch)?.file)
 }
 
-fn rewrite(
+/// A changed copy of a database.
+pub struct Rewritten {
+    /// An unnamed temporary file.
+    pub file: File,
+    /// How many keys have a lease that got [`UNKNOWN_TTL_SECONDS`].
+    pub keys_with_unknown_ttl: u64,
+}
+
+/// [`recover`] with changes, and [`compact`] without.
+///
+/// # Errors
+///
+/// As these two.
+pub fn rewrite(
     database: &File,
     changes: Option<&ChangeLog>,
     leases: Leases,
     scratch: &Scratch,
-) -> io::Result<File> {
+) -> io::Result<Rewritten> {
     let (reader, mut writer) = (Reader::open(database)?, Writer::new(scratch.file()?)?);
     let buckets = BTreeMap::from_iter(reader.buckets()?);
     let meta = buckets.get(&b"meta"[..]).ok_or_else(damaged)?;
@@ -72,6 +85,7 @@ fn rewrite(
     let compacted = COMPACTED.map(|key| Some(revision(meta.get(key)?)?.0));
     let compacted = compacted.into_iter().max().flatten().unwrap_or_default();
     let mut current = Current::default();
+    let mut keys_with_unknown_ttl = 0;
     // They come by name, so `key` is done before `lease` and `meta`.
     for (name, bucket) in &buckets {
         match (&name[..], changes) {
@@ -84,7 +98,15 @@ fn rewrite(
             }
             (b"lease", _) if leases == Leases::Drop => {}
             (b"lease", Some(log)) => {
-                let all = with_leases(reader.collect(bucket)?, &current.leases, log)?;
+                let mut all = with_leases(reader.collect(bucket)?, &current.leases, log)?;
+                // etcd never expires a key whose lease is missing.
+                for (id, keys) in &current.leases {
+                    let (key, unknown) = lease_entry(*id, UNKNOWN_TTL_SECONDS);
+                    all.entry(key).or_insert_with(|| {
+                        keys_with_unknown_ttl += keys;
+                        unknown
+                    });
+                }
                 all.iter().try_for_each(|(id, it)| writer.put(id, it))?;
             }
             (b"meta", _) if current.revision > 0 => {
@@ -97,7 +119,10 @@ fn rewrite(
         }
         writer.end_bucket(name)?;
     }
-    writer.finish()
+    Ok(Rewritten {
+        file: writer.finish()?,
+        keys_with_unknown_ttl,
+    })
 }
 
 /// Visits the records of a database and then those of the later changes, up to their target.
@@ -144,23 +169,24 @@ fn scan_changed(
     }
 }
 
-/// The bucket `lease` with all attached leases. etcd never expires a key whose lease is missing.
+fn lease_entry(id: i64, ttl: i64) -> Entry {
+    (
+        id.to_be_bytes().to_vec(),
+        StoredLease { id, ttl }.encode_to_vec(),
+    )
+}
+
+/// The bucket `lease` with the attached leases whose TTL was recorded.
 fn with_leases(
     stored: Vec<Entry>,
-    attached: &BTreeSet<i64>,
+    attached: &BTreeMap<i64, u64>,
     changes: &ChangeLog,
 ) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
-    let entry = |id: i64, ttl| {
-        let lease = StoredLease { id, ttl };
-        (id.to_be_bytes().to_vec(), lease.encode_to_vec())
-    };
-    let unknown = attached.iter().map(|id| entry(*id, UNKNOWN_TTL_SECONDS));
-    let mut all = BTreeMap::from_iter(unknown);
-    all.extend(stored);
+    let mut all = BTreeMap::from_iter(stored);
     changes.scan(&mut |batch| {
         let granted = batch.leases.into_iter();
-        let granted = granted.filter(|(id, _)| attached.contains(id));
-        all.extend(granted.map(|(id, ttl)| entry(id, ttl)));
+        let granted = granted.filter(|(id, _)| attached.contains_key(id));
+        all.extend(granted.map(|(id, ttl)| lease_entry(id, ttl)));
         Ok(())
     })?;
     Ok(all)
@@ -170,7 +196,8 @@ fn with_leases(
 #[derive(Default)]
 struct Current {
     revision: i64,
-    leases: BTreeSet<i64>,
+    /// The number of keys of each lease.
+    leases: BTreeMap<i64, u64>,
 }
 
 /// Copies the newest record of each key that exists.
@@ -196,7 +223,9 @@ fn copy_current(
         while let Some((_, [position, stays, lease, ..])) = rows.next_of(&key)? {
             if stays == 1 && rows.key() != Some(&key) {
                 is_current[position as usize] = true;
-                current.leases.extend((lease != 0).then_some(lease));
+                if lease != 0 {
+                    *current.leases.entry(lease).or_default() += 1;
+                }
             }
         }
     }

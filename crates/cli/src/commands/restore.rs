@@ -5,10 +5,12 @@ use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use etcd_api::asks::Given;
+use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT};
 use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
 use etcd_api::keys::KeyLine;
 use etcd_api::{Message, PlanInfo, ServiceStatus};
+use etcd_keys::rewriting::UNKNOWN_TTL_SECONDS;
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -73,6 +75,12 @@ pub(crate) async fn restore(
         }
         if is_shown {
             notes += &leased_keys(client, &backup.id, given.is("drop-leased-keys")).await;
+            if is_moment(&backup.id) && !given.is("drop-leased-keys") {
+                // Reading its keys has built it.
+                notes +=
+                    &unknown_ttls(&client.read(&Request::get(&path(&backup.id))).await?)
+                        .unwrap_or_default();
+            }
         }
         (backup.id, utc::text(backup.begun_at_ms), notes)
     };
@@ -135,6 +143,13 @@ fn lease_impact(drops: bool) -> &'static str {
             "return to their former owners, even locks that others hold now (--drop-leased-keys leaves them out)"
         }
     }
+}
+
+fn unknown_ttls(moment: &Backup) -> Option<String> {
+    let keys = moment.content.as_ref()?.keys_with_unknown_ttl?;
+    Some(format!(
+        "Keys whose lease has no recorded TTL ({keys}) expire after {UNKNOWN_TTL_SECONDS} s, unless a client renews it.\n"
+    ))
 }
 
 /// Names the leased keys of a backup. One that cannot be read is refused later, with a better reason.

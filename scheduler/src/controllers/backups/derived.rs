@@ -13,7 +13,7 @@ use etcd_api::backup_id::{self, Point, UNLEASED};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store};
 use etcd_keys::changes::ChangeLog;
-use etcd_keys::rewriting::{self, Leases};
+use etcd_keys::rewriting::{self, Leases, Rewritten};
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
@@ -180,7 +180,11 @@ impl Backups {
     }
 
     /// Blocks.
-    fn build(&self, inputs: &Inputs, unbuilt: Manifest) -> Result<Manifest, NoBackup> {
+    fn build(
+        &self,
+        inputs: &Inputs,
+        mut unbuilt: Manifest,
+    ) -> Result<Manifest, NoBackup> {
         let (runtime, base) = (Handle::current(), &inputs.base);
         self.judge_room_for(base, 0)?;
         let store = runtime.block_on(self.store())?;
@@ -195,13 +199,11 @@ impl Backups {
                 false => why.into(),
             });
         }
-        file = match changes {
-            Some(changes) => {
-                rewriting::recover(&file, &changes, inputs.leases, &self.scratch)
-            }
-            None => rewriting::compact(&file, inputs.leases, &self.scratch),
-        }
-        .map_err(BackupError::from)?;
+        Rewritten {
+            file,
+            keys_with_unknown_ttl: unbuilt.keys_with_unknown_ttl,
+        } = rewriting::rewrite(&file, changes.as_ref(), inputs.leases, &self.scratch)
+            .map_err(BackupError::from)?;
         let manifest = runtime.block_on(pack(&store, unbuilt, file))?;
         let evicted = {
             let mut built = self.derived.built();

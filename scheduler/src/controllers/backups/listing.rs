@@ -321,6 +321,8 @@ pub(super) fn shown(manifest: Manifest, store: &Store) -> Backup {
             revision: manifest.revision,
             keys: manifest.content.map(|it| it.keys),
             hash: manifest.content.and_then(|it| it.known_hash()),
+            keys_with_unknown_ttl: Some(manifest.keys_with_unknown_ttl)
+                .filter(|keys| *keys > 0),
             location,
             ended_at_ms: manifest.ended_at_ms,
             archive_bytes: manifest.archive_bytes,

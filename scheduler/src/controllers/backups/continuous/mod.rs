@@ -2,16 +2,19 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | how do changes get from a member to the store? | `watching.rs` |
+//! | how do changes get from a member to the store? | `watching.rs`, `upload.rs` |
+//! | how do leases keep their TTLs? | `leases.rs` |
 //! | what goes into a segment, and with which times? | `recorder.rs` |
 //! | when are full backups taken, and segments deleted? | `upkeep.rs` |
 //! | which revision does a time mean, and is it correct? | `moments.rs` |
 //! | when was a key changed? | `history.rs` |
 
 mod history;
+mod leases;
 mod moments;
 mod recorder;
 mod upkeep;
+mod upload;
 mod watching;
 
 pub(super) use moments::Moment;
@@ -60,6 +63,8 @@ struct Index {
     stored_meanwhile: Vec<(String, Segment)>,
     heads: BTreeMap<String, Head>,
     auth: Option<Auth>,
+    /// Leases that were stored without a TTL. The next segment has it.
+    unknown_ttls: leases::Ttls,
     /// Whether changes may be in memory only.
     is_recording: bool,
     /// Why changes do not reach the store.

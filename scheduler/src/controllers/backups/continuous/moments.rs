@@ -269,13 +269,7 @@ impl Backups {
         }
         let compared = Box::pin(self.compare_moment(&with.cluster_id)).await;
         let (revision, error) = match compared {
-            Ok((revision, true)) => (Some(revision), None),
-            Ok((revision, false)) => (
-                Some(revision),
-                Some(format!(
-                    "its keys at revision {revision} differ from those of the cluster"
-                )),
-            ),
+            Ok((revision, difference)) => (Some(revision), difference),
             Err(why) => (None, Some(why.to_string())),
         };
         let verified = VerifiedMoment {
@@ -291,14 +285,16 @@ impl Backups {
         verified.filter(|(with, _)| with == id).map(|(_, it)| it)
     }
 
+    /// Returns the revision, and what differs.
     async fn compare_moment(
         self: &Arc<Self>,
         cluster_id: &str,
-    ) -> Result<(i64, bool), NoKeys> {
+    ) -> Result<(i64, Option<String>), NoKeys> {
         let (wanted, doing) = (Wanted::default(), Doing::default());
         let (live, _) = self.keys_now(&wanted, &doing).await?;
         let revision = live.revision.max(1);
-        let expected = aside(move || Ok(live.digest(live.revision)?)).await?;
+        let (expected, leases) =
+            aside(move || Ok((live.digest(live.revision)?, live.leases))).await?;
         self.flush_changes(FLUSHED_FOR_VERIFICATION_WITHIN).await;
         // From the backup before the newest, so that each segment is read by some verification.
         let timelines = self.timelines();
@@ -307,7 +303,18 @@ impl Backups {
         let base = bases.rfind(|it| timeline.chain(it.revision, revision).is_some());
         let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
         let built = self.keys_of(&id, &wanted, &doing).await?;
+        let wrong_ttls = self.count_wrong_ttls(&leases, &built).await;
         let found = aside(move || Ok(built.digest(built.revision)?)).await?;
-        Ok((revision, found == expected))
+        let differing = if found != expected {
+            "its keys".to_owned()
+        } else if wrong_ttls > 0 {
+            format!("the TTLs of {wrong_ttls} leases")
+        } else {
+            return Ok((revision, None));
+        };
+        let difference = format!(
+            "{differing} at revision {revision} differ from those of the cluster"
+        );
+        Ok((revision, Some(difference)))
     }
 }

@@ -8,6 +8,8 @@ use etcd_backup::timeline::Head;
 use etcd_keys::changes::{Batch, Change, FORMAT};
 use etcd_launch::LogPosition;
 
+use super::leases::Ttls;
+
 const SEGMENT_BYTES: usize = 8 << 20;
 const SEGMENT_MS: u64 = 10_000;
 /// A change that may be older than this when it is seen has only a time range.
@@ -32,16 +34,10 @@ pub(super) struct Unstored {
     pub(super) segment: Segment,
     opened_ms: u64,
     pub(super) encoded: Vec<u8>,
-    /// The granted TTL of each lease: `None` until it is asked, and 0 if it had expired.
-    pub(super) leases: BTreeMap<i64, Option<i64>>,
+    pub(super) leases: Ttls,
 }
 
 impl Unstored {
-    pub(super) fn unasked_leases(&self) -> Vec<i64> {
-        let unasked = self.leases.iter().filter(|(_, ttl)| ttl.is_none());
-        unasked.map(|(id, _)| *id).collect()
-    }
-
     /// What follows the encoded changes.
     pub(super) fn trailer(&self) -> Vec<u8> {
         let ttls = self.leases.iter();

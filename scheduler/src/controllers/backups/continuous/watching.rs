@@ -8,28 +8,24 @@ use std::time::{Duration, Instant};
 use etcd_admin::watching::{AuthStatus, Watch, WatchError};
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_backup::manifest::Auth;
-use etcd_backup::store::PackedSegment;
 use etcd_backup::timeline::Head;
 use etcd_launch::{LogPosition, PodIndex};
-use futures_util::{StreamExt, future, stream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
+use tracing::info;
 
-use super::recorder::{Checkpoint, Recorder, Skipped, Unstored};
+use super::recorder::{Checkpoint, Recorder, Skipped};
 use crate::adapters::members::{self, snapshots, snapshots::Source};
 use crate::controllers::backups::config::Config;
-use crate::controllers::backups::{Backups, NoBackup, caught, taking};
+use crate::controllers::backups::{Backups, NoBackup, caught};
 use crate::state::clock;
 
-const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
+pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
 const ASK_AUTH_EVERY: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
+pub(super) const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
 /// A member keeps in memory what a watch does not take.
 const BLOCKED_FOR: Duration = Duration::from_secs(5);
-const LEASES_AT_ONCE: usize = 16;
-const LEASES_WITHIN: Duration = Duration::from_secs(1);
 /// For each batch of a watch that catches up, etcd reads all later revisions, and holds back writes
 /// meanwhile (etcd: `syncWatchers`). Beyond this distance, a full backup is cheaper.
 const FARTHEST_BEHIND: i64 = 200_000;
@@ -80,12 +76,12 @@ pub(crate) fn auth_of(status: AuthStatus) -> Auth {
 }
 
 /// A watch on one member.
-struct Session<'a> {
-    backups: &'a Backups,
-    config: Arc<Config>,
-    cluster_id: String,
+pub(super) struct Session<'a> {
+    pub(super) backups: &'a Backups,
+    pub(super) config: Arc<Config>,
+    pub(super) cluster_id: String,
     source: Source,
-    client: MemberClient,
+    pub(super) client: MemberClient,
 }
 
 impl Backups {
@@ -226,132 +222,12 @@ impl Session<'_> {
         Err(Ended::Reconfigured)
     }
 
-    fn is_configured(&self) -> bool {
+    pub(super) fn is_configured(&self) -> bool {
         Arc::ptr_eq(&self.config, &self.backups.config())
             && self.config.options.continuous
     }
 
-    /// Stores each segment when it is due, until the watch has ended.
-    async fn store_all(&self, recorder: &watch::Sender<Recorder>) {
-        let (mut changes, stored_ms) =
-            (recorder.subscribe(), &self.backups.continuous.stored_ms);
-        changes.mark_changed();
-        while changes.changed().await.is_ok() {
-            let (head, has_ended, is_due) = {
-                let it = changes.borrow_and_update();
-                let is_due = it.is_due(clock::now().0) || it.open.is_none();
-                (it.head, it.has_ended, is_due)
-            };
-            if !is_due && stored_ms.receiver_count() == 0 {
-                // Short leases expire before their segment is due.
-                let open = recorder
-                    .borrow()
-                    .open
-                    .as_ref()
-                    .map(Unstored::unasked_leases);
-                let ttls = self.ttls(open.unwrap_or_default()).await;
-                recorder.send_if_modified(|it| {
-                    if let Some(open) = &mut it.open {
-                        open.leases.extend(ttls);
-                    }
-                    false
-                });
-                continue;
-            }
-            let mut sealed = None;
-            recorder.send_modify(|it| sealed = it.seal());
-            changes.mark_unchanged();
-            if let Some(sealed) = sealed
-                && self.store(sealed, recorder).await.is_none()
-            {
-                // Later segments must not move the head beyond this one.
-                return;
-            }
-            self.note_head(head);
-            self.backups.continuous.index().failure = None;
-            if has_ended {
-                return;
-            }
-        }
-    }
-
-    /// The TTLs that the member tells in time.
-    async fn ttls(&self, leases: Vec<i64>) -> Vec<(i64, Option<i64>)> {
-        let asked = stream::iter(leases).map(|id| async move {
-            let ttl = self.client.granted_ttl(id).await.ok()?;
-            Some((id, Some(ttl.unwrap_or_default())))
-        });
-        let answers = asked
-            .buffer_unordered(LEASES_AT_ONCE)
-            .take_until(sleep(LEASES_WITHIN));
-        answers.filter_map(future::ready).collect().await
-    }
-
-    /// `None` if the options have changed before the store took the segment.
-    async fn store(
-        &self,
-        mut sealed: Unstored,
-        recorder: &watch::Sender<Recorder>,
-    ) -> Option<()> {
-        let ttls = self.ttls(sealed.unasked_leases()).await;
-        sealed.leases.extend(ttls);
-        let packed = self.retry(|| self.pack(&sealed)).await?;
-        drop(sealed);
-        recorder.send_if_modified(|it| std::mem::take(&mut it.is_packing));
-        self.retry(|| self.put(&packed)).await?;
-        self.backups.note_for(&self.config.url, |index| {
-            index.put(&self.cluster_id, packed.segment);
-            index
-                .stored_meanwhile
-                .push((self.cluster_id.clone(), packed.segment));
-        });
-        Some(())
-    }
-
-    /// Tries until it succeeds, or the options have changed.
-    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Option<T>
-    where
-        F: Future<Output = Result<T, NoBackup>>,
-    {
-        let backups = self.backups;
-        while backups.config().url == self.config.url {
-            let why = match attempt().await {
-                Ok(result) => return Some(result),
-                Err(why) => why.to_string(),
-            };
-            if backups
-                .continuous
-                .index()
-                .failure
-                .replace(why.clone())
-                .is_none()
-            {
-                warn!(why, "cannot store a segment");
-            }
-            if !self.is_configured() {
-                break;
-            }
-            sleep(RETRY_STORE_AFTER).await;
-        }
-        None
-    }
-
-    async fn pack(&self, sealed: &Unstored) -> Result<PackedSegment, NoBackup> {
-        let (store, trailer) = (self.backups.store().await?, sealed.trailer());
-        Ok(store
-            .pack_segment(sealed.segment, &[&sealed.encoded, &trailer])
-            .await?)
-    }
-
-    async fn put(&self, packed: &PackedSegment) -> Result<(), NoBackup> {
-        let store = self.backups.store().await?;
-        if let Some(directory) = store.segment_directory() {
-            taking::judge_room(&directory, packed.segment.bytes)?;
-        }
-        Ok(store.put_segment(&self.cluster_id, packed).await?)
-    }
-
-    fn note_head(&self, head: Head) {
+    pub(super) fn note_head(&self, head: Head) {
         self.backups.note_for(&self.config.url, |index| {
             index.heads.insert(self.cluster_id.clone(), head);
         });
