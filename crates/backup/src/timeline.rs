@@ -1,6 +1,8 @@
 //! What one cluster's full backups and segments cover, what is due, and what may be deleted. A restore
 //! or reseed makes a new cluster, and so a new timeline. Times are milliseconds since 1970.
 
+use serde::{Deserialize, Serialize};
+
 use crate::Manifest;
 use crate::manifest::Auth;
 use crate::store::Segment;
@@ -9,7 +11,7 @@ use crate::store::Segment;
 const FULL_EVERY_MS: u64 = 24 * 3600 * 1000;
 
 /// How far the running watch has got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The last revision that is not waiting for its upload.
     pub revision: i64,

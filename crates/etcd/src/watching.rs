@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_client::GetOptions;
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use tonic::client::Grpc;
@@ -82,6 +83,8 @@ pub struct Watch {
     responses: Option<(Streaming<WatchResponse>, bool)>,
     next_revision: i64,
     fragments_until: i64,
+    /// If set, a larger response ends the watch.
+    max_bytes: Option<usize>,
     incomplete: Option<Revision>,
 }
 
@@ -100,14 +103,40 @@ impl MemberClient {
             responses: None,
             next_revision: start_revision,
             fragments_until,
+            max_bytes: None,
             incomplete: None,
         }
+    }
+
+    /// Watches all keys without fragments, so that the memory of the caller and the CPU time of the member
+    /// are bounded. A response above `max_bytes` ends it with [`WatchError::TooLarge`].
+    #[must_use]
+    pub fn watch_bounded(&self, start_revision: i64, max_bytes: usize) -> Watch {
+        Watch {
+            max_bytes: Some(max_bytes),
+            ..self.watch_all(start_revision, 0)
+        }
+    }
+
+    /// Checks that no later revision is compacted.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::Compacted`] if one is.
+    pub async fn check_retained(&self, revision: i64) -> Result<(), EtcdError> {
+        let mut kv = self.client.kv_client();
+        let options = GetOptions::new().with_count_only().with_serializable();
+        let read = kv.get([0], Some(options.with_revision(revision)));
+        self.bounded("read", self.limits.local, read)
+            .await
+            .map(drop)
     }
 
     async fn open_watch(
         &self,
         start_revision: i64,
         fragment: bool,
+        max_bytes: usize,
     ) -> Result<Streaming<WatchResponse>, EtcdError> {
         let create = Some(CreateWatch {
             key: vec![0],
@@ -117,7 +146,7 @@ impl MemberClient {
         });
         let requests = stream::iter([WatchRequest { create }]).chain(stream::pending());
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        let limit = if fragment { usize::MAX } else { RESPONSE_BYTES };
+        let limit = if fragment { usize::MAX } else { max_bytes };
         let open = async {
             let mut grpc = self.grpc().await?.max_decoding_message_size(limit);
             let codec = ProstCodec::default();
@@ -160,8 +189,8 @@ impl MemberClient {
 /// Why a watch has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// The member did not send a fragment in time.
-    #[error("a change was too large for etcd to send within {FRAGMENT_WITHIN:?}")]
+    /// A response exceeded the limit, or the member did not send a fragment in time.
+    #[error("the changes were too large for a watch")]
     TooLarge,
     /// [`EtcdError::Compacted`] if the next revision is compacted.
     #[error(transparent)]
@@ -180,7 +209,10 @@ impl Watch {
             Some((open, has_fragments)) if has_fragments == fragment => open,
             _ => {
                 self.incomplete = None;
-                self.client.open_watch(self.next_revision, fragment).await?
+                let max_bytes = self.max_bytes.unwrap_or(RESPONSE_BYTES);
+                self.client
+                    .open_watch(self.next_revision, fragment, max_bytes)
+                    .await?
             }
         };
         let limit = if fragment {
@@ -191,6 +223,9 @@ impl Watch {
         let response = tokio::time::timeout(limit, responses.message()).await;
         let response = match response.map_err(|_| WatchError::TooLarge)? {
             Err(why) if why.code() == Code::OutOfRange && !fragment => {
+                if self.max_bytes.is_some() {
+                    return Err(WatchError::TooLarge);
+                }
                 self.fragments_until = self.next_revision;
                 return Ok(Vec::new());
             }

@@ -11,7 +11,7 @@
 //! | which prefix fills the database? | `usage.rs` |
 //! | what does the restore of a prefix do with each key? | `restoring.rs` |
 //! | how is a changed copy of a database written? | `rewriting.rs`, `pages/bulk.rs` |
-//! | what does a continuous backup record? | `changes.rs` |
+//! | what does a continuous backup record? | `changes.rs`, and from a snapshot `history.rs` |
 //! | how are keys and values written as text? | `text.rs` |
 //!
 //! This crate knows no network. It is small, so that it can be optimised in every profile.
@@ -19,6 +19,7 @@
 pub mod changes;
 mod database;
 mod growth;
+pub mod history;
 pub mod looks;
 pub mod pages;
 mod reading;

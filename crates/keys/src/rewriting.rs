@@ -25,6 +25,12 @@ pub enum Leases {
     Drop,
 }
 
+/// Reads the bucket `meta`.
+pub(crate) fn compacted_revision(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> i64 {
+    let marks = COMPACTED.map(|key| Some(revision(meta.get(key)?)?.0));
+    marks.into_iter().max().flatten().unwrap_or_default()
+}
+
 /// The key of a record in the bucket `key`.
 fn record_key(main: i64, sub: i64, deletes: bool) -> Vec<u8> {
     [
@@ -82,8 +88,7 @@ pub fn rewrite(
     let buckets = BTreeMap::from_iter(reader.buckets()?);
     let meta = buckets.get(&b"meta"[..]).ok_or_else(damaged)?;
     let mut meta = BTreeMap::from_iter(reader.collect(meta)?);
-    let compacted = COMPACTED.map(|key| Some(revision(meta.get(key)?)?.0));
-    let compacted = compacted.into_iter().max().flatten().unwrap_or_default();
+    let compacted = compacted_revision(&meta);
     let mut current = Current::default();
     let mut keys_with_unknown_ttl = 0;
     // They come by name, so `key` is done before `lease` and `meta`.

@@ -97,6 +97,7 @@ async fn run_active(
     tokio::spawn(Arc::clone(&api.backups).keep_schedule());
     tokio::spawn(Arc::clone(&api.backups).record_changes());
     tokio::spawn(Arc::clone(&api.backups).keep_continuous());
+    tokio::spawn(Arc::clone(&api.backups).backfill_gaps());
     tokio::spawn(Arc::clone(&api.backups).watch_usage());
     tokio::spawn(Arc::clone(&api.backups).watch_newest());
     tokio::spawn(Arc::clone(&api.backups).follow_options(Arc::clone(&api.store)));

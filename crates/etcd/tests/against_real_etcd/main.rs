@@ -6,6 +6,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper that fails is a failed test")]
 
 mod auth_tokens;
+mod backlog;
 mod birth;
 mod calls;
 mod copies;

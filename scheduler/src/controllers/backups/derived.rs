@@ -191,14 +191,7 @@ impl Backups {
         let changes = inputs.moment.as_ref();
         let changes = changes.map(|it| runtime.block_on(self.changes(&store, base, it)));
         let changes = changes.transpose()?;
-        let mut file = self.scratch.file().map_err(BackupError::from)?;
-        if let Err(why) = runtime.block_on(unpack(&store, base, &mut file)) {
-            let (id, text) = (base.id.clone(), why.to_string());
-            return Err(match runtime.block_on(self.is_damaged(base)) {
-                true => NoBackup::Damaged { id, why: text },
-                false => why.into(),
-            });
-        }
+        let mut file = runtime.block_on(self.unpack_to_scratch(base))?;
         Rewritten {
             file,
             keys_with_unknown_ttl: unbuilt.keys_with_unknown_ttl,
@@ -214,6 +207,25 @@ impl Backups {
             runtime.block_on(store.delete(&oldest))?;
         }
         Ok(manifest)
+    }
+
+    /// The database of a full backup, in an unnamed temporary file. Blocks.
+    pub(super) async fn unpack_to_scratch(
+        &self,
+        backup: &Manifest,
+    ) -> Result<File, NoBackup> {
+        taking::judge_room(&self.scratch.directory, backup.database_bytes)?;
+        let mut file = self.scratch.file().map_err(BackupError::from)?;
+        let Err(why) = unpack(&self.store().await?, backup, &mut file).await else {
+            return Ok(file);
+        };
+        if self.is_damaged(backup).await {
+            return Err(NoBackup::Damaged {
+                id: backup.id.clone(),
+                why: why.to_string(),
+            });
+        }
+        Err(why.into())
     }
 
     /// Each step reads one copy and writes the next.

@@ -3,12 +3,15 @@
 //! | question | file |
 //! |---|---|
 //! | how do changes get from a member to the store? | `watching.rs`, `upload.rs` |
+//! | may the watch catch up, and what if not? | `backlog.rs`, `backfill.rs` |
 //! | how do leases keep their TTLs? | `leases.rs` |
 //! | what goes into a segment, and with which times? | `recorder.rs` |
 //! | when are full backups taken, and segments deleted? | `upkeep.rs` |
 //! | which revision does a time mean, and is it correct? | `moments.rs` |
 //! | when was a key changed? | `history.rs` |
 
+mod backfill;
+mod backlog;
 mod history;
 mod leases;
 mod moments;
@@ -82,6 +85,9 @@ pub(super) struct Findings {
     verified: Option<(String, VerifiedMoment)>,
     /// The paths of segments whose last read failed.
     damaged: BTreeSet<String>,
+    baselines: backlog::Baselines,
+    /// The newest one.
+    skip: Option<backfill::Skip>,
 }
 
 fn segment_path(cluster_id: &str, segment: &Segment) -> String {
@@ -307,6 +313,18 @@ impl Backups {
             }));
         }
         all
+    }
+
+    /// The most that one revision or watch response may have, since it is held in memory whole. Any put fits.
+    fn max_change_bytes(&self) -> usize {
+        let request = self
+            .published
+            .borrow()
+            .target
+            .tuning
+            .max_request_bytes
+            .unwrap_or_default();
+        recorder::SEGMENT_BYTES.max(request as usize + (1 << 20))
     }
 
     fn window_start_ms(&self) -> u64 {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use etcd_admin::counters::EVENT_BYTES;
 use etcd_admin::watching::Revision;
 use etcd_backup::store::Segment;
 use etcd_backup::timeline::Head;
@@ -10,7 +11,7 @@ use etcd_launch::LogPosition;
 
 use super::leases::Ttls;
 
-const SEGMENT_BYTES: usize = 8 << 20;
+pub(super) const SEGMENT_BYTES: usize = 8 << 20;
 const SEGMENT_MS: u64 = 10_000;
 /// A change that may be older than this when it is seen has only a time range.
 const LATE_AFTER_MS: u64 = 2_000;
@@ -66,21 +67,34 @@ pub(super) struct Recorder {
     pub(super) is_packing: bool,
     /// No more changes will come.
     pub(super) has_ended: bool,
+    /// What all changes so far would take of a member's memory.
+    pub(super) received_bytes: u64,
 }
 
 impl Recorder {
     pub(super) fn new(head: Head, first: Checkpoint) -> Self {
-        let mut recorder = Recorder {
+        let mut recorder = Recorder::for_history(head, first.revision);
+        recorder.note(first);
+        recorder
+    }
+
+    /// For changes up to a revision that have happened already.
+    pub(super) fn for_history(head: Head, late_until: i64) -> Self {
+        Recorder {
             head,
-            late_until: first.revision,
+            late_until,
             reached: None,
             ahead: VecDeque::new(),
             open: None,
             is_packing: false,
             has_ended: false,
-        };
-        recorder.note(first);
-        recorder
+            received_bytes: 0,
+        }
+    }
+
+    /// Whether it has yet to reach the last checkpoint.
+    pub(super) fn is_behind(&self) -> bool {
+        !self.ahead.is_empty()
     }
 
     pub(super) fn note(&mut self, checkpoint: Checkpoint) {
@@ -106,6 +120,10 @@ impl Recorder {
             1 => {}
             _ => return Err(Skipped),
         }
+        self.received_bytes += records
+            .iter()
+            .map(|record| record.len() as u64 + EVENT_BYTES)
+            .sum::<u64>();
         let after_ms = self.head.until_ms;
         let change = Change {
             revision,

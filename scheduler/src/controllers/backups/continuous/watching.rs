@@ -1,11 +1,11 @@
-//! One watch of all keys, and the upload of its segments. Memory holds at most two of them: if the store
-//! is slower, the watch is closed, and resumed later from etcd's history.
+//! One watch of all keys. Memory holds at most two segments: if the store is slower, the watch is closed.
+//! It resumes from etcd's history if a member can afford that, and otherwise at the current revision.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_admin::watching::{AuthStatus, Watch, WatchError};
+use etcd_admin::watching::{AuthStatus, WatchError};
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_backup::manifest::Auth;
 use etcd_backup::timeline::Head;
@@ -14,7 +14,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
+use super::backfill::{ATTEMPTS, Skip};
+use super::backlog::OverBudget;
 use super::recorder::{Checkpoint, Recorder, Skipped};
+use crate::adapters::members::breaker::{Permit, Request, Suspended};
 use crate::adapters::members::{self, snapshots, snapshots::Source};
 use crate::controllers::backups::config::Config;
 use crate::controllers::backups::{Backups, NoBackup, caught};
@@ -26,10 +29,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(super) const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
 /// A member keeps in memory what a watch does not take.
 const BLOCKED_FOR: Duration = Duration::from_secs(5);
-/// For each batch of a watch that catches up, etcd reads all later revisions, and holds back writes
-/// meanwhile (etcd: `syncWatchers`). Beyond this distance, a full backup is cheaper.
-const FARTHEST_BEHIND: i64 = 200_000;
-const NEARLY_CAUGHT_UP: i64 = 8;
+const BASELINE_EVERY: Duration = Duration::from_secs(10);
+/// A timer that is this late means that the process did not run.
+const PAUSED_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a watch has ended.
 #[derive(Debug, thiserror::Error)]
@@ -40,8 +42,12 @@ enum Ended {
     Blocked,
     #[error("etcd has compacted changes before they were recorded")]
     Overtaken,
-    #[error("the watch was more than {FARTHEST_BEHIND} revisions behind")]
-    TooFarBehind,
+    #[error(transparent)]
+    TooFarBehind(#[from] OverBudget),
+    #[error(transparent)]
+    Suspended(#[from] Suspended),
+    #[error("the scheduler was paused")]
+    Paused,
     #[error("another cluster answers at the member's address")]
     OtherCluster,
     #[error(transparent)]
@@ -148,43 +154,176 @@ impl Backups {
 
 impl Session<'_> {
     async fn run(&self) -> Result<Infallible, Ended> {
-        let first = self.checkpoint().await?;
-        let timelines = self.backups.timelines();
-        let timeline = timelines.of(&self.cluster_id);
-        let head = timeline.head.or_else(|| timeline.end());
-        drop(timelines);
-        let head = head.unwrap_or_else(|| start_at(first));
-        let Err(ended) = match first.revision - head.revision {
-            0..=FARTHEST_BEHIND => Box::pin(self.resume(head, first)).await,
-            _ => Err(Ended::TooFarBehind),
-        };
-        if matches!(
-            ended,
-            Ended::Overtaken | Ended::TooFarBehind | Ended::TooLarge
-        ) {
-            self.note_head(start_at(self.checkpoint().await?));
-            self.backups.announce_gap(&ended.to_string());
+        let Err(mut ended) = Box::pin(self.catch_up()).await;
+        while let Ended::Overtaken
+        | Ended::TooFarBehind(_)
+        | Ended::TooLarge
+        | Ended::Suspended(_) = ended
+        {
+            sleep(RETRY_AFTER).await;
+            let first = self.skip_to_present(&ended).await?;
+            Err(ended) =
+                Box::pin(self.resume(start_at(first), first, Permit::default())).await;
         }
         Err(ended)
     }
 
-    async fn resume(&self, head: Head, first: Checkpoint) -> Result<Infallible, Ended> {
-        // One revision early: before 3.5.16, a compaction drops the deletions of its own revision silently.
-        let is_behind = first.revision - head.revision > NEARLY_CAUGHT_UP;
-        let fragments_until = if is_behind { first.revision } else { 0 };
-        let watch = self.client.watch_all(head.revision, fragments_until);
+    /// The last revision that is stored or was skipped.
+    fn stored_head(&self) -> Option<Head> {
+        let timelines = self.backups.timelines();
+        let timeline = timelines.of(&self.cluster_id);
+        let skip = self.backups.continuous.index().findings.skip.clone();
+        let skipped = skip
+            .filter(|skip| skip.cluster_id == self.cluster_id)
+            .map(|skip| skip.until);
+        timeline.head.or_else(|| {
+            timeline
+                .end()
+                .into_iter()
+                .chain(skipped)
+                .max_by_key(|head| head.revision)
+        })
+    }
+
+    async fn catch_up(&self) -> Result<Infallible, Ended> {
+        let first = self.checkpoint().await?;
+        let head = self.stored_head().unwrap_or_else(|| start_at(first));
+        let bytes = self.check_backlog(head.revision, first.revision).await?;
+        let Source { pod, url, .. } = &self.source;
+        let permit = self
+            .backups
+            .readers
+            .breaker
+            .admit(Request::CatchUp, *pod, url, bytes)
+            .await?;
+        Box::pin(self.resume(head, first, permit)).await
+    }
+
+    async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, Ended> {
+        let used_bytes = self.client.status().await?.db_size_in_use;
+        Ok(self
+            .backups
+            .check_backlog(head, revision, used_bytes)
+            .await?)
+    }
+
+    /// Leaves all changes so far to the next full backup.
+    async fn skip_to_present(&self, cause: &Ended) -> Result<Checkpoint, Ended> {
+        let stored = self.stored_head();
+        self.backups.update_baselines([i64::MAX; 2]).await;
+        let checkpoint = self.checkpoint().await?;
+        let until = start_at(checkpoint);
+        let is_compacted = matches!(cause, Ended::Overtaken);
+        let mut pending = None;
+        self.backups.note_for(&self.config.url, |index| {
+            pending = index.findings.skip.take().filter(|skip| {
+                skip.attempts_left > 0 && skip.cluster_id == self.cluster_id
+            });
+            let after = pending
+                .as_ref()
+                .map(|skip| skip.after)
+                .or(stored)
+                .unwrap_or(until);
+            index.findings.skip = Some(Skip {
+                cluster_id: self.cluster_id.clone(),
+                after,
+                until,
+                attempts_left: if is_compacted { 0 } else { ATTEMPTS },
+            });
+        });
+        if pending.is_none() || is_compacted {
+            self.backups.announce_gap(&cause.to_string());
+        }
+        Ok(checkpoint)
+    }
+
+    async fn resume(
+        &self,
+        head: Head,
+        first: Checkpoint,
+        permit: Permit,
+    ) -> Result<Infallible, Ended> {
         let recorder = watch::Sender::new(Recorder::new(head, first));
         self.backups.continuous.index().is_recording = true;
         let watching = async {
             let ended = tokio::select! {
-                ended = receive(watch, &recorder) => ended,
+                biased;
+                ended = detect_pause() => ended,
                 ended = self.keep_checking(&recorder) => ended,
+                ended = self.keep_baselines(&recorder) => ended,
+                ended = self.receive(&recorder, first.revision, permit) => ended,
             };
             recorder.send_modify(|it| it.has_ended = true);
             ended
         };
         self.note_head(head);
         tokio::join!(watching, self.store_all(&recorder)).0
+    }
+
+    /// `permit` covers the changes up to `current`.
+    async fn receive(
+        &self,
+        recorder: &watch::Sender<Recorder>,
+        current: i64,
+        mut permit: Permit,
+    ) -> Result<Infallible, Ended> {
+        let mut changes = recorder.subscribe();
+        let mut head = recorder.borrow().head.revision;
+        let mut watch = self
+            .client
+            .watch_bounded(head + 1, self.backups.max_change_bytes());
+        loop {
+            let revisions = watch.next().await?;
+            if head < current {
+                // Before 3.5.16, a compaction drops the deletions of its own revision silently.
+                self.client.check_retained(head).await?;
+            }
+            let now_ms = clock::now().0;
+            let mut added = Ok(());
+            let is_full = recorder.send_if_modified(|recorder| {
+                added = revisions
+                    .into_iter()
+                    .try_for_each(|next| recorder.add(next, now_ms));
+                head = recorder.head.revision;
+                recorder.is_full()
+            });
+            added.map_err(|Skipped| Ended::Overtaken)?;
+            if head >= current {
+                std::mem::take(&mut permit).succeeded().await;
+            }
+            if is_full {
+                let sealed = timeout(
+                    BLOCKED_FOR,
+                    changes.wait_for(|recorder| !recorder.is_full()),
+                )
+                .await;
+                sealed.map(drop).map_err(|_| Ended::Blocked)?;
+            }
+        }
+    }
+
+    /// Reads the members' counters, unless the whole database is well within the budget.
+    async fn keep_baselines(
+        &self,
+        recorder: &watch::Sender<Recorder>,
+    ) -> Result<Infallible, Ended> {
+        let mut last: Option<(Instant, u64)> = None;
+        loop {
+            let budget = self.backups.backlog_budget();
+            let head = recorder.borrow().head.revision;
+            let received = recorder.borrow().received_bytes;
+            let is_due = last.is_none_or(|(at, before)| {
+                at.elapsed() >= BASELINE_EVERY || received - before >= budget / 4
+            });
+            if is_due
+                && members::used_bytes(&self.backups.published.borrow()) > budget / 2
+            {
+                let stored = self.stored_head().map_or(head, |stored| stored.revision);
+                self.backups.update_baselines([stored, head]).await;
+                last = Some((Instant::now(), received));
+            }
+            sleep(CHECKPOINT_EVERY).await;
+        }
     }
 
     async fn checkpoint(&self) -> Result<Checkpoint, Ended> {
@@ -218,6 +357,11 @@ impl Session<'_> {
             let checkpoint = self.checkpoint().await?;
             recorder.send_modify(|it| it.note(checkpoint));
             sleep(CHECKPOINT_EVERY).await;
+            // A running watch that falls behind costs the member as much as one that starts behind.
+            if recorder.borrow().is_behind() {
+                let head = recorder.borrow().head.revision;
+                self.check_backlog(head, checkpoint.revision).await?;
+            }
         }
         Err(Ended::Reconfigured)
     }
@@ -245,24 +389,13 @@ fn start_at(checkpoint: Checkpoint) -> Head {
     }
 }
 
-async fn receive(
-    mut watch: Watch,
-    recorder: &watch::Sender<Recorder>,
-) -> Result<Infallible, Ended> {
-    let mut changes = recorder.subscribe();
+/// After a pause, reading on would make the member load all that was written meanwhile.
+async fn detect_pause() -> Result<Infallible, Ended> {
     loop {
-        let (revisions, mut added) = (watch.next().await?, Ok(()));
-        let now_ms = clock::now().0;
-        let is_full = recorder.send_if_modified(|it| {
-            added = revisions
-                .into_iter()
-                .try_for_each(|next| it.add(next, now_ms));
-            it.is_full()
-        });
-        added.map_err(|Skipped| Ended::Overtaken)?;
-        if is_full {
-            let sealed = timeout(BLOCKED_FOR, changes.wait_for(|it| !it.is_full())).await;
-            sealed.map(drop).map_err(|_| Ended::Blocked)?;
+        let started = Instant::now();
+        sleep(CHECKPOINT_EVERY).await;
+        if started.elapsed() > CHECKPOINT_EVERY + PAUSED_AFTER {
+            return Err(Ended::Paused);
         }
     }
 }

@@ -19,6 +19,10 @@ const FORMAT_1: &str = r#"{"format": 1, "value": {
     "store": "URL",
     "continuous": {
         "verified": ["20261229-070000", {"at_ms": 8, "revision": 6, "error": "keys differ"}],
+        "baselines": {"http://a:2379": [{"started_ms": 1, "revision": 2, "puts": 3, "put_bytes": 4,
+            "deletes": 5, "keys": 6, "snapshots_received": 7}]},
+        "skip": {"cluster_id": "c1", "after": {"revision": 6, "until_ms": 200},
+            "until": {"revision": 9, "until_ms": 300}, "attempts_left": 3},
         "damaged": ["c1/0000000000000000005-6-90-200-71.gz"]}}}"#;
 
 /// One state store, for schedulers on several hosts.
