@@ -24,7 +24,7 @@ use crate::encryption::{self, Encrypting, Key};
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::settings::Settings;
-use crate::{Writing, connecting};
+use crate::{Writing, connecting, rclone};
 
 mod halves;
 mod listing;
@@ -188,6 +188,16 @@ impl Store {
             Ok(Ok(found)) if found.is_dir() => Ok(()),
             Ok(_) => Err(BackupError::NoDirectory(wanted.to_owned())),
             Err(_) => Err(BackupError::Silent(self.place.url.clone(), within)),
+        }
+    }
+
+    /// How many requests of one job may run at once. With `rclone`, each is a process of over 20 MB.
+    #[must_use]
+    pub fn concurrency(&self, wanted: usize) -> usize {
+        if self.place.url.starts_with(rclone::SCHEME) {
+            wanted.min(2)
+        } else {
+            wanted
         }
     }
 

@@ -66,7 +66,7 @@ impl Store {
         let old_ones: Vec<Path> = old_ones.collect();
         let parts = self.directory.iter().map(|it| delete_parts(it, old)).sum();
         let deleting = stream::iter(old_ones).map(|path| self.remove(path));
-        let deleted = deleting.buffer_unordered(DELETED_AT_ONCE);
+        let deleted = deleting.buffer_unordered(self.concurrency(DELETED_AT_ONCE));
         let of_parts = std::iter::repeat_with(|| Ok(())).take(parts);
         deleted.chain(stream::iter(of_parts)).collect().await
     }

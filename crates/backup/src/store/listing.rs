@@ -269,7 +269,7 @@ impl Store {
         let unread = self.known.unread(url, &manifests).into_iter().cloned();
         let unread: Vec<ObjectMeta> = unread.collect();
         let reading = stream::iter(unread).map(|found| self.read_file(found, silent_for));
-        let reading = reading.buffer_unordered(READ_AT_ONCE);
+        let reading = reading.buffer_unordered(self.concurrency(READ_AT_ONCE));
         reading.try_collect::<()>().await?;
         self.known.check_archives(url, &files);
         Ok(Half::all(&files))

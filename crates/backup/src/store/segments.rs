@@ -195,7 +195,7 @@ impl Store {
         let fetching = stream::iter(segments)
             .map(move |it| async move { (it, self.fetch_segment(cluster_id, it).await) });
         fetching
-            .buffered(at_once as usize)
+            .buffered(self.concurrency(at_once as usize))
             .map(|(segment, packed)| {
                 let unpack = |packed: Vec<u8>| {
                     let mut content = Vec::new();

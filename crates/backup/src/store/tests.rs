@@ -368,3 +368,25 @@ async fn ten_thousand_backups_in_a_slow_store() {
     let why = why.to_string();
     assert_eq!(why, format!("{url} did not answer within {SILENT_FOR:?}"));
 }
+
+#[tokio::test]
+async fn reading_many_segments_starts_two_rclone_processes_at_a_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let stand_in = directory.path().join("rclone");
+    let script =
+        "#!/bin/sh\necho 1 >>\"$0.log\"; sleep 0.1; echo -1 >>\"$0.log\"; exit 3\n";
+    etcd_launch::write_program(&stand_in, script).unwrap();
+    let settings = [("RCLONE".to_owned(), stand_in.display().to_string())];
+    let store = Store::open("rclone://nas:backups", settings, "etcd").unwrap();
+    store
+        .read_segments("c1", vec![Segment::default(); 8])
+        .count()
+        .await;
+    let log = std::fs::read_to_string(stand_in.with_extension("log")).unwrap();
+    assert_eq!(log.lines().count(), 16);
+    let mut running = 0;
+    for change in log.lines() {
+        running += change.parse::<i32>().unwrap();
+        assert!(running <= 2, "{log}");
+    }
+}

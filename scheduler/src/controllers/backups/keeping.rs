@@ -124,7 +124,7 @@ impl Backups {
             .cloned()
             .collect();
         let deleting = stream::iter(old).map(|it| self.delete_unneeded(&store, it));
-        let deleting = deleting.buffer_unordered(DELETED_AT_ONCE);
+        let deleting = deleting.buffer_unordered(store.concurrency(DELETED_AT_ONCE));
         let ended: Vec<Result<String, NoBackup>> = deleting.collect().await;
         let (mut halves, mut seen) = {
             let mut state = self.state();

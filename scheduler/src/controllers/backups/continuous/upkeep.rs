@@ -157,7 +157,7 @@ impl Backups {
             let deleting = stream::iter(expired)
                 .map(|it| async move { store.delete_segment(id, &it).await });
             let deleting = deleting
-                .buffer_unordered(DELETED_AT_ONCE)
+                .buffer_unordered(store.concurrency(DELETED_AT_ONCE))
                 .try_collect::<()>();
             caught(async { Ok(deleting.await?) }).await?;
         }
