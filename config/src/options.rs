@@ -581,6 +581,17 @@ section! {
         framework_failover_timeout: Seconds = Seconds(1_209_600),
             Kind::Whole { unit: "seconds", min: 60, max: 31_536_000 }, PROCESS;
 
+        /// The number of CPUs of the scheduler on DC/OS. Backups and the continuous backup are
+        /// compressed there.
+        cpus: MilliCpus = MilliCpus(250), CPUS, PROCESS;
+
+        /// Memory of the scheduler on DC/OS in MB, including `rclone`.
+        mem: Megabytes = Megabytes(256), megabytes(64), PROCESS;
+
+        /// Disk space of the scheduler on DC/OS in MB, or 0 for no reservation and no limit. Work that
+        /// would grow `scheduler.state_dir` beyond it is refused, also on plain Mesos.
+        disk: Megabytes = Megabytes(0), megabytes(0), PROCESS;
+
         /// The number of CPUs for each executor, in addition to `node.cpus`.
         executor_cpus: MilliCpus = MilliCpus(100), EXECUTOR_CPUS, RESIZE;
 

@@ -12,6 +12,7 @@
 //! that a package names can be reached through it.
 
 mod cosmos;
+mod limits;
 mod logs;
 mod problem;
 mod process;

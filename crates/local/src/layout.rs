@@ -304,9 +304,16 @@ impl Layout {
         let bound = TcpListener::bind(self.master_address());
         let is_used = bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
         match self.network.isolation() {
-            Isolation::Linux if !is_used => HostNetwork::remove(self.network.0[2]),
+            Isolation::Linux if !is_used => {
+                Isolation::Linux.clear(self.api_address());
+                HostNetwork::remove(self.network.0[2])
+            }
             _ => Ok(()),
         }
+    }
+
+    pub(crate) fn enforces_limits(&self) -> bool {
+        self.network.isolation() == Isolation::Linux
     }
 
     /// Agents that were ever started here.

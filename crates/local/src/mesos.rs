@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use agent::{Agent, AgentConfig, DEFAULT_RESOURCES};
-pub use isolation::Isolation;
 pub(crate) use isolation::PLUGINS;
+pub use isolation::{Isolation, SchedulerCgroup};
 pub use master::{Master, MasterConfig, Registry};
 pub use operator::RegisteredAgent;
 pub use resources::{Disk, DiskKind, HostResources};

@@ -15,10 +15,11 @@ use serde_json::Value;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-use super::proxy;
 use super::services::{Service, Services};
+use super::{limits, proxy};
 use crate::commands::last_lines;
 use crate::fetcher;
+use crate::mesos::SchedulerCgroup;
 use crate::programs::HelperProgram;
 
 /// First pause before a restart; it doubles.
@@ -46,10 +47,14 @@ pub(super) async fn supervise(
         let service = wanted.borrow_and_update().clone();
         let started = Instant::now();
         let ended = match start(&services, &service).await {
-            Ok(mut scheduler) => {
+            Ok((mut scheduler, _cgroup)) => {
                 services.note_failure(&service, None);
                 tokio::select! {
                     ended = scheduler.wait() => ended.map_err(Into::into),
+                    error = limits::disk_exceeded(&services.layout, &service) => {
+                        let _ = scheduler.kill().await;
+                        Err(error)
+                    }
                     changed = wanted.changed() => {
                         stop(&mut scheduler).await;
                         match changed {
@@ -108,7 +113,10 @@ async fn is_gone(services: &Services, service: &Service) {
 }
 
 /// Starts the scheduler so that it dies with this process.
-async fn start(services: &Services, service: &Service) -> Result<Child> {
+async fn start(
+    services: &Services,
+    service: &Service,
+) -> Result<(Child, Option<SchedulerCgroup>)> {
     let directory = services.layout.service_directory(service.name());
     fs::create_dir_all(&directory)?;
     let fetches = service.app["fetch"].as_array();
@@ -127,16 +135,20 @@ async fn start(services: &Services, service: &Service) -> Result<Child> {
     let log = services.layout.scheduler_log(service.name());
     let log = OpenOptions::new().create(true).append(true).open(log)?;
     let command = service.app["cmd"].as_str().unwrap_or_default();
-    Command::new(HelperProgram::find()?.path())
+    let cgroup = limits::cgroup(&services.layout, service)?;
+    let scheduler = Command::new(HelperProgram::find()?.path())
         .args(["guard", "--die-with", &std::process::id().to_string()])
-        .args(["--", "/bin/sh", "-c", command])
+        .arg("--")
+        .args(cgroup.iter().flat_map(SchedulerCgroup::enter))
+        .args(["/bin/sh", "-c", command])
         .current_dir(&directory)
         .envs(environment(services, service, &directory)?)
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()
-        .context("cannot start the scheduler")
+        .context("cannot start the scheduler")?;
+    Ok((scheduler, cgroup))
 }
 
 /// The app's own variables, those of Marathon, and where one machine differs from DC/OS.

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::net::SocketAddrV4;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -107,9 +107,59 @@ impl Isolation {
     }
 
     /// Removes what an ended agent has left, after its containers have ended.
-    pub(super) fn clear(self, agent: SocketAddrV4) {
+    pub(crate) fn clear(self, agent: SocketAddrV4) {
         if self == Isolation::Linux {
             remove_groups(agent);
+        }
+    }
+}
+
+/// Limits for a scheduler, which no agent runs here. Its cgroups are removed when this is dropped.
+#[derive(Debug)]
+pub struct SchedulerCgroup {
+    cpu: PathBuf,
+    memory: PathBuf,
+}
+
+impl SchedulerCgroup {
+    /// For the scheduler that listens at this address. Needs [`Isolation::Linux`].
+    pub fn create(address: SocketAddrV4, cpus: f64, mem_mb: u64) -> Result<Self> {
+        /// The default of the kernel, and of Mesos.
+        const CFS_PERIOD_US: f64 = 100_000.0;
+        let group = |controller: &str, file: &str, limit: u64| {
+            let host = Path::new(CONTROL_GROUPS)
+                .join(controller)
+                .join(group_of(address));
+            let group = host.join(address.port().to_string());
+            fs::create_dir_all(&group).or_cannot("create", &group)?;
+            fs::write(group.join(file), limit.to_string()).or_cannot("limit", &group)?;
+            anyhow::Ok(group)
+        };
+        Ok(SchedulerCgroup {
+            cpu: group("cpu", "cpu.cfs_quota_us", (cpus * CFS_PERIOD_US) as u64)?,
+            memory: group("memory", "memory.limit_in_bytes", mem_mb << 20)?,
+        })
+    }
+
+    /// The words before a command that is to run within the limits.
+    pub fn enter(&self) -> Vec<OsString> {
+        let script =
+            r#"echo $$ >"$0/tasks" && echo $$ >"$1/tasks" && shift && exec "$@""#;
+        vec![
+            "/bin/sh".into(),
+            "-c".into(),
+            script.into(),
+            (&self.cpu).into(),
+            (&self.memory).into(),
+        ]
+    }
+}
+
+impl Drop for SchedulerCgroup {
+    fn drop(&mut self) {
+        for group in [&self.cpu, &self.memory] {
+            // The host's cgroup stays while it has another scheduler.
+            let _ = group.ancestors().take(2).try_for_each(fs::remove_dir);
         }
     }
 }

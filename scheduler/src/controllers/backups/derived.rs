@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
 use super::continuous::Moment;
-use super::{Backups, NoBackup, taking};
+use super::{Backups, NoBackup};
 
 const DIRECTORY: &str = "derived";
 /// A diff reads two.
@@ -214,7 +214,7 @@ impl Backups {
         &self,
         backup: &Manifest,
     ) -> Result<File, NoBackup> {
-        taking::judge_room(&self.scratch.directory, backup.database_bytes)?;
+        self.check_space(&self.scratch.directory, backup.database_bytes)?;
         let mut file = self.scratch.file().map_err(BackupError::from)?;
         let Err(why) = unpack(&self.store().await?, backup, &mut file).await else {
             return Ok(file);
@@ -231,7 +231,7 @@ impl Backups {
     /// Each step reads one copy and writes the next.
     fn judge_room_for(&self, base: &Manifest, change_bytes: u64) -> Result<(), NoBackup> {
         let needed = 2 * (base.database_bytes + change_bytes);
-        taking::judge_room(&self.cache_directory(), needed)
+        self.check_space(&self.cache_directory(), needed)
     }
 
     async fn changes(

@@ -14,7 +14,6 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 
-use super::taking::judge_room;
 use super::{Backups, IMPORTED, NoBackup, shown};
 use crate::state::clock;
 
@@ -221,7 +220,7 @@ impl Backups {
         let mut source = self.in_time(Source::open(upload, is_plain_copy)).await?;
         let length = source.length;
         if let Some(directory) = store.directory() {
-            judge_room(directory, length)?;
+            self.check_space(directory, length)?;
         }
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         let (mut sum, mut pages) = (SnapshotSum::default(), Pages::default());

@@ -121,6 +121,8 @@ pub struct Backups {
     /// Held while the keys of a database are read, so that memory stays small.
     reading_keys: tokio::sync::Mutex<()>,
     scratch: Scratch,
+    /// `scheduler.disk` in bytes.
+    disk_limit: Option<u64>,
     partial: partial_restore::Newest,
     fence: Fence,
     persisted: Option<Entry<persisted::Persisted>>,
@@ -225,6 +227,7 @@ impl Backups {
                 directory: state,
                 stays_free: taking::STAYS_FREE_BYTES,
             },
+            disk_limit: Some(options.scheduler.disk.0 << 20).filter(|bytes| *bytes > 0),
             partial: partial_restore::Newest::default(),
             fence: Fence::default(),
             persisted: None,

@@ -56,6 +56,16 @@ pub enum NoBackup {
         /// What the scheduler needs.
         stays: u64,
     },
+    /// The state directory would exceed `scheduler.disk`.
+    #[error(
+        "the scheduler needs {needed} MB of disk space for this, and scheduler.disk is {limit} MB. Raise it"
+    )]
+    DiskLimit {
+        /// In megabytes.
+        needed: u64,
+        /// In megabytes.
+        limit: u64,
+    },
     /// The disk cannot be looked at.
     #[error("{}: {source}", .directory.display())]
     Disk {

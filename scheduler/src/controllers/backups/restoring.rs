@@ -20,7 +20,6 @@ use futures_util::future::join_all;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::taking::judge_room;
 use super::{Backups, LATEST, NoBackup};
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
@@ -64,7 +63,7 @@ impl Backups {
             let largest = largest_database(&self.published.borrow());
             store
                 .directory()
-                .map_or(Ok(()), |it| judge_room(it, largest))?;
+                .map_or(Ok(()), |it| self.check_space(it, largest))?;
             store
                 .try_writing()
                 .await

@@ -2,7 +2,7 @@
 
 use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
 use etcd_admin::MemberClient;
@@ -48,7 +48,7 @@ pub(super) async fn take(
     let begun = snapshots::begin_any(&published, &backups.readers, donors).await;
     let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
     if let Some(directory) = store.directory()
-        && let Err(full) = judge_room(directory, begun.length)
+        && let Err(full) = backups.check_space(directory, begun.length)
     {
         if !backups.config().is_own_disk {
             return Err(full);
@@ -61,7 +61,7 @@ pub(super) async fn take(
                 ..backups.config().keep
             })
             .await;
-        judge_room(directory, begun.length)?;
+        backups.check_space(directory, begun.length)?;
     }
     let cluster_id = source.cluster_id.to_string();
     let manifest = Manifest {
@@ -162,9 +162,44 @@ async fn copy(
     Ok(())
 }
 
+impl Backups {
+    /// Checks the free space, and within the state directory `scheduler.disk`, beyond which Mesos would
+    /// kill the scheduler.
+    pub(super) fn check_space(
+        &self,
+        directory: &Path,
+        bytes: u64,
+    ) -> Result<(), NoBackup> {
+        let state = &self.scratch.directory;
+        if let Some(limit) = self.disk_limit
+            && directory.starts_with(state)
+        {
+            let needed = directory_bytes(state) + bytes + STAYS_FREE_BYTES;
+            if needed > limit {
+                return Err(NoBackup::DiskLimit {
+                    needed: megabytes(needed),
+                    limit: limit >> 20,
+                });
+            }
+        }
+        judge_room(directory, bytes)
+    }
+}
+
+/// As `du` counts it.
+fn directory_bytes(directory: &Path) -> u64 {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
+        Ok(metadata) => metadata.blocks() * 512,
+        Err(_) => 0,
+    });
+    sizes.sum()
+}
+
 /// Whether a disk has room for a copy of a database. Asked before anything is read: a disk that
 /// fills up takes the state store with it.
-pub(super) fn judge_room(directory: &Path, database_bytes: u64) -> Result<(), NoBackup> {
+fn judge_room(directory: &Path, database_bytes: u64) -> Result<(), NoBackup> {
     let disk = |source| NoBackup::Disk {
         directory: directory.to_owned(),
         source,
@@ -197,6 +232,31 @@ fn enough_room(directory: &Path, free: u64, database: u64) -> Result<(), NoBacku
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::samples;
+
+    #[test]
+    fn the_disk_limit_applies_only_to_the_state_directory() {
+        let [state, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let backups =
+            samples::backups(state.path(), samples::published(&samples::healthy_model()));
+        let mut backups = std::sync::Arc::into_inner(backups).unwrap();
+        backups.disk_limit = Some(130 << 20);
+        let own = state.path().join("backups");
+        backups.check_space(&own, 2 << 20).unwrap();
+        std::fs::write(own.join("archive"), vec![7; 100_000]).unwrap();
+        let error = backups.check_space(&own, 2 << 20).unwrap_err();
+        assert!(
+            matches!(
+                error,
+                NoBackup::DiskLimit {
+                    needed: 131,
+                    limit: 130
+                }
+            ),
+            "{error}"
+        );
+        backups.check_space(elsewhere.path(), 3 << 20).unwrap();
+    }
 
     #[test]
     fn a_disk_without_room_is_said_in_numbers() {

@@ -8,7 +8,7 @@ use tracing::warn;
 use super::leases;
 use super::recorder::{Recorder, Unstored};
 use super::watching::{CHECKPOINT_EVERY, RETRY_STORE_AFTER, Session};
-use crate::controllers::backups::{Backups, NoBackup, taking};
+use crate::controllers::backups::{Backups, NoBackup};
 use crate::state::clock;
 
 impl Session<'_> {
@@ -122,7 +122,7 @@ impl Backups {
         let config = self.config();
         let store = self.store().await?;
         if let Some(directory) = store.segment_directory() {
-            taking::judge_room(&directory, packed.segment.bytes)?;
+            self.check_space(&directory, packed.segment.bytes)?;
         }
         store.put_segment(cluster_id, packed).await?;
         self.note_for(&config.url, |index| {

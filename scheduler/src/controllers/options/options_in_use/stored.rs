@@ -89,7 +89,10 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 }
 
 /// Options that the release before does not know. If it finds one of them, it drops all stored options.
-const NEW: [(&str, &str); 8] = [
+const NEW: [(&str, &str); 11] = [
+    ("scheduler", "cpus"),
+    ("scheduler", "mem"),
+    ("scheduler", "disk"),
     ("etcd", "tls_extra_names"),
     ("scheduler", "standby"),
     ("service", "replace_framework"),
