@@ -8,5 +8,6 @@ pub mod debian;
 pub mod etcd;
 pub mod machine;
 pub(crate) mod own_programs;
+pub mod prometheus;
 pub mod python;
 pub mod zookeeper;

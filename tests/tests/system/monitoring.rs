@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
 use etcd_api::ScrapeTarget;
 use etcd_api::status::ServiceStatus;
+use etcd_local::setup;
 use etcd_tests::Service;
 use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
 use etcd_tests::service::{is_healthy, member_ids};
@@ -97,6 +99,19 @@ async fn has_all(names: &BTreeSet<String>, page: impl AsyncFn() -> String) {
     }
 }
 
+#[test]
+fn alerts_dashboard_and_configuration_pass_promtool() {
+    let cache = etcd_local::cache_directory().unwrap();
+    let progress = |step: &str| println!("{step}");
+    let promtool = setup::prometheus::ensure(&cache, &progress).unwrap();
+    setup::machine::ensure_jq_and_curl(&cache, &progress).unwrap();
+    let status = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/monitoring/run"))
+        .arg(promtool)
+        .status()
+        .unwrap();
+    assert!(status.success(), "{status}");
+}
+
 #[tokio::test]
 async fn dashboard_and_alerts_have_their_metrics() {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
@@ -110,6 +125,13 @@ async fn dashboard_and_alerts_have_their_metrics() {
     for option in ["tls_enabled", "client_cert_auth", "auth_enabled"] {
         service.set_option("etcd", option, json!(true));
     }
+    let credentials = service.root().join("backup-credentials");
+    fs::write(&credentials, "").unwrap();
+    let store = service.root().join("store");
+    fs::create_dir(&store).unwrap();
+    let store = format!("file://{}", store.display());
+    service.set_option("backup", "store", json!(store));
+    service.set_option("backup", "credentials", json!(credentials));
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     let directory = service.root().join("prometheus");
@@ -122,7 +144,13 @@ async fn dashboard_and_alerts_have_their_metrics() {
         .unwrap();
 
     let seen = replace(&mut service, &before).await;
-    assert!(of_scheduler.is_subset(&seen), "{of_scheduler:?}: {seen:?}");
+    // The metric of backup trouble exists only while there is some.
+    fs::write(&credentials, "AGE_KEY=misnamed\n").unwrap();
+    let operator = service.command_line().unwrap();
+    let backup = operator.run("backup create").await.unwrap();
+    assert_ne!(backup.code, 0, "{backup:?}");
+    let scheduler_page = async || service.get("/v1/metrics/prometheus").await.unwrap().1;
+    has_all(&(&of_scheduler - &seen), scheduler_page).await;
     let urls = targets(&service).await;
     assert_ne!(urls, client_urls(&before));
 
