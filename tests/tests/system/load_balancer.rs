@@ -1,0 +1,49 @@
+//! The guide's HAProxy recipe in front of bare etcd members. The steps are in `tests/load_balancer/run`.
+
+use std::process::Command;
+
+use etcd_local::addresses::Lease;
+use etcd_local::setup::applications;
+use etcd_tests::programs;
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/load_balancer/run");
+const GUIDE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../docs/operations/applications.md"
+);
+
+fn run_recipe(etcd_version: &str, mode: &str) {
+    let cache = etcd_local::cache_directory().unwrap();
+    let exports =
+        applications::ensure_packages(&cache, &|step| println!("{step}")).unwrap();
+    let etcd = programs::etcd_of(etcd_version).unwrap().dir;
+    let lease = Lease::take().unwrap();
+    let address = lease.ip(1).to_string();
+    let (network, _) = address.rsplit_once('.').unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let status = Command::new("bash")
+        .arg("-c")
+        .arg(format!("{exports}exec \"$0\" \"$@\""))
+        .args([SCRIPT, GUIDE, network, mode])
+        .current_dir(directory.path())
+        .env_clear()
+        .env("PATH", format!("{}:/usr/bin:/bin", etcd.display()))
+        .status()
+        .unwrap();
+    assert!(status.success(), "{status}");
+}
+
+#[test]
+fn clients_leave_a_hung_member_with_mtls_and_authentication() {
+    run_recipe("3.7", "mtls");
+}
+
+#[test]
+fn clients_leave_a_hung_member_during_a_tls_switch() {
+    run_recipe("3.6", "both");
+}
+
+#[test]
+fn clients_leave_a_hung_member_without_tls() {
+    run_recipe("3.5", "http");
+}
