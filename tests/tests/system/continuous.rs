@@ -107,6 +107,13 @@ impl Recorded {
         list.await.recoverable
     }
 
+    /// A gap may exist until a full backup has closed it.
+    async fn wait_until_gapless(&self, revision: i64) {
+        self.stored(revision).await;
+        self.wait_for("one range", |list| list.recoverable.len() == 1)
+            .await;
+    }
+
     /// A time at which the watch has seen all changes so far.
     async fn put_and_time(&self, key: &str, value: &str) -> (i64, String) {
         let revision = self.put(key, value).await;
@@ -244,7 +251,7 @@ async fn interruptions_leave_no_silent_gap() {
     }
     let last = it.put("key", "store").await;
     fs::rename(&away, &it.store).unwrap();
-    assert_eq!(it.stored(last).await.len(), 1);
+    it.wait_until_gapless(last).await;
     assert_eq!(
         it.type_in(&format!("backup get key --revision {last}"))
             .await,
