@@ -1,5 +1,7 @@
 //! The continuous backup: finding and restoring a moment, through failures of the scheduler, members and store.
 
+mod catching_up;
+
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -20,7 +22,7 @@ use crate::keys::{json, patiently, refused};
 use crate::previous_release;
 
 /// The bytes 0 to 31.
-const KEY: &str =
+pub(crate) const KEY: &str =
     "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
 
 struct Recorded {
@@ -41,7 +43,12 @@ async fn now() -> String {
 
 impl Recorded {
     async fn start() -> Self {
-        let mut service = Service::on_agents(3).await.unwrap();
+        Recorded::with_members(3).await
+    }
+
+    async fn with_members(count: u8) -> Self {
+        let mut service = Service::on_agents(count).await.unwrap();
+        service.set_option("node", "count", json!(count));
         let (store, credentials) =
             (service.root().join("store"), service.root().join("key"));
         fs::create_dir(&store).unwrap();

@@ -334,3 +334,29 @@ fn no_cache_is_asked_for() {
         assert!(run(words, &[]).out.contains("has no cache"), "{words}");
     }
 }
+
+#[test]
+fn backup_create_waits_for_a_takeover_and_reports_the_interruption() {
+    let running = r#"{"id": "b1", "state": "running", "by": "alice", "begun_at_ms": 1,
+        "copied_bytes": 0, "database_bytes": 0}"#;
+    let standing_by = response(
+        "503 Service Unavailable",
+        TEXT,
+        "This scheduler is standing by.",
+    );
+    let unknown = r#"{"code": "not_found", "message": "there is no complete backup b1"}"#;
+    let stand_in = StandIn::answering(&[
+        &standing_by,
+        &response("202 Accepted", JSON, running),
+        "",
+        &standing_by,
+        &response("404 Not Found", JSON, unknown),
+    ]);
+    let ended = run("backup create", &[("ETCDFW_URL", &stand_in.url())]);
+    assert_eq!(ended.code, 1, "{}", ended.error);
+    assert!(
+        ended.error.contains("backup b1 was interrupted"),
+        "{}",
+        ended.error
+    );
+}

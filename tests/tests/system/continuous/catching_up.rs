@@ -1,0 +1,161 @@
+//! What the continuous backup asks of a member after an outage, and what it keeps of leases.
+
+use std::fs::File;
+
+use etcd_backup::Store;
+use etcd_client::{DeleteOptions, PutOptions};
+use etcd_keys::changes::Batch;
+use etcd_keys::{Database, Scratch, Wanted};
+use futures_util::{StreamExt, stream};
+
+use super::{KEY, Recorded};
+use crate::keys::{patiently, refused};
+
+const DAY_SECONDS: i64 = 86_400;
+
+impl Recorded {
+    /// Returns the last revision.
+    async fn put_leased(&self, count: usize) -> i64 {
+        let put = async |number: usize| {
+            let lease = patiently(async || {
+                self.client.lease_client().grant(DAY_SECONDS, None).await
+            })
+            .await;
+            let options = || Some(PutOptions::new().with_lease(lease.id()));
+            patiently(async || {
+                self.client
+                    .kv_client()
+                    .put(format!("leased/{number}"), "", options())
+                    .await
+            })
+            .await;
+        };
+        stream::iter(0..count).for_each_concurrent(64, put).await;
+        self.put("leased", "all").await
+    }
+
+    async fn ttls_at(&self, revision: i64) -> Vec<i64> {
+        let directory = self.service.root().to_owned();
+        let file = directory.join(format!("{revision}.db"));
+        self.type_in(&format!(
+            "backup download {} --revision {revision}",
+            file.display()
+        ))
+        .await;
+        let scratch = Scratch {
+            directory,
+            stays_free: 0,
+        };
+        let database =
+            Database::read(&mut File::open(file).unwrap(), &Wanted::default(), &scratch);
+        database
+            .unwrap()
+            .leases
+            .into_iter()
+            .map(|(_, ttl)| ttl)
+            .collect()
+    }
+
+    /// Rewrites all segments without TTLs, as release 1.1.0 stored some.
+    async fn drop_recorded_ttls(&self) {
+        let settings = [("AGE_SECRET_KEY".to_owned(), KEY.to_owned())];
+        let store = Store::open(
+            &format!("file://{}", self.store.display()),
+            settings,
+            "etcd",
+        )
+        .unwrap();
+        let (cluster, segments) = store.segments().await.unwrap().pop_first().unwrap();
+        let contents: Vec<_> = store.read_segments(&cluster, segments).collect().await;
+        for (segment, content) in contents {
+            let mut batch =
+                Batch::read(&content.unwrap(), segment.first, segment.last).unwrap();
+            batch.leases.clear();
+            let mut encoded = Vec::new();
+            batch.append_to(&mut encoded);
+            store.delete_segment(&cluster, &segment).await.unwrap();
+            let packed = store.pack_segment(segment, &[&encoded]).await.unwrap();
+            store.put_segment(&cluster, &packed).await.unwrap();
+        }
+    }
+
+    fn count_in_log(&self, text: &str) -> usize {
+        std::fs::read_to_string(self.service.scheduler_log())
+            .unwrap()
+            .matches(text)
+            .count()
+    }
+}
+
+#[tokio::test]
+async fn leases_keep_their_ttls_and_a_missing_one_is_reported() {
+    const LEASES: usize = 6_000;
+    let mut recorded = Recorded::with_members(1).await;
+    recorded.service.kill_scheduler().unwrap();
+    let last = recorded.put_leased(LEASES).await;
+    recorded.restart_scheduler().await;
+    recorded.stored(last).await;
+    assert!(recorded.ttls_at(last).await == [DAY_SECONDS; LEASES]);
+
+    recorded.service.kill_scheduler().unwrap();
+    recorded.drop_recorded_ttls().await;
+    recorded.restart_scheduler().await;
+    let preview = recorded
+        .type_in(&format!("restore --revision {last} --dry-run"))
+        .await;
+    assert!(preview.contains("no recorded TTL (6000)"), "{preview}");
+    refused(
+        &recorded.operator,
+        "backup verify latest",
+        "TTLs of 6000 leases",
+    )
+    .await;
+    recorded.service.kill_scheduler().unwrap();
+    recorded.restart_scheduler().await;
+    assert!(
+        recorded
+            .type_in("status")
+            .await
+            .contains("TTLs of 6000 leases")
+    );
+}
+
+#[tokio::test]
+async fn a_backlog_comes_from_a_full_backup_and_a_mass_delete_is_requested_once() {
+    let mut recorded = Recorded::with_members(1).await;
+    recorded.service.kill_scheduler().unwrap();
+    let leased = recorded.put_leased(3).await;
+    // The member has 256 MB.
+    let mut last = 0;
+    for number in 0..400 {
+        last = recorded.put(&format!("long/{number:050000}"), "").await;
+    }
+    recorded.restart_scheduler().await;
+    recorded.wait_until_gapless(last).await;
+    assert_eq!(
+        recorded.count_in_log("may take 16 MB of a member's memory"),
+        1
+    );
+    assert_eq!(recorded.ttls_at(leased).await, [DAY_SECONDS; 3]);
+
+    // The database is above the budget, but the counters show that this backlog is not.
+    recorded.service.kill_scheduler().unwrap();
+    let missed = recorded.put("key", "missed").await;
+    recorded.restart_scheduler().await;
+    recorded.stored(missed).await;
+    assert_eq!(recorded.count_in_log("has a gap"), 1);
+
+    let all = || Some(DeleteOptions::new().with_prefix());
+    patiently(async || recorded.client.kv_client().delete("long/", all()).await).await;
+    recorded.stored(missed + 1).await;
+    recorded.service.kill_scheduler().unwrap();
+    recorded.restart_scheduler().await;
+    recorded.stored(recorded.put("key", "later").await).await;
+    assert_eq!(recorded.count_in_log("too large for a watch"), 1);
+    assert_eq!(
+        recorded
+            .type_in(&format!("backup get key --revision {missed}"))
+            .await,
+        "missed"
+    );
+}
