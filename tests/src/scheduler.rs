@@ -89,6 +89,25 @@ impl Scheduler {
         self.options[section][option] = value;
     }
 
+    /// Replaces all options with those of a scheduler whose API has a certificate of this CA.
+    pub fn set_options_with_tls(&mut self, options: Value, ca: &str) -> Result<()> {
+        let listen = options["scheduler"]["listen"]
+            .as_str()
+            .context("no scheduler.listen")?;
+        self.url = format!("https://{listen}");
+        self.options = options;
+        self.client = reqwest::Client::builder()
+            .timeout(Duration::from_secs(10))
+            .tls_certs_only([reqwest::Certificate::from_pem(ca.as_bytes())?])
+            .build()?;
+        Ok(())
+    }
+
+    /// Sets the words before the binary, which enter a host or a cgroup.
+    pub fn run_within(&mut self, words: Vec<OsString>) {
+        self.within = words;
+    }
+
     /// Leaves an option out of the next start.
     pub fn remove_option(&mut self, section: &str, option: &str) {
         if let Some(options) = self.options[section].as_object_mut() {

@@ -80,6 +80,8 @@ fn run(command: Do) -> anyhow::Result<()> {
                     setup::etcd::ensure_release(&cache, release, &say)?;
                 }
                 setup::python::pymesos(&cache, &say)?;
+                setup::prometheus::ensure(&cache, &say)?;
+                setup::applications::ensure_packages(&cache, &say)?;
                 setup::python::dcos_client(&cache, &say)?;
                 setup::zookeeper::ensure(&cache, &say)?;
                 setup::browser::ensure(&cache, &say)?;

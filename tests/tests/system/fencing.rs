@@ -1,0 +1,155 @@
+//! Two schedulers on a real ZooKeeper: a standby says whether it could take over, and a scheduler that has
+//! lost the lock stands by again.
+
+use std::fs;
+
+use etcd_api::ServiceStatus;
+use etcd_api::status::StandbyStatus;
+use etcd_local::Signal;
+use etcd_tests::scheduler::PATIENCE;
+use etcd_tests::service::task_ids;
+use etcd_tests::zookeeper::Release;
+use etcd_tests::{Scheduler, Service, ZooKeeper, previous_release, programs};
+use serde_json::json;
+
+use crate::production::site::active_of;
+use crate::shell::Shell;
+
+/// Restarts the standby with other files, and returns its report.
+async fn restart_standby([active, standby]: &mut [Scheduler; 2]) -> StandbyStatus {
+    standby.kill_scheduler().unwrap();
+    standby.start_scheduler(None).unwrap();
+    let process = format!(
+        "(process {})",
+        standby.scheduler_pid().unwrap().as_raw_nonzero()
+    );
+    let report = |status: &ServiceStatus| {
+        status
+            .standbys
+            .iter()
+            .find(|standby| standby.name.ends_with(&process) && standby.version.is_some())
+            .cloned()
+    };
+    let status = active
+        .wait_for("the standby reports", |status| report(status).is_some())
+        .await;
+    report(&status.unwrap()).unwrap()
+}
+
+async fn validate_standby(schedulers: &mut [Scheduler; 2], shell: &Shell) {
+    let file = |name: &str| json!(shell.0.join(name));
+    let standby = &mut schedulers[1];
+    standby.set_option("scheduler", "mesos_credential", file("missing"));
+    standby.start_scheduler(None).unwrap();
+    assert_eq!(
+        standby.wait_until_scheduler_ends().await.unwrap().code(),
+        Some(64)
+    );
+
+    standby.remove_option("scheduler", "mesos_credential");
+    standby.set_option("scheduler", "etcd_dir", file("missing"));
+    standby.set_option("scheduler", "ca_key_file", file("other.key"));
+    let problems = restart_standby(schedulers).await.problems.concat();
+    assert!(
+        problems.contains("does not decrypt") && problems.contains("missing/etcd"),
+        "{problems}"
+    );
+    assert!(shell.run("dcos-etcd status").contains(", not ready\n"));
+
+    let standby = &mut schedulers[1];
+    standby.set_option(
+        "scheduler",
+        "etcd_dir",
+        json!(programs::etcd_directory().unwrap()),
+    );
+    standby.set_option("scheduler", "ca_key_file", file("ca.key"));
+    standby.set_option("service", "replace_after", json!(1234));
+    let report = restart_standby(schedulers).await;
+    assert!(report.is_ready(), "{report:?}");
+    assert!(
+        matches!(&report.differences[..], [only] if only.starts_with("service.replace_after")),
+        "{report:?}"
+    );
+}
+
+#[tokio::test]
+async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
+    let released_cli = previous_release::binaries().unwrap().join("dcos-etcd");
+    let service = Service::on_agents(1).await.unwrap();
+    let mut zookeeper = ZooKeeper::start(Release::Dcos, service.root())
+        .await
+        .unwrap();
+    let mut schedulers = [0, 1].map(|number| {
+        Scheduler::new(
+            &service.cluster,
+            &service.root().join(format!("host-{number}")),
+            number,
+        )
+        .unwrap()
+    });
+    let shell = Shell::for_service(
+        &service,
+        &format!("ETCDFW_URL+=,{}", schedulers[1].address()),
+    );
+    shell.run("seq 30 >ca.key; seq 40 >other.key; echo etcd:secret >credentials");
+    for scheduler in &mut schedulers {
+        scheduler.set_option("node", "count", json!(1));
+        scheduler.set_option("etcd", "tls_enabled", json!(true));
+        scheduler.set_option("scheduler", "ca_key_file", json!(shell.0.join("ca.key")));
+        scheduler.set_option("scheduler", "zookeeper", json!(zookeeper.place()));
+        scheduler.set_option("scheduler", "standby", json!(true));
+    }
+    schedulers[0].start_scheduler(None).unwrap();
+    let tasks = task_ids(&shell.healthy(1));
+    validate_standby(&mut schedulers, &shell).await;
+
+    let paused = schedulers[0].scheduler_pid().unwrap();
+    service.signal(paused, Signal::STOP).unwrap();
+    schedulers[1].wait_until_healthy().await.unwrap();
+    service.signal(paused, Signal::CONT).unwrap();
+    assert!(schedulers[0].status().await.is_err(), "a stale status");
+    assert_eq!(active_of(&mut schedulers, PATIENCE).await, 1);
+    let log = fs::read_to_string(schedulers[1].scheduler_log()).unwrap();
+    assert!(!log.contains("has taken the framework over"), "{log}");
+    shell.run(&format!(
+        "for n in 1 2 3 4 5; do '{}' status; done",
+        released_cli.display()
+    ));
+
+    zookeeper.kill().unwrap();
+    for scheduler in &schedulers {
+        let doctor = format!("dcos-etcd doctor --url {} 2>&1", scheduler.address());
+        shell.wait_for(&doctor, |text| {
+            text.contains("no scheduler is active without ZooKeeper")
+        });
+    }
+    zookeeper.start_again().await.unwrap();
+    active_of(&mut schedulers, PATIENCE).await;
+
+    let is_open = || {
+        shell
+            .run("dcos-etcd doctor --json || [ $? = 1 ]")
+            .contains("open_state")
+    };
+    assert!(is_open());
+    for scheduler in &mut schedulers {
+        scheduler.kill_scheduler().unwrap();
+        scheduler.set_option(
+            "scheduler",
+            "zookeeper_credentials",
+            json!(shell.0.join("credentials")),
+        );
+        scheduler.start_scheduler(None).unwrap();
+    }
+    let active = active_of(&mut schedulers, PATIENCE).await;
+    assert!(!is_open());
+    assert_eq!(task_ids(&shell.healthy(1)), tasks);
+    let stranger = &mut schedulers[1 - active];
+    stranger.kill_scheduler().unwrap();
+    stranger.remove_option("scheduler", "zookeeper_credentials");
+    stranger.start_scheduler(None).unwrap();
+    shell.wait_for(
+        &format!("dcos-etcd status --url {} 2>&1", stranger.address()),
+        |text| text.contains("not authorized"),
+    );
+}

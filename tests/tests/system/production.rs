@@ -1,0 +1,187 @@
+//! The production example goes through all routine operations while clients write.
+
+pub(crate) mod site;
+
+use etcd_api::ServiceStatus;
+use etcd_client::TlsOptions;
+use etcd_local::cluster::Isolation;
+use etcd_tests::programs;
+use etcd_tests::scheduler::PATIENCE;
+use etcd_tests::service::{member_ids, task_ids};
+use etcd_tests::witness::{PREFIX, Witness, client_urls};
+
+use crate::keys::patiently;
+use site::{Site, active_of, connect};
+
+struct Operated {
+    site: Site,
+    witness: Witness,
+    tls: TlsOptions,
+}
+
+impl Operated {
+    async fn run(&mut self, command: &str) -> ServiceStatus {
+        self.site.shell.run(command);
+        let status = self.site.settled().await;
+        self.witness
+            .members_are_at(client_urls(&status), Some(self.tls.clone()));
+        status
+    }
+
+    fn wait_until_paused(&self, plan: &str) {
+        self.site
+            .shell
+            .wait_for(&format!("dcos-etcd plan status {plan}"), |text| {
+                text.contains(&format!("plan resume {plan}"))
+            });
+    }
+
+    async fn scale_out_and_in(&mut self) {
+        let grown = self
+            .run("dcos-etcd update start --set node.count=5 --wait")
+            .await;
+        assert_eq!(grown.pods.len(), 5);
+        self.site.shell.run(
+            "dcos-etcd update start --set node.count=3 --set service.allow_scale_in=true",
+        );
+        self.site.shell.healthy(3);
+        self.wait_until_paused("decommission");
+        let shrunk = self.run("dcos-etcd plan resume decommission").await;
+        assert_eq!(member_ids(&shrunk), member_ids(&grown)[..3]);
+    }
+
+    async fn rotate_ca(&mut self, status: &ServiceStatus) {
+        let old_ca = self.site.shell.run("dcos-etcd tls authority");
+        self.site.shell.run("dcos-etcd plan start rotate-ca");
+        self.wait_until_paused("rotate-ca");
+        self.tls = self.site.issue_certificate();
+        self.witness
+            .members_are_at(client_urls(status), Some(self.tls.clone()));
+        self.run("dcos-etcd plan resume rotate-ca && dcos-etcd plan watch rotate-ca")
+            .await;
+        assert!(
+            !self
+                .site
+                .shell
+                .run("dcos-etcd tls authority")
+                .contains(&old_ca)
+        );
+    }
+
+    async fn take_over(&mut self) {
+        let before = self.site.settled().await;
+        let schedulers = &mut self.site.schedulers;
+        let active = active_of(schedulers, PATIENCE).await;
+        schedulers[active].kill_scheduler().unwrap();
+        schedulers[active].start_scheduler(None).unwrap();
+        assert_ne!(active_of(schedulers, PATIENCE).await, active);
+        assert_eq!(task_ids(&self.site.settled().await), task_ids(&before));
+    }
+}
+
+/// Undoes a mass deletion, while a client keeps writing.
+async fn restore_to_a_revision(site: &mut Site, tls: &TlsOptions) {
+    let status = site.settled().await;
+    let etcdctl = format!("etcdctl --endpoints {}", client_urls(&status).join(","));
+    let writer =
+        format!("for n in $(seq 9999); do {etcdctl} put writer/$n x; sleep 0.5; done");
+    let _writer = site.shell.start("writer", &writer);
+    site.shell
+        .wait_for("cat writer.log", |log| log.contains("OK"));
+    let client = connect(&status, tls).await;
+    let last = patiently(async || {
+        client
+            .kv_client()
+            .put(format!("{PREFIX}last"), "", None)
+            .await
+    })
+    .await;
+    let revision = last.header().unwrap().revision();
+    let dump = format!(
+        "{etcdctl} get --prefix {PREFIX} -w fields | grep -E 'Key|Value|ModRevision'"
+    );
+    let expected = site.shell.wait_for(&dump, |keys| !keys.is_empty());
+    site.shell
+        .wait_for(&format!("{etcdctl} del --prefix {PREFIX}"), |count| {
+            !count.is_empty()
+        });
+    site.shell.wait_for(
+        &format!("dcos-etcd backup show --revision {revision}"),
+        |text| !text.is_empty(),
+    );
+    site.shell.run(&format!(
+        "dcos-etcd restore --revision {revision} --yes --wait"
+    ));
+    assert_ne!(
+        site.settled().await.cluster.cluster_id,
+        status.cluster.cluster_id
+    );
+    assert_eq!(
+        site.shell.wait_for(&dump, |keys| !keys.is_empty()),
+        expected
+    );
+    site.shell
+        .wait_for(&format!("{etcdctl} auth status"), |text| {
+            text.contains("true")
+        });
+}
+
+// The shell blocks, so the clients need a thread of their own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_example_loses_no_write_in_any_routine_operation() {
+    let mut site =
+        Site::start(5, Isolation::Posix, &programs::etcd_of("3.6").unwrap().dir).await;
+    let deployed = site.settled().await;
+    let tls = site.issue_certificate();
+    let witness = Witness::start_at(client_urls(&deployed), Some(tls.clone()))
+        .await
+        .unwrap();
+    let mut service = Operated { site, witness, tls };
+
+    let replaced = service.run("dcos-etcd pod replace etcd-2 --wait").await;
+    assert_ne!(member_ids(&replaced)[2], member_ids(&deployed)[2]);
+    service.scale_out_and_in().await;
+    let updated = service
+        .run("dcos-etcd update start --set etcd.heartbeat_interval=150 --wait")
+        .await;
+    assert!(
+        task_ids(&updated)
+            .iter()
+            .all(|task| !task_ids(&replaced).contains(task))
+    );
+    service.rotate_ca(&updated).await;
+    let newer = programs::etcd_of("3.7").unwrap().dir;
+    let upgraded = service
+        .run(&format!(
+            "dcos-etcd update start --set 'scheduler.etcd_dir={}' --wait",
+            newer.display()
+        ))
+        .await;
+    assert!(
+        upgraded.pods.iter().all(|pod| pod
+            .etcd_version
+            .as_ref()
+            .unwrap()
+            .starts_with("3.7"))
+    );
+    service.take_over().await;
+
+    let Operated {
+        mut site,
+        witness,
+        tls,
+    } = service;
+    let testimony = witness.finish().await.unwrap();
+    println!("{}", testimony.summary());
+    testimony.check().unwrap();
+    restore_to_a_revision(&mut site, &tls).await;
+    // The agents have no zones.
+    site.shell.wait_for("dcos-etcd doctor", |text| {
+        text.ends_with("Serious: 0. Warnings: 1.\n")
+    });
+    assert_eq!(
+        site.shell.run("find ../s3 -name '*.gz'"),
+        "",
+        "not encrypted"
+    );
+}
