@@ -1,5 +1,8 @@
-//! Connections are cut, processes are killed and frozen, and operators type commands, all at random and
-//! under clients. `make chaos SECONDS=3600` does it for an hour. `ETCD_CHAOS_SEED` repeats the choices.
+//! In the production example with enforced limits, connections are cut, processes are killed and frozen,
+//! clients write bursts, and operators type commands, all at random and under checking clients.
+//! `make chaos SECONDS=3600` does it for an hour. `ETCD_CHAOS_SEED` repeats the choices.
+
+mod load;
 
 use std::fs::File;
 use std::io::Write;
@@ -8,28 +11,31 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use etcd_api::ServiceStatus;
-use etcd_client::DeleteOptions;
+use etcd_client::{Client, DeleteOptions};
 use etcd_local::Signal;
-use etcd_local::cluster::{ClusterOptions, Isolation};
-use etcd_tests::service::is_healthy;
-use etcd_tests::witness::{PREFIX, Witness};
-use etcd_tests::{Service, ZooKeeper, etcd};
+use etcd_local::cluster::Isolation;
+use etcd_tests::witness::{PREFIX, Witness, client_urls};
+use etcd_tests::{Service, programs};
 use fastrand::Rng;
 use rustix::process::Pid;
-use serde_json::json;
 
-use crate::zookeeper::STORE;
+use crate::keys::patiently;
+use crate::production::site::{
+    SCHEDULER_HOSTS, Site, ZOOKEEPER_HOST, active_of, connect,
+};
 
 const AGENTS: u8 = 4;
-/// The host with the scheduler's state, beside those of the agents.
-const ZOOKEEPER_HOST: u8 = AGENTS + 4;
 /// Of a run by `make test`.
 const SECONDS: u64 = 45;
 /// Faults of one round overlap. Then all is mended, and the clients are asked what they saw.
 const FAULTS_AT_MOST: usize = 4;
 const BETWEEN_FAULTS: Duration = Duration::from_secs(4);
-const LAST_FAULT_STAYS: Duration = Duration::from_secs(10);
+/// Often longer than a ZooKeeper session.
+const LAST_FAULT_STAYS: Duration = Duration::from_secs(25);
+const ONE_ACTIVE_WITHIN: Duration = Duration::from_secs(60);
+/// What an executor logs before it preempts an OOM kill, and what an agent logs after one.
+const MEMORY_RESTARTS: &str = "grep -rsE 'fills the memory|Memory limit exceeded' ../mesos-agent-* \
+    --include '*log' --include 'stderr*' || true";
 
 /// What was broken, and can be mended.
 enum Broken {
@@ -37,7 +43,7 @@ enum Broken {
     Cut(Vec<(Ipv4Addr, Ipv4Addr)>),
     Frozen(Pid),
     AgentIsDown(usize),
-    SchedulerIsDown,
+    SchedulerIsDown(usize),
 }
 
 /// What happened when.
@@ -61,7 +67,8 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text}")))
 }
 
-#[tokio::test]
+// The shell blocks, so the clients need a thread of their own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn nothing_is_lost_and_nothing_stays_open() {
     Isolation::Linux.check().unwrap();
     let seconds = number("ETCD_CHAOS_SECONDS").unwrap_or(SECONDS);
@@ -74,69 +81,121 @@ async fn nothing_is_lost_and_nothing_stays_open() {
     report.note(&format!("seed {seed}, for {seconds} s"));
     let mut dice = Rng::with_seed(seed);
 
-    let options = ClusterOptions::with_agents(AGENTS).isolation(Isolation::Linux);
-    let mut service = Service::on(options).await.unwrap();
-    let address = service.cluster.lease().ip(ZOOKEEPER_HOST);
-    let zookeeper = ZooKeeper::beside(&service.cluster, address).await.unwrap();
-    service.set_option("scheduler", "zookeeper", json!(zookeeper.place()));
-    service.start_scheduler(None).unwrap();
-    let mut status = service.wait_until_healthy().await.unwrap();
+    let mut site = Site::start(
+        AGENTS,
+        Isolation::Linux,
+        &programs::etcd_directory().unwrap(),
+    )
+    .await;
+    let mut status = site.settled().await;
+    let tls = site.issue_certificate();
     while report.started.elapsed() < Duration::from_secs(seconds) {
-        let witness = new_witness(&status).await.unwrap();
+        let client = connect(&status, &tls).await;
+        clear(&client).await;
+        let witness = Witness::start_at(client_urls(&status), Some(tls.clone()))
+            .await
+            .unwrap();
         let mut broken = Vec::new();
         for _ in 0..dice.usize(1..=FAULTS_AT_MOST) {
-            let (what, fault) = break_something(&mut service, &mut dice).await;
+            let (what, fault) = break_something(&mut site, &client, &mut dice).await;
             report.note(&what);
             broken.extend(fault);
             tokio::time::sleep(BETWEEN_FAULTS.mul_f64(dice.f64())).await;
         }
         tokio::time::sleep(LAST_FAULT_STAYS.mul_f64(dice.f64())).await;
         report.note("all is mended");
-        // A scheduler does not start without its state.
-        broken.sort_by_key(|fault| matches!(fault, Broken::SchedulerIsDown));
         for fault in broken {
-            mend(&mut service, fault).unwrap();
+            mend(&mut site, fault).unwrap();
         }
-        let mut done = service.wait_for("all is done", is_done).await;
-        if !service.scheduler_runs() {
-            // It cannot know what became of a write without an answer. systemd or Marathon start it again.
-            let ended = service.wait_until_scheduler_ends().await.unwrap();
-            assert_eq!(ended.code(), Some(STORE), "{}", service.end_of_log());
-            report.note(
-                "the scheduler has ended for a write to ZooKeeper, and is started again",
-            );
-            service.start_scheduler(None).unwrap();
-            done = service.wait_for("all is done", is_done).await;
-        }
-        status = done.unwrap();
-        witness.members_are(&status);
+        let active = active_of(&mut site.schedulers, ONE_ACTIVE_WITHIN).await;
+        report.note(&format!(
+            "scheduler {active} is active, and the other stands by"
+        ));
+        status = site.settled().await;
+        witness.members_are_at(client_urls(&status), Some(tls.clone()));
         let testimony = witness.finish().await.unwrap();
         report.note(&testimony.summary());
         testimony.check().unwrap();
+        assert_eq!(site.shell.run(MEMORY_RESTARTS), "");
+    }
+    // Either is refused while an automatic one runs. The second also compares the segments with the cluster.
+    for command in ["create", "verify latest"] {
+        site.shell
+            .wait_for(&format!("dcos-etcd backup {command}"), |text| {
+                !text.is_empty()
+            });
+    }
+    report.note(&site.shell.run("dcos-etcd backup list"));
+    assert_eq!(site.shell.run(MEMORY_RESTARTS), "");
+}
+
+/// Deletes the keys of the last witness, and compacts the history once it is large.
+async fn clear(client: &Client) {
+    const HISTORY_BYTES: i64 = 400 << 20;
+    let all = || Some(DeleteOptions::new().with_prefix());
+    let deleted =
+        patiently(async || client.kv_client().delete(PREFIX, all()).await).await;
+    let status = patiently(async || client.maintenance_client().status().await).await;
+    if status.raft_used_db_size() > HISTORY_BYTES {
+        // The next round tries again.
+        let _ = client
+            .kv_client()
+            .compact(deleted.header().unwrap().revision(), None)
+            .await;
     }
 }
 
-/// Clients whose keys are not there yet.
-async fn new_witness(status: &ServiceStatus) -> Result<Witness> {
-    let all = DeleteOptions::new().with_prefix();
-    let mut client = etcd::client(status).await?;
-    client.delete(PREFIX, Some(all)).await?;
-    Witness::start(status).await
-}
-
-/// All members are well, and no plan has anything left to do.
-fn is_done(status: &ServiceStatus) -> bool {
-    is_healthy(status) && !status.plans.iter().any(|plan| plan.has_work())
-}
-
 async fn break_something(
-    service: &mut Service,
+    site: &mut Site,
+    client: &Client,
     dice: &mut Rng,
 ) -> (String, Option<Broken>) {
+    let scheduler = dice.usize(..2);
+    let freeze = |name: String, pid: Option<Pid>| {
+        let frozen = pid.filter(|pid| site.service.signal(*pid, Signal::STOP).is_ok());
+        (format!("{name} is frozen"), frozen.map(Broken::Frozen))
+    };
+    match dice.u8(..20) {
+        0 => freeze(
+            format!("scheduler {scheduler}"),
+            site.schedulers[scheduler].scheduler_pid(),
+        ),
+        1 => {
+            site.schedulers[scheduler].kill_scheduler().unwrap();
+            (
+                format!("scheduler {scheduler} is killed"),
+                Some(Broken::SchedulerIsDown(scheduler)),
+            )
+        }
+        2 => freeze("the store".to_owned(), Some(site.s3.pid())),
+        3 => {
+            let (outage, fault) = freeze("the store".to_owned(), Some(site.s3.pid()));
+            (
+                format!("{outage}, and {}", load::write_burst(client, 500).await),
+                fault,
+            )
+        }
+        4 => (load::write_burst(client, dice.usize(1..200)).await, None),
+        5 => (
+            load::range_delete(client, dice.usize(1_000..60_000)).await,
+            None,
+        ),
+        _ => break_cluster(site, scheduler, dice),
+    }
+}
+
+fn break_cluster(
+    site: &mut Site,
+    scheduler: usize,
+    dice: &mut Rng,
+) -> (String, Option<Broken>) {
+    let service = &mut site.service;
     let agent = usize::from(dice.u8(..AGENTS));
     let host = *service.cluster.agents()[agent].config().address.ip();
-    match dice.u8(..12) {
-        0..=4 => cut_something(service, host, dice),
+    let lease = service.cluster.lease();
+    match dice.u8(..14) {
+        0..=2 => cut_something(service, host, dice),
+        3 | 4 => cut_something(service, lease.ip(ZOOKEEPER_HOST), dice),
         5 => signal(service, agent, "etcd", Signal::KILL),
         6 => signal(service, agent, "etcd-executor", Signal::KILL),
         7 => signal(service, agent, "etcd", Signal::STOP),
@@ -145,11 +204,7 @@ async fn break_something(
             let what = format!("the agent on {host} is killed");
             (what, Some(Broken::AgentIsDown(agent)))
         }
-        9 => {
-            service.kill_scheduler().unwrap();
-            let what = "the scheduler is killed".to_owned();
-            (what, Some(Broken::SchedulerIsDown))
-        }
+        9..=11 => cut_something(service, lease.ip(SCHEDULER_HOSTS[scheduler]), dice),
         _ => {
             let pod = dice.u8(..3);
             let command = match dice.u8(..4) {
@@ -158,38 +213,36 @@ async fn break_something(
                 2 => "plan start rolling-restart".to_owned(),
                 _ => "backup create".to_owned(),
             };
-            let line = format!("--timeout 3 {command}");
-            let ended = service.command_line().unwrap().run(&line).await.unwrap();
-            let said = ended.error.lines().next().unwrap_or("accepted").to_owned();
+            let ended = site
+                .shell
+                .output(&format!("timeout 10 dcos-etcd --timeout 3 {command}"));
+            let error = String::from_utf8_lossy(&ended.stderr);
+            let said = error.lines().next().unwrap_or("accepted");
             (format!("an operator types `{command}`: {said}"), None)
         }
     }
 }
 
-/// The master and the clients are on this machine, whose routes stay as they are.
+/// The master, the store and the clients are on this machine, whose routes stay as they are.
 fn cut_something(
     service: &mut Service,
-    agent: Ipv4Addr,
+    from: Ipv4Addr,
     dice: &mut Rng,
 ) -> (String, Option<Broken>) {
-    let scheduler = *service.cluster.scheduler_address(0).ip();
+    let schedulers = SCHEDULER_HOSTS.map(|host| service.cluster.lease().ip(host));
     let zookeeper = service.cluster.lease().ip(ZOOKEEPER_HOST);
     let this_machine = *service.cluster.master_address().ip();
     let agents = service.cluster.agents().iter();
     let mut to: Vec<Ipv4Addr> =
         agents.map(|agent| *agent.config().address.ip()).collect();
-    to.extend([scheduler, this_machine]);
-    let from = match dice.u8(..5) {
-        0 => {
-            to.push(zookeeper);
-            scheduler
-        }
-        1 => {
-            to = vec![scheduler];
-            zookeeper
-        }
-        _ => agent,
-    };
+    to.push(this_machine);
+    if from == zookeeper {
+        to = schedulers.to_vec();
+    } else if schedulers.contains(&from) {
+        to.push(zookeeper);
+    } else {
+        to.extend(schedulers);
+    }
     to.retain(|other| *other != from);
     if dice.bool() {
         // Else to all of them.
@@ -233,7 +286,8 @@ fn signal(
     )
 }
 
-fn mend(service: &mut Service, broken: Broken) -> Result<()> {
+fn mend(site: &mut Site, broken: Broken) -> Result<()> {
+    let service = &mut site.service;
     match broken {
         Broken::Cut(cuts) => {
             let network = service.cluster.lease().network().context("no network")?;
@@ -245,7 +299,9 @@ fn mend(service: &mut Service, broken: Broken) -> Result<()> {
             Ok(())
         }
         Broken::AgentIsDown(agent) => service.cluster.agents()[agent].start_again(),
-        Broken::SchedulerIsDown if service.scheduler_runs() => Ok(()),
-        Broken::SchedulerIsDown => service.start_scheduler(None),
+        Broken::SchedulerIsDown(number) if site.schedulers[number].scheduler_runs() => {
+            Ok(())
+        }
+        Broken::SchedulerIsDown(number) => site.schedulers[number].start_scheduler(None),
     }
 }
