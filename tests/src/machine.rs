@@ -13,7 +13,7 @@ use crate::{admission, programs};
 pub struct Machine {
     root: PathBuf,
     network: String,
-    _lease: Lease,
+    lease: Lease,
 }
 
 impl Machine {
@@ -26,8 +26,15 @@ impl Machine {
         Ok(Machine {
             root: std::env::temp_dir().join(name),
             network: format!("{a}.{b}.{c}"),
-            _lease: lease,
+            lease,
         })
+    }
+
+    /// As with `ISOLATION=linux`.
+    #[must_use]
+    pub fn isolated(mut self) -> Self {
+        self.network = format!("198.18.{}", self.lease.ip(1).octets()[1]);
+        self
     }
 
     /// The directory.

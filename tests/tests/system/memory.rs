@@ -8,9 +8,11 @@ use etcd_client::{Txn, TxnOp};
 use etcd_local::cluster::{ClusterOptions, Isolation};
 use etcd_tests::scheduler::memory_kb;
 use etcd_tests::service::{PATIENCE, is_healthy, task_ids};
-use etcd_tests::{Service, etcd};
+use etcd_tests::{Machine, Service, etcd};
 use serde_json::json;
 use tokio::task::JoinSet;
+
+use crate::shell::Shell;
 
 /// Values of this size, and how many.
 struct Load {
@@ -242,4 +244,34 @@ async fn copies_beside_the_database_stay_within_the_disk() {
     let events = command_line.succeed("events --json").await.unwrap();
     assert!(!events.contains("LIMITATION"), "{events}");
     service.wait_until_healthy().await.unwrap();
+}
+
+#[test]
+fn the_scheduler_has_the_limits_of_its_package_options() {
+    let machine = Machine::new("etcd-scheduler-limits").unwrap().isolated();
+    machine.up(&["--no-install", "--agents", "1"]).unwrap();
+    let shell = Shell::new(&machine);
+    let options = json!({"node": {"count": 1}, "scheduler": {"cpus": 0.5, "mem": 192, "disk": 400}});
+    shell.run(&format!("echo '{options}' >options.json"));
+    shell.run("dcos package install etcd --yes --options=options.json");
+    shell.healthy(1);
+    let pid = shell.run("cat .local/services/etcd/state/scheduler.lock");
+    let limit = |controller: &str, file: &str| {
+        let group = format!(
+            "$(grep -w {controller} /proc/{}/cgroup | cut -d: -f3)",
+            pid.trim()
+        );
+        shell.run(&format!(
+            "cat /sys/fs/cgroup/{controller}/{group}/{controller}.{file}"
+        ))
+    };
+    assert_eq!(
+        limit("memory", "limit_in_bytes"),
+        format!("{}\n", 192 << 20)
+    );
+    assert_eq!(limit("cpu", "cfs_quota_us"), "50000\n");
+    shell.run("fallocate -l 400M .local/services/etcd/filler");
+    shell.wait_for("cat .local/log/gateway.log", |log| {
+        log.contains("scheduler.disk is 400 MB")
+    });
 }
