@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::{Backups, NoBackup, shown};
+use super::{Backups, NoBackup, newest_usual, shown};
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::state::clock;
 use crate::told::events::NewEvent;
@@ -89,6 +89,14 @@ impl Backups {
             this.state().verification.take_if(is_it);
             // Fails only when the event loop is gone.
             let _ = this.results.send(Event::VerificationEnded(task_id)).await;
+            // A gap fails the comparison, and causes a full backup that had to wait for its own.
+            let moment = this.verified_moment(&manifest.id);
+            if moment.is_some_and(|moment| moment.error.is_some())
+                && let Some(newest) = newest_usual(&this.lineage())
+                && newest.id != manifest.id
+            {
+                this.resume_verification(newest);
+            }
         });
         Ok(())
     }
