@@ -7,10 +7,8 @@ use std::time::Duration;
 use etcd_api::status::StandbyStatus;
 use zookeeper_client::{Client, CreateMode, Error};
 
-use super::{
-    Lock, Session, StoreError, Trouble, ZooKeeper, ZooKeeperPlace, acls, first_holder,
-    holder, lock_of, within,
-};
+use super::election::{Lock, first_holder, holder, lock_of};
+use super::{Session, StoreError, Trouble, ZooKeeper, ZooKeeperPlace, acls, within};
 
 pub(super) const NODE: &str = "standbys";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
