@@ -18,6 +18,8 @@ const GATE_ROUNDS: usize = 16;
 
 /// How often a member that waits for the space of kept data looks whether it is released.
 const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_millis(200);
+/// etcd preallocates its first WAL file and the next one.
+const NEW_WAL_BYTES: u64 = 128 << 20;
 
 pub(super) fn unusable(why: impl Display) -> Refusal {
     let why = why.to_string();
@@ -134,8 +136,11 @@ impl<R: Reporter> Member<'_, R> {
         if !history.superseded_can_go {
             return Ok(false);
         }
-        let (data, limit, needed) =
-            (&self.data, history.volume_bytes, self.spec.restored_bytes);
+        let (data, limit) = (&self.data, history.volume_bytes);
+        let needed = match self.spec.restored_bytes {
+            0 => 0,
+            database => database + NEW_WAL_BYTES,
+        };
         let make = || -> std::io::Result<bool> {
             let copies = match needed {
                 0 => 1,
