@@ -82,7 +82,9 @@ pub(crate) fn set_aside_marked(
     owner: &SupersededIdentity,
     kept: Option<KeptData>,
 ) -> io::Result<PathBuf> {
-    let mut number: u32 = 1;
+    let mut number = directories_of(data, owner)?
+        .last()
+        .map_or(1, |(last, _)| last + 1);
     let aside = loop {
         let name = aside_name(owner.cluster_id, owner.member_id, number);
         match fs::create_dir(data.join(&name)) {
@@ -188,12 +190,27 @@ pub fn data_of(data: &Path, owner: &SupersededIdentity) -> Option<PathBuf> {
         let all = all.filter_map(|it| Some((written(&it).ok()?, it)));
         return all.max().map(|(_, directory)| directory);
     }
-    let numbers = 1..;
-    let directories = numbers
-        .map(|number| data.join(aside_name(owner.cluster_id, owner.member_id, number)))
-        .take_while(|directory| directory.is_dir());
-    let has_database = |directory: &PathBuf| directory.join(DATABASE).is_file();
-    directories.filter(has_database).last()
+    let mut directories = directories_of(data, owner)
+        .ok()?
+        .into_iter()
+        .map(|(_, path)| path);
+    directories.rfind(|directory| directory.join(DATABASE).is_file())
+}
+
+/// The directories of one former member with their numbers, oldest first. Deletions leave gaps.
+fn directories_of(
+    data: &Path,
+    owner: &SupersededIdentity,
+) -> io::Result<Vec<(u32, PathBuf)>> {
+    let numbered = directories_set_aside(data)?.into_iter().filter_map(|path| {
+        let name = path.file_name()?.to_str()?;
+        let number = name.rsplit('-').next()?.parse().ok()?;
+        (name == aside_name(owner.cluster_id, owner.member_id, number))
+            .then_some((number, path))
+    });
+    let mut numbered: Vec<(u32, PathBuf)> = numbered.collect();
+    numbered.sort_unstable();
+    Ok(numbered)
 }
 
 /// The directories that [`set_aside`] has created on this volume, in order. Symbolic
@@ -296,6 +313,28 @@ mod tests {
     use etcd_launch::{ClusterId, ClusterToken, Identity, MemberId};
 
     use super::*;
+
+    #[test]
+    fn data_is_found_after_a_crash_has_left_an_empty_directory() {
+        let volume = tempfile::tempdir().unwrap();
+        let data = volume.path();
+        let owner = SupersededIdentity {
+            cluster_id: ClusterId(1),
+            member_id: MemberId(2),
+        };
+        let set_aside_database = || {
+            fs::create_dir_all(data.join("member/snap")).unwrap();
+            fs::write(data.join(DATABASE), "db").unwrap();
+            set_aside(data, &owner).unwrap()
+        };
+        let empty = data.join(aside_name(owner.cluster_id, owner.member_id, 1));
+        fs::create_dir(&empty).unwrap();
+        let first = set_aside_database();
+        delete_set_aside(&empty).unwrap();
+        assert_eq!(data_of(data, &owner), Some(first));
+        let second = set_aside_database();
+        assert_eq!(data_of(data, &owner), Some(second));
+    }
 
     fn sample() -> Guard {
         Guard {
