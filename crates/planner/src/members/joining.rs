@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex, SupersededIdentity};
 
-use crate::floor::{plan_order, stopping};
+use crate::floor::plan_order;
 use crate::health::member_list::TRY_AGAIN_AFTER;
 use crate::health::{member_list, quorum};
 use crate::members::peer_url::{self, is_same_address};
@@ -368,10 +368,8 @@ fn add(draft: &mut Draft<'_>, index: PodIndex, peer_url: String) {
     });
 }
 
-/// Makes a learner a voter once it has all that the leader has. If one more voter does
-/// not raise the majority, etcd is asked as soon as the learner runs. etcd agrees when
-/// the learner has nearly everything, and the new voter counts as down until it has the
-/// rest.
+/// Makes a learner a voter once it reports that it has caught up. etcd's own check asks for 90% of the
+/// Raft index, which says little when the index is high, as after a restore.
 fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
     if draft.seat(index).is_told_to_stop() {
         // The others would need the vote of a member that goes down.
@@ -382,13 +380,6 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
         member_id: enrolled.member_id,
     };
     let voters = quorum::voters(&draft.record).len();
-    let keeps_majority = quorum::majority(voters + 1) == quorum::majority(voters);
-    // Each attempt would keep others from being changed, so one that crashes does not count.
-    let runs = !stopping::runs_no_etcd(draft.model, &draft.record, index);
-    if keeps_majority && enrolled.started && runs {
-        draft.effects.push(effect);
-        return;
-    }
     let Some(answer) = quorum::fresh_answer(draft.model, index) else {
         return;
     };

@@ -72,7 +72,7 @@ fn rolling_step(
     } else if plan == PlanName::Update
         && record.cluster.is_formed()
         && !seat.is_some_and(|seat| {
-            seat.votes() || seat.deployed && seat.wish.updating.is_none()
+            seat.deployed && (seat.votes() || seat.wish.updating.is_none())
         })
         && !is_forced
     {
