@@ -5,13 +5,16 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use etcd_launch::health::PeerLinks;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::container_limits::ContainerLimits;
 use crate::log_tail::LogTail;
+use crate::peer_links;
 use crate::refused_connections::RefusedConnections;
 
 /// The executor's own program, even after its file was moved or deleted.
@@ -46,6 +49,16 @@ impl EtcdProcess {
         arguments: &[String],
         sandbox: &Path,
     ) -> io::Result<Self> {
+        Self::start_with_links(program, arguments, sandbox, watch::Sender::default())
+    }
+
+    /// The same, and publishes its links to its peers while it runs.
+    pub(crate) fn start_with_links(
+        program: &Path,
+        arguments: &[String],
+        sandbox: &Path,
+        links: watch::Sender<PeerLinks>,
+    ) -> io::Result<Self> {
         tracing::info!(command = %arguments.join(" "), "starting etcd");
         let mut child = command(program, arguments, sandbox).spawn()?;
         let stderr = child
@@ -54,7 +67,7 @@ impl EtcdProcess {
             .ok_or_else(|| io::Error::other("the new process has no standard error"))?;
         Ok(EtcdProcess {
             child,
-            log: tokio::spawn(pass_on(stderr)),
+            log: tokio::spawn(pass_on(stderr, links)),
         })
     }
 
@@ -145,15 +158,23 @@ pub(crate) fn describe(status: ExitStatus) -> String {
 ///
 /// This continues even if standard error fails, for example on a full disk. If no process
 /// read its log, etcd would end.
-async fn pass_on(log: impl AsyncRead + Unpin) -> LogTail {
+async fn pass_on(
+    log: impl AsyncRead + Unpin,
+    links: watch::Sender<PeerLinks>,
+) -> LogTail {
     let mut tail = LogTail::default();
     let mut refused = RefusedConnections::default();
     let mut log = BufReader::with_capacity(LOG_PIECE, log);
     let mut line = Vec::new();
     loop {
         line.clear();
-        match log.read_until(b'\n', &mut line).await {
-            Ok(0) | Err(_) => return tail,
+        let read = log.read_until(b'\n', &mut line).await;
+        links.send_if_modified(|links| peer_links::apply_log_line(links, &line));
+        match read {
+            Ok(0) | Err(_) => {
+                links.send_replace(PeerLinks::default());
+                return tail;
+            }
             Ok(_) if refused.repeats(&line) => {}
             Ok(_) => {
                 let _ = io::stderr().write_all(&line);

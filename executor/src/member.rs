@@ -253,13 +253,16 @@ impl<R: Reporter> Member<'_, R> {
     async fn one_life(&mut self) -> Result<LifeEnd, Refusal> {
         let program = self.sandbox.join(&self.spec.etcd.directory).join("etcd");
         let (kept, arguments) = self.arguments();
-        let mut etcd =
-            EtcdProcess::start(&program, &arguments, self.sandbox).map_err(|error| {
-                Refusal::ProgramNotExecutable {
-                    path: program.display().to_string(),
-                    why: error.to_string(),
-                }
-            })?;
+        let mut etcd = EtcdProcess::start_with_links(
+            &program,
+            &arguments,
+            self.sandbox,
+            self.reporter.links(),
+        )
+        .map_err(|error| Refusal::ProgramNotExecutable {
+            path: program.display().to_string(),
+            why: error.to_string(),
+        })?;
         let process = etcd.id();
         let note = |serves| self.reporter.note(EtcdSeen { process, serves });
         note(false);

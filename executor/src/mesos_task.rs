@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
 use crate::certificates::Keeper;
+use crate::health_report;
 use crate::member::{self, StopAsked};
 use crate::reporter::{EtcdSeen, MesosReporter, Reporter};
 use crate::spec_reading::read_spec;
@@ -100,6 +101,7 @@ async fn run_member(
         generation,
         seen: seen_sender,
         health: Default::default(),
+        links: watch::Sender::default(),
     };
     let (stop_sender, stop) = watch::channel(None);
     let (request_sender, requests) = mpsc::channel(WAITING_REQUESTS);
@@ -144,6 +146,7 @@ async fn run_member(
         () = life => Ok(()),
         () = answers => Ok(()),
         () = room => Ok(()),
+        never = Box::pin(health_report::run(&reporter, sandbox)) => match never {},
         never = Box::pin(jobs) => match never {},
         // The listener runs until the last report is sent, since the session ends with
         // it.

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use etcd_launch::health::PeerLinks;
 use etcd_launch::{FORMAT, Phase, PodGeneration, PodIndex, Report};
 use mesos_v1::{ExecutorHandle, v1};
 use tokio::sync::watch;
@@ -19,6 +20,11 @@ pub trait Reporter {
     fn settled(&self) -> impl Future<Output = ()>;
     /// Notes what etcd does at this moment.
     fn note(&self, _: EtcdSeen) {}
+
+    /// Where etcd's links to its peers are published.
+    fn links(&self) -> watch::Sender<PeerLinks> {
+        watch::Sender::default()
+    }
     /// Marks the task unhealthy for a while. Returns whether load balancers may still have it as a backend.
     fn drain(&self) -> bool {
         false
@@ -54,6 +60,8 @@ pub struct MesosReporter {
     pub seen: watch::Sender<EtcdSeen>,
     /// What Mesos was last told.
     pub health: Mutex<TaskHealth>,
+    /// etcd's links to its peers.
+    pub links: watch::Sender<PeerLinks>,
 }
 
 impl MesosReporter {
@@ -67,6 +75,10 @@ impl MesosReporter {
 }
 
 impl Reporter for MesosReporter {
+    fn links(&self) -> watch::Sender<PeerLinks> {
+        self.links.clone()
+    }
+
     fn drain(&self) -> bool {
         let mut was_healthy = false;
         self.update(|health| {

@@ -18,6 +18,7 @@
 
 pub mod certificates;
 pub mod guard;
+pub mod health;
 pub mod ids;
 mod private_file;
 mod program_file;

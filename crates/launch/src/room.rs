@@ -30,6 +30,8 @@ pub enum ExecutorMessage {
     Certificate(CertificateRequest),
     /// The jobs on the volume, and the data that it keeps.
     Volume(crate::volume_jobs::VolumeReport),
+    /// The member's peer links and files.
+    Health(crate::health::HealthReport),
 }
 
 /// The free disk space under a member.

@@ -1,6 +1,7 @@
 //! Changes the model for one event.
 
 use etcd_launch::PodIndex;
+use etcd_launch::health::HealthReport;
 
 use crate::changes::{
     agents, defragment, pause, replace, restore, stuck_learner, uninstall, verification,
@@ -76,6 +77,7 @@ impl Model {
             Event::Probed { pod, probe } => self.note_probe(pod, probe),
             Event::Tried(answer) => trial::note_answer(self, answer),
             Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
+            Event::HealthReported(report) => self.note_health(report),
             Event::VolumeTold(report) => restore::jobs::note_report(self, *report),
             Event::ReplacedDataReceived {
                 cluster_id,
@@ -200,6 +202,15 @@ impl Model {
         self.note_room(&offers);
         let offers = offers.into_iter().map(|offer| (offer.id.clone(), offer));
         self.observed.offers.extend(offers);
+    }
+
+    fn note_health(&mut self, report: HealthReport) {
+        let pod = self.record.seat_of_executor(report.pod, report.generation);
+        let Some(pod) = pod.filter(|pod| self.runs(*pod)) else {
+            return;
+        };
+        let now = self.clock;
+        self.see(pod, |seen| seen.health = Some((now, report)));
     }
 
     fn note_probe(&mut self, index: PodIndex, probe: Probe) {

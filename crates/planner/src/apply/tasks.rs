@@ -341,7 +341,7 @@ impl Model {
         self.see(index, |seen| {
             seen.forget_answers();
             (seen.task, seen.leader_move) = (None, None);
-            (seen.disk_room, seen.silent_since) = (None, None);
+            (seen.disk_room, seen.silent_since, seen.health) = (None, None, None);
         });
         // Offers from before say nothing about a place that was in use.
         let unseen = VolumeSeen {

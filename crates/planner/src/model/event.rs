@@ -1,5 +1,6 @@
 //! Events: the complete list of what can change the model.
 
+use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
 use etcd_launch::{ClusterId, PodIndex, Report, RoomReport, TrialAnswer};
 
@@ -70,6 +71,8 @@ pub enum Event {
     Tried(TrialAnswer),
     /// An executor reported the free disk space of its member's volume.
     RoomTold(RoomReport),
+    /// An executor reported its member's peer links and files.
+    HealthReported(HealthReport),
     /// An executor reported the jobs on its volume.
     VolumeTold(Box<VolumeReport>),
     /// An upload of replaced data has ended.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use etcd_launch::PodIndex;
+use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
 
 use crate::model::Model;
@@ -39,6 +40,8 @@ pub struct Seen {
     pub trial: Option<Trial>,
     /// What the executor last told of the disk.
     pub disk_room: Option<DiskRoom>,
+    /// The executor's newest report of peer links and files, and when it came.
+    pub health: Option<(Timestamp, HealthReport)>,
     /// The executor's newest report of the jobs on its volume, and when it came.
     pub volume: Option<(Timestamp, VolumeReport)>,
     /// When it was last sent those jobs.

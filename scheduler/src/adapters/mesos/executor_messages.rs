@@ -62,6 +62,9 @@ fn parse(data: &[u8]) -> Result<Told, Unread> {
     }
     let report = match serde_json::from_slice(data)? {
         ExecutorMessage::Room(report) => report,
+        ExecutorMessage::Health(report) => {
+            return Ok(Told::Event(Event::HealthReported(report)));
+        }
         ExecutorMessage::Volume(report) => {
             return Ok(Told::Event(Event::VolumeTold(Box::new(report))));
         }
