@@ -55,6 +55,9 @@ pub fn etcd_arguments(
         arguments.extend(version.json_log_flags());
     }
     if spec.tls.has_certificates() {
+        // NAT and second addresses change the source. The CA and the common name identify a peer.
+        arguments
+            .extend(version.map(|version| version.any_peer_source_flag().to_owned()));
         arguments.extend(match &spec.certificate_directory {
             Some(directory) => with_certificates(spec, version, directory),
             None => signing_its_own(spec, version),

@@ -129,6 +129,15 @@ impl EtcdVersion {
         flags
     }
 
+    /// The flag with which a peer may connect from an address that is not in its certificate.
+    pub fn any_peer_source_flag(self) -> &'static str {
+        if self.has_feature_gates() {
+            "--peer-skip-client-san-verification=true"
+        } else {
+            "--experimental-peer-skip-client-san-verification=true"
+        }
+    }
+
     /// The flag for the number of entries that etcd keeps in memory after a snapshot, for
     /// members that are behind. Earlier versions always keep 5,000.
     pub fn catch_up_flag(self) -> Option<&'static str> {
