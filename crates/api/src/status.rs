@@ -8,6 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Waiting codes of a service that is not healthy, even if all its pods are.
+pub const RISK_CODES: [&str; 3] = ["unmanaged_member", "peer_link_down", "data_deleted"];
+
 /// `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceStatus {
@@ -27,6 +30,12 @@ pub struct ServiceStatus {
     pub leader: Option<Leader>,
     /// Every wanted or recorded pod, by number.
     pub pods: Vec<PodStatus>,
+    /// Members of the etcd cluster that belong to no pod.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmanaged_members: Vec<UnmanagedMember>,
+    /// How many more voters may fail, given the links between them. Absent before 1.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tolerated_failures: Option<usize>,
     /// The plans in short.
     pub plans: Vec<PlanSummary>,
     /// The newest snapshot that was taken before members got another etcd.
@@ -46,6 +55,19 @@ pub struct ServiceStatus {
     /// What an operator should know although nothing is blocked: known data bugs of
     /// the etcd version, alarms, reservations that nobody knows.
     pub warnings: Vec<String>,
+}
+
+/// A member that was added by hand.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UnmanagedMember {
+    /// Its member ID.
+    pub member_id: String,
+    /// Its peer URLs.
+    pub peer_urls: Vec<String>,
+    /// Voter or learner.
+    pub role: Role,
+    /// Whether all healthy voters are connected to it.
+    pub connected: bool,
 }
 
 /// A scheduler that waits for the lock in ZooKeeper.

@@ -146,6 +146,7 @@ impl ServiceStatus {
     /// How many members may fail, while there is a quorum.
     fn spare(&self, healthy: usize, voters: usize) -> (Safety, String) {
         let count = healthy - (voters / 2 + 1);
+        let count = count.min(self.tolerated_failures.unwrap_or(count));
         let is_troubled =
             |pod: &PodStatus| !pod.alarms.is_empty() || pod.slow_write_ms.is_some();
         let has_trouble = self.waiting.is_some() || self.pods.iter().any(is_troubled);
@@ -214,7 +215,15 @@ impl ServiceStatus {
         let has_vote = |pod: &&PodStatus| matches!(pod.role, Role::Voter | Role::Lost);
         let voters = self.pods.iter().filter(has_vote);
         let healthy = voters.clone().filter(|pod| pod.healthy);
-        (healthy.count(), voters.count())
+        let unmanaged = self
+            .unmanaged_members
+            .iter()
+            .filter(|member| member.role == Role::Voter);
+        let connected = unmanaged.clone().filter(|member| member.connected);
+        (
+            healthy.count() + connected.count(),
+            voters.count() + unmanaged.count(),
+        )
     }
 
     /// The pod that the others wait for, if any pod waits.

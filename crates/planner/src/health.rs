@@ -2,7 +2,9 @@
 
 pub mod alarms;
 pub(crate) mod defragmenting;
+pub(crate) mod links;
 pub(crate) mod member_list;
 pub mod quorum;
 pub(crate) mod quorum_loss;
 pub mod serving;
+pub mod tolerance;

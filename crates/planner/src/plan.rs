@@ -44,6 +44,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     for index in draft.wanted_pods().filter(|_| !is_uninstalled) {
         draft.seat_mut(index);
     }
+    by_hand::note_unmanaged(&mut draft);
     if let MesosLink::Disconnected { why } = &model.observed.mesos {
         // Without the master it is not known which tasks run, so the planner only
         // reports.

@@ -3,3 +3,4 @@
 pub(crate) mod explain;
 pub mod notes;
 pub mod plans;
+mod risks;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use etcd_api::status::RISK_CODES;
 
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
@@ -85,7 +86,9 @@ fn questions(published: &Published) -> [(HealthCode, bool, String); 7] {
         published.service_waiting,
         Some(WaitingReason::NoSpace { .. })
     );
+    let waiting = published.service_waiting.as_ref();
     let waits_for_user = is_full
+        || waiting.is_some_and(|reason| RISK_CODES.contains(&reason.code()))
         || published
             .plans
             .iter()

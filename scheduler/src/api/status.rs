@@ -10,7 +10,7 @@ use etcd_admin::{known_data_bugs, update_against_bugs};
 use etcd_api::ServiceStatus;
 use etcd_api::status::{
     ClusterState, ClusterStatus, Leader, MesosState, MesosStatus, PlanSummary,
-    PodFailures, PodStatus, Role, SnapshotFile, Waiting,
+    PodFailures, PodStatus, Role, SnapshotFile, UnmanagedMember, Waiting,
 };
 use etcd_api::tls::LATE_DAYS;
 use etcd_launch::{EtcdVersion, MemberId, OpenFiles, PodIndex};
@@ -84,6 +84,22 @@ fn service_status(published: &Published) -> ServiceStatus {
         newest_backup_at_ms: None,
         recovery_point_ms: None,
         standbys: Vec::new(),
+        tolerated_failures: Some(published.tolerated_failures),
+        unmanaged_members: published
+            .record
+            .unmanaged
+            .iter()
+            .map(|member| UnmanagedMember {
+                member_id: member.member_id.to_string(),
+                peer_urls: member.peer_urls.clone(),
+                role: if member.is_voter {
+                    Role::Voter
+                } else {
+                    Role::Learner
+                },
+                connected: published.connected_unmanaged.contains(&member.member_id),
+            })
+            .collect(),
         waiting: published.service_waiting.as_ref().map(waiting),
         warnings: warnings(published),
     }

@@ -10,6 +10,7 @@ use std::time::Instant;
 use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
+use etcd_planner::health::tolerance;
 use etcd_planner::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
 };
@@ -53,6 +54,10 @@ pub struct Published {
     pub certificates: BTreeMap<PodIndex, CertificatesSeen>,
     /// Pods that were just seen to be voters in good health.
     pub healthy: BTreeSet<PodIndex>,
+    /// How many more voters may fail.
+    pub tolerated_failures: usize,
+    /// The members without a pod that all healthy voters are connected to.
+    pub connected_unmanaged: BTreeSet<MemberId>,
     /// How well it is known whether each voter serves clients.
     pub serving: BTreeMap<PodIndex, Serving>,
     /// The member that leads, as far as members say.
@@ -125,6 +130,14 @@ impl Published {
             hashes: model.observed.hashes.clone(),
             certificates: model.seen_of_all(|seen| seen.certificates.clone()),
             healthy,
+            tolerated_failures: tolerance::tolerated_failures(model),
+            connected_unmanaged: model
+                .record
+                .unmanaged
+                .iter()
+                .filter(|member| tolerance::is_connected(model, member))
+                .map(|member| member.member_id)
+                .collect(),
             serving: quorum::voters(&model.record)
                 .into_iter()
                 .map(|pod| (pod, serving::of_member(model, pod)))

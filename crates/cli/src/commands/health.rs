@@ -1,7 +1,7 @@
 //! `health`: one line for each member, then one for the cluster.
 
 use etcd_api::ServiceStatus;
-use etcd_api::status::{ClusterState, PodStatus, Role};
+use etcd_api::status::{ClusterState, PodStatus, RISK_CODES, Role};
 use serde::Serialize;
 
 use crate::output::{Paint, Tone, one_line};
@@ -33,12 +33,18 @@ struct MemberHealth {
 pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
     let members: Vec<MemberHealth> = status.pods.iter().map(member).collect();
     let is_formed = status.cluster.state == ClusterState::Formed;
-    let healthy =
-        is_formed && !members.is_empty() && members.iter().all(|member| member.healthy);
+    let is_at_risk = status
+        .waiting
+        .as_ref()
+        .is_some_and(|waiting| RISK_CODES.contains(&waiting.code.as_str()));
+    let healthy = is_formed
+        && !is_at_risk
+        && !members.is_empty()
+        && members.iter().all(|member| member.healthy);
     let cluster = match &status.waiting {
         _ if healthy => "cluster is healthy".to_owned(),
         // These texts name the members that have to come back, or what shuts the scheduler out.
-        Some(waiting) if SAYS_ALL.contains(&waiting.code.as_str()) => {
+        Some(waiting) if is_at_risk || SAYS_ALL.contains(&waiting.code.as_str()) => {
             one_line(&waiting.text)
         }
         _ => one_line(&status.headline()),

@@ -127,7 +127,7 @@ fn pods(status: &ServiceStatus, paint: Paint) -> String {
         [
             Cell::plain(&pod.name),
             Cell::plain(role(pod)),
-            healthy(pod),
+            healthy(pod.healthy),
             Cell::maybe(pod.host.as_deref()),
             Cell::maybe(pod.task_state.as_deref()),
             Cell::maybe(pod.etcd_version.as_deref()),
@@ -154,13 +154,28 @@ pub(crate) fn members(status: &ServiceStatus, paint: Paint) -> String {
             Cell::maybe(pod.member_id.as_deref()),
             Cell::plain(&pod.name),
             Cell::plain(role(pod)),
-            healthy(pod),
+            healthy(pod.healthy),
             Cell::maybe(pod.client_url.as_deref()),
             Cell::maybe(pod.host.as_deref()),
             Cell::maybe(pod.etcd_version.as_deref()),
         ]
     });
-    table::drawn(heads, rows, paint)
+    let unmanaged = status.unmanaged_members.iter().map(|member| {
+        [
+            Cell::plain(&member.member_id),
+            Cell::maybe(None),
+            Cell::plain(if member.role == Role::Voter {
+                "voter"
+            } else {
+                "learner"
+            }),
+            healthy(member.connected),
+            Cell::maybe(None),
+            Cell::plain(one_line(&member.peer_urls.join(","))),
+            Cell::maybe(None),
+        ]
+    });
+    table::drawn(heads, rows.chain(unmanaged), paint)
 }
 
 /// The members as JSON.
@@ -178,7 +193,17 @@ pub(crate) fn member_list(status: &ServiceStatus) -> serde_json::Value {
             "etcd_version": pod.etcd_version,
         }))
     });
-    members.collect()
+    let unmanaged = status.unmanaged_members.iter().map(|member| {
+        serde_json::json!({
+            "member_id": member.member_id,
+            "pod": null,
+            "role": member.role,
+            "healthy": member.connected,
+            "leader": status.leader.as_ref().is_some_and(|leader| leader.member_id == member.member_id),
+            "peer_urls": member.peer_urls,
+        })
+});
+    members.chain(unmanaged).collect()
 }
 
 /// Plans without work are shown only with `--verbose`.
@@ -261,8 +286,8 @@ fn role(pod: &PodStatus) -> &'static str {
     }
 }
 
-fn healthy(pod: &PodStatus) -> Cell {
-    if pod.healthy {
+fn healthy(is_healthy: bool) -> Cell {
+    if is_healthy {
         Cell::toned(Tone::Good, "yes")
     } else {
         Cell::toned(Tone::Bad, "no")

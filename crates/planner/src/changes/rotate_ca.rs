@@ -14,14 +14,14 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::changes::switch_tls;
-use crate::health::member_list;
+use crate::health::{links, member_list, quorum};
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::record::{Authority, Record, Rotation, RotationStage, Seat};
 use crate::model::time::Timestamp;
-use crate::procedure::Procedure;
+use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -46,6 +46,23 @@ impl Procedure for Plan {
 
     fn is_left(&self, _: &Model, record: &Record, _: PodIndex) -> Option<bool> {
         Some(record.authority.rotation.is_some())
+    }
+
+    /// A restarted member trusts other CAs. The next one waits until the peers have connected to it.
+    fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
+        let (model, record) = (draft.model, &draft.record);
+        let mut restarted = record
+            .seats
+            .values()
+            .filter(|seat| !self.is_due(model, record, seat));
+        if quorum::is_healthy_voter_seen(model, index)
+            && let Some(why) =
+                restarted.find_map(|seat| links::unconfirmed(model, seat.name()))
+        {
+            draft.wait(index, WaitingReason::WaitingForOthers { why });
+            return Next::Wait;
+        }
+        Next::Restart(None)
     }
 
     /// The new authority is in use, and clients need it before the old one is forgotten.
@@ -151,6 +168,7 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
     let is_ready = |index: &PodIndex| {
         !Plan.is_due(draft.model, &draft.record, draft.seat(*index))
             && member_list::is_settled(draft, *index)
+            && links::unconfirmed(draft.model, *index).is_none()
     };
     if !draft.seat_names().iter().all(is_ready) {
         return;

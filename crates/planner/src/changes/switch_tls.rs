@@ -10,12 +10,12 @@
 use etcd_launch::{PodIndex, TlsStage};
 
 use crate::changes::update;
-use crate::health::quorum;
+use crate::health::{links, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::record::{Record, Seat, Seats};
 use crate::model::target::Recipe;
-use crate::procedure::Procedure;
+use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -45,6 +45,26 @@ impl Procedure for Plan {
         let tls = next_stage(model, record)?;
         let own = seat.wish.recipe.clone()?;
         Some(Recipe { tls, ..own })
+    }
+
+    /// A member whose new peer port accepts nobody still serves, through the ports of the others.
+    fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
+        let (model, record) = (draft.model, &draft.record);
+        let next = self.recipe(model, record, draft.seat(index));
+        let scheme = next.as_ref().map(|next| next.tls.peer_scheme());
+        let switched: Vec<PodIndex> = recipe::with_recipes(record)
+            .filter(|(_, own)| Some(own.tls.peer_scheme()) == scheme)
+            .map(|(pod, _)| pod)
+            .collect();
+        if !switched.contains(&index)
+            && let Some(why) = switched
+                .iter()
+                .find_map(|pod| links::unconfirmed(model, *pod))
+        {
+            draft.wait(index, WaitingReason::WaitingForOthers { why });
+            return Next::Wait;
+        }
+        Next::Restart(next.map(Box::new))
     }
 
     fn held_back(&self, draft: &Draft<'_>, _index: PodIndex) -> Option<WaitingReason> {

@@ -8,7 +8,7 @@ use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
 use crate::changes::{authentication, replace, resize, upgrade};
-use crate::health::{member_list, quorum};
+use crate::health::{links, member_list, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -23,6 +23,9 @@ use crate::words::WaitingReason;
 
 /// So long after its start, a scheduler knows which members are healthy.
 const LOOKS_FOR: Duration = Duration::from_secs(30);
+
+/// A member whose new peer URL still fails after this time returns to the old one.
+const PEERS_CONNECT_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) struct Plan;
 
@@ -251,7 +254,24 @@ pub(crate) fn watch(draft: &mut Draft<'_>) {
         let updating = updating.clone();
         let launch = seat.launch.as_ref();
         let is_new = launch.is_some_and(|it| it.generation > updating.generation);
-        if is_new && !is_to_move && member_list::is_settled(draft, index) {
+        let schemes = [&updating.from, &seat.wish.recipe]
+            .map(|recipe| recipe.as_ref().map(|recipe| recipe.tls.peer_scheme()));
+        let changes_scheme = matches!(schemes, [Some(old), Some(new)] if old != new);
+        let unlinked = changes_scheme
+            .then(|| links::unconfirmed(draft.model, index))
+            .flatten();
+        let is_settled = is_new && !is_to_move && member_list::is_settled(draft, index);
+        if is_settled && let Some(why) = unlinked {
+            let failed = links::failed(draft.model).find(|link| link.to == index);
+            match failed
+                .filter(|_| quorum::has_answered_for(draft, index, PEERS_CONNECT_WITHIN))
+            {
+                Some(link) => give_up(draft, index, updating, link.cause),
+                None => draft.wait(index, WaitingReason::WaitingForOthers { why }),
+            }
+            continue;
+        }
+        if is_settled {
             draft.seat_mut(index).wish.updating = None;
             continue;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_launch::{MemberId, Phase, PodIndex};
 
 use crate::health::serving::{self, Serving, Witness};
-use crate::health::{defragmenting, member_list, quorum};
+use crate::health::{defragmenting, links, member_list, quorum};
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname, TaskId};
@@ -134,7 +134,10 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
         let reason = defragments.then_some(is_itself);
         let comes_back = cause != StopCause::Replace;
         let reason = reason.or_else(|| would_stay_away(draft, index, comes_back));
-        if let Some(reason) = reason.or_else(|| obstacle(draft, index)) {
+        let costs_nothing = cause == StopCause::Restart && is_unresponsive(draft, index);
+        if let Some(reason) =
+            reason.or_else(|| obstacle(draft, index).filter(|_| !costs_nothing))
+        {
             draft.wait(index, reason);
             draft.wake_in(Duration::from_secs(1));
             return;
@@ -144,6 +147,14 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
         }
     }
     stop_now(draft, index, cause);
+}
+
+/// Whether neither the scheduler nor its executor gets an answer from a member, and no other one is known to
+/// serve. A restart may then be what brings the quorum back.
+fn is_unresponsive(draft: &Draft<'_>, index: PodIndex) -> bool {
+    quorum::is_silent(draft, index, quorum::SILENT_IS_REPLACED_AFTER)
+        && matches!(serving::of_member(draft.model, index), Serving::Absent(_))
+        && serving::NobodyIsServed::seen(draft.model, &[]).is_ok()
 }
 
 /// Why a member that is to come back in its place could not.
@@ -157,6 +168,13 @@ fn would_stay_away(
         .placement
         .as_ref()
         .filter(|_| comes_back)?;
+    if links::report(draft.model, index).is_some_and(|(_, report)| report.is_data_deleted)
+    {
+        return Some(waits!(
+            data_deleted,
+            "the member could not start again, since its data files were deleted"
+        ));
+    }
     let agents = draft.model.observed.agents.as_ref()?;
     let agent = agents.get(&placement.agent_id)?;
     let hostname = placement.hostname.clone();

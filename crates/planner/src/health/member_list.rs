@@ -202,7 +202,7 @@ pub(crate) fn unfinished(model: &Model) -> Option<Cause> {
         members.filter(|member| member.is_learner || member.name.is_empty());
     let member = hindering.find(|member| !is_ours(member))?;
     Some(cause!(
-        "member {member} at {} was added manually and does not vote. Start it, or run \
+        "member {member} at {} was added manually, and blocks other additions. Start it, or run \
          `etcdctl member remove {member}`",
         member.peer_urls.join(", "),
         member = member.member_id

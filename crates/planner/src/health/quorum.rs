@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::alarms;
+use crate::health::{alarms, tolerance};
 use crate::model::Model;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::Record;
@@ -92,17 +92,25 @@ pub fn voters(record: &Record) -> Vec<PodIndex> {
         .collect()
 }
 
-/// The number of healthy voters other than this one, and the number of all voters. A
-/// voter that was told to stop, or that is to be paused, may still answer but no longer
-/// counts.
+/// The number of voters in etcd's member list, including those that were added by hand.
+pub fn voter_count(record: &Record) -> usize {
+    voters(record).len() + record.unmanaged_voters().count()
+}
+
+/// The number of healthy voters other than this one that reach each other, and the number of
+/// all voters. A voter that was told to stop, or that is to be paused, may still answer but no
+/// longer counts.
 pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize, usize) {
-    let voters = voters(record);
-    let healthy = voters
-        .iter()
-        .filter(|voter| **voter != index && is_healthy_voter_seen(model, **voter))
-        .filter(|voter| !is_going_down(record, **voter))
-        .count();
-    (healthy, voters.len())
+    let mut healthy = voters(record);
+    healthy.retain(|voter| {
+        *voter != index
+            && is_healthy_voter_seen(model, *voter)
+            && !is_going_down(record, *voter)
+    });
+    (
+        tolerance::connected_voters(model, &healthy),
+        voter_count(record),
+    )
 }
 
 /// Whether a pod's member was told to stop, or an operator has paused it.

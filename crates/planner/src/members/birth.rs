@@ -352,6 +352,7 @@ pub(crate) fn clear_failed_birth(draft: &mut Draft<'_>) {
         seat.generation = seat.generation.next();
     }
     draft.record.cluster = Cluster::Unborn;
+    draft.record.unmanaged.clear();
     // Restored data has its own idea of whether etcd's users are on.
     draft.record.authentication_in_doubt |= draft.record.restore.is_some();
     draft.waiting.clear();

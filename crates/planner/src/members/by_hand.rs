@@ -7,9 +7,12 @@
 use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
+use crate::health::{member_list, quorum};
 use crate::members::joining;
 use crate::model::observed::MemberSeen;
-use crate::model::record::{Enrolled, Failures, Membership, Seat, StopCause};
+use crate::model::record::{
+    Enrolled, Failures, Membership, Seat, StopCause, UnmanagedMember,
+};
 use crate::turn::draft::Draft;
 
 /// Updates a pod's record from a member list that is newer than the scheduler's last
@@ -41,6 +44,42 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
         (Some(member), Some(peer_url)) => membership_of(member, peer_url),
         _ => Membership::Absent,
     };
+}
+
+/// Records the members of etcd's list that belong to no pod.
+pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
+    let (model, seats) = (draft.model, &draft.record.seats);
+    // Adding a voter can cost the quorum at once, so an unconfirmed list counts unless it is outdated.
+    let answers = seats
+        .names()
+        .filter_map(|pod| quorum::fresh_answer(model, pod));
+    let applied = answers.map(|answer| answer.raft_applied_index).max();
+    let reached = seats
+        .values()
+        .filter_map(|seat| Some(seat.reached()?.index))
+        .max();
+    let Some(members) = member_list::unconfirmed(draft).filter(|_| applied >= reached)
+    else {
+        return;
+    };
+    let is_of = |seat: &Seat, member: &MemberSeen| {
+        seat.membership.member_id() == Some(member.member_id)
+            || seat
+                .superseded
+                .iter()
+                .any(|former| former.member_id == member.member_id)
+            || matches!(&seat.membership, Membership::Adding { peer_url } if member.peer_urls.contains(peer_url))
+    };
+    let unmanaged = members
+        .iter()
+        .filter(|member| !seats.values().any(|seat| is_of(seat, member)));
+    draft.record.unmanaged = unmanaged
+        .map(|member| UnmanagedMember {
+            member_id: member.member_id,
+            peer_urls: member.peer_urls.clone(),
+            is_voter: !member.is_learner,
+        })
+        .collect();
 }
 
 /// Stops tasks whose member is no longer in the cluster. No quorum can need them.

@@ -379,7 +379,6 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
         pod: index,
         member_id: enrolled.member_id,
     };
-    let voters = quorum::voters(&draft.record).len();
     let Some(answer) = quorum::fresh_answer(draft.model, index) else {
         return;
     };
@@ -405,7 +404,7 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
         ),
     );
     // A voter that was told to stop cannot be missed once there is one voter more.
-    let (others, _) = quorum::health_without(draft.model, &draft.record, index);
+    let (others, voters) = quorum::health_without(draft.model, &draft.record, index);
     let keeps_quorum = others + 1 >= quorum::majority(voters + 1);
     if behind <= member_list::IN_SYNC_WITHIN && keeps_quorum {
         draft.effects.push(effect);

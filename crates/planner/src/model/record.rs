@@ -40,7 +40,7 @@ pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
-pub use membership::{Enrolled, Membership};
+pub use membership::{Enrolled, Membership, UnmanagedMember};
 pub use placement::{
     AbandonedPlacement, AvoidedAgent, Fate, Holds, PlaceNotes, Placement, PlacementStage,
     Resize, ResizeStage,
@@ -135,6 +135,9 @@ pub struct Record {
     /// The voters' addresses before members began to move. Clients with a fixed list may know no others.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub client_addresses: BTreeSet<String>,
+    /// Members that were added by hand. An etcd that starts without a quorum would not list them again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmanaged: Vec<UnmanagedMember>,
 }
 
 impl Record {
@@ -166,7 +169,12 @@ impl Record {
             reserved_as: None,
             shown_as_left: BTreeSet::new(),
             client_addresses: BTreeSet::new(),
+            unmanaged: Vec::new(),
         }
+    }
+
+    pub(crate) fn unmanaged_voters(&self) -> impl Iterator<Item = &UnmanagedMember> {
+        self.unmanaged.iter().filter(|member| member.is_voter)
     }
 
     /// The reservation of a seat.

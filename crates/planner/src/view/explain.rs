@@ -13,6 +13,7 @@ use crate::model::offer::Hostname;
 use crate::model::record::{Membership, PlacementStage};
 use crate::places::placing;
 use crate::turn::draft::Draft;
+use crate::view::risks;
 use crate::words::{Cause, WaitingReason};
 
 /// etcd accepts no client any more when it has so many files less than its limit. It opens some for a
@@ -27,8 +28,9 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
         draft.service_waiting,
         None | Some(WaitingReason::NoSpace { .. } | WaitingReason::DataDiffers { .. })
     ) {
-        draft.service_waiting =
-            quorum_loss::reason(draft, sources::advice).or(draft.service_waiting.take());
+        draft.service_waiting = quorum_loss::reason(draft, sources::advice)
+            .or(draft.service_waiting.take())
+            .or_else(|| risks::most_urgent(draft.model));
     }
     // The record may have been lost before the cluster had formed.
     if let Some(WaitingReason::NoQuorum { what }) = &mut draft.service_waiting

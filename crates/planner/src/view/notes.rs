@@ -9,6 +9,10 @@ use crate::places::placing;
 /// A sentence each, for `status`.
 pub fn notes(model: &Model) -> Vec<String> {
     let mut notes: Vec<String> = saving::notes(&model.record).collect();
+    let unmanaged = model.record.unmanaged.iter();
+    notes.extend(unmanaged.map(|member| {
+        format!("The cluster has {member}, which the scheduler does not manage")
+    }));
     for (name, seat) in model.record.seats.iter() {
         notes.extend(lost_zone(model, seat));
         let Some(placement) = &seat.placement else {

@@ -1,7 +1,7 @@
 //! The checks of the scheduler itself, and of the service's current health.
 
 use etcd_api::doctor::Severity::{Serious, Warning};
-use etcd_api::status::StandbyStatus;
+use etcd_api::status::{RISK_CODES, StandbyStatus};
 
 use super::checks::{Facts, Findings, set_at_start};
 use crate::api::standbys::{self, StandbyWarning};
@@ -39,6 +39,16 @@ pub(super) fn health(facts: &Facts<'_>, found: &mut Findings) {
         );
     } else if healthy < voters {
         found.add(Warning, "degraded", &format!("Only {count}."), STATUS);
+    }
+    if let Some(reason) = &published.service_waiting
+        && RISK_CODES.contains(&reason.code())
+    {
+        found.add(
+            Serious,
+            reason.code(),
+            &format!("The cluster is at risk: {reason}."),
+            STATUS,
+        );
     }
     if let Some(why) = &facts.scheduler.ca_failure {
         let text = format!("No member can start or renew its certificates: {why}.");

@@ -115,3 +115,25 @@ impl Membership {
         matches!(self, Membership::Adding { .. } | Membership::Learner(_))
     }
 }
+
+/// A member in etcd's list that belongs to no pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnmanagedMember {
+    /// Its ID.
+    pub member_id: MemberId,
+    /// Its peer URLs.
+    pub peer_urls: Vec<String>,
+    /// Whether it counts for the quorum, started or not.
+    pub is_voter: bool,
+}
+
+impl std::fmt::Display for UnmanagedMember {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "member {} at {}",
+            self.member_id,
+            self.peer_urls.join(", ")
+        )
+    }
+}

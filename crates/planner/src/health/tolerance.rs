@@ -1,0 +1,50 @@
+//! How many more voters may fail, counted over etcd's member list and the links between its members.
+
+use etcd_launch::PodIndex;
+
+use crate::health::{links, quorum};
+use crate::model::Model;
+use crate::model::record::UnmanagedMember;
+
+fn healthy_voters(model: &Model) -> Vec<PodIndex> {
+    let mut voters = quorum::voters(&model.record);
+    voters.retain(|pod| quorum::is_healthy_voter_seen(model, *pod));
+    voters
+}
+
+/// Whether all healthy voters have a Raft stream from this member. The scheduler does not probe it.
+pub fn is_connected(model: &Model, member: &UnmanagedMember) -> bool {
+    let healthy = healthy_voters(model);
+    !healthy.is_empty()
+        && healthy
+            .iter()
+            .all(|pod| links::is_up(model, *pod, member.member_id))
+}
+
+/// How many voters reach each other, at most, among these pods and the unmanaged members.
+pub(crate) fn connected_voters(model: &Model, pods: &[PodIndex]) -> usize {
+    let Some((first, rest)) = pods.split_first() else {
+        return model
+            .record
+            .unmanaged_voters()
+            .filter(|member| is_connected(model, member))
+            .count();
+    };
+    let reached: Vec<PodIndex> = rest
+        .iter()
+        .copied()
+        .filter(|pod| !links::are_partitioned(model, *first, *pod))
+        .collect();
+    let with_first = 1 + connected_voters(model, &reached);
+    if reached.len() == rest.len() {
+        with_first
+    } else {
+        with_first.max(connected_voters(model, rest))
+    }
+}
+
+/// Any so many voters may fail, and a majority still reaches each other.
+pub fn tolerated_failures(model: &Model) -> usize {
+    let needed = quorum::majority(quorum::voter_count(&model.record));
+    connected_voters(model, &healthy_voters(model)).saturating_sub(needed)
+}
