@@ -10,16 +10,20 @@ use etcd_launch::{ClusterId, LaunchSpec, LogPosition, SupersededIdentity};
 
 const MARKER: &str = "kept.json";
 
-/// What to mark the data in place with, if the launch spec wants it kept.
+/// What to mark the data in place with, if it has to be kept: because the launch spec says so, or because
+/// the scheduler cannot know of it. That is so after the loss of its state, and if the data has appeared
+/// after this member `was_started`, as on a disk that is mounted late.
 pub(crate) fn wanted(
     spec: &LaunchSpec,
     data: &Path,
     owner: SupersededIdentity,
+    was_started: bool,
 ) -> io::Result<Option<KeptData>> {
     let is_wanted = [owner.cluster_id, ClusterId(0)]
         .iter()
         .any(|it| spec.kept_clusters.contains(it));
-    if !is_wanted {
+    let is_unexpected = was_started || !spec.history.superseded.contains(&owner);
+    if owner.cluster_id == spec.identity.cluster_id || !(is_wanted || is_unexpected) {
         return Ok(None);
     }
     // An export or a rollback appends to the WAL later.
@@ -28,7 +32,8 @@ pub(crate) fn wanted(
         term: end.term,
         index: end.index,
     };
-    Ok((end.index > 0).then_some(KeptData { owner, log_end }))
+    // Entries of term 1 come from the bootstrap. Only an elected leader acknowledges writes.
+    Ok((end.term > 1).then_some(KeptData { owner, log_end }))
 }
 
 /// Marks a directory before the data is moved there.

@@ -19,6 +19,7 @@ const LOST_HOST: &str =
 const BAD_DATA: &str =
     "If the data of POD is not needed, run `pod reset POD`. It copies that of the others";
 const READ_LOG: &str = "Read the member's log: `logs POD`";
+const MAY_HANG: &str = "If `logs POD` shows no progress, run `pod restart POD`";
 const RESUME: &str = "When your work in the pod is done, run `debug pod resume POD`";
 const OFFERS: &str = "See why each offer was refused: `debug offers`";
 
@@ -51,7 +52,7 @@ const OF_PODS: [(&str, &str); 24] = [
     ),
     (
         "back_off",
-        "Read `logs POD`, and correct the failure. `pod restart POD` then tries at once",
+        "Correct the failure on agent HOST, then run `pod restart POD`. If you cannot, run `pod replace POD`",
     ),
     ("paused", RESUME),
     ("interrupted", AS_SAID),
@@ -91,10 +92,10 @@ const OF_PODS: [(&str, &str); 24] = [
 /// Reasons that are usual at each start of a member, and a trouble if they last.
 const IF_IT_LASTS: [(&str, &str); 3] = [
     ("own_resources_not_offered", LOST_HOST),
-    ("not_healthy", READ_LOG),
+    ("not_healthy", MAY_HANG),
     (
         "launching",
-        "Read the executor's log: `logs POD --executor`",
+        "If `logs POD --executor` and `logs POD` show no progress, run `pod restart POD`",
     ),
 ];
 const LASTS_MS: u64 = 30_000;
@@ -106,11 +107,18 @@ impl ServiceStatus {
             pod.down_since_ms
                 .is_some_and(|since| self.at_ms.saturating_sub(since) >= LASTS_MS)
         };
+        // A member is reset only while the others can do without it.
+        let needs_healthy_pods = self
+            .waiting
+            .as_ref()
+            .is_some_and(|waiting| waiting.code == "data_deleted")
+            && self.pods.iter().any(|pod| !pod.healthy);
         self.step_for_pods(&[(TOO_LITTLE_MEMORY, AS_SAID)], |_| true)
-            .or_else(|| self.step_for_service())
+            .or_else(|| self.step_for_service().filter(|_| !needs_healthy_pods))
             .or_else(|| self.step_for_pods(&OF_PODS, |_| true))
             .or_else(|| self.pods.iter().find_map(PodStatus::slow_disk))
             .or_else(|| self.step_for_pods(&IF_IT_LASTS, lasts))
+            .or_else(|| self.step_for_service())
             .or_else(|| self.step_for_plans())
     }
 

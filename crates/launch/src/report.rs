@@ -85,7 +85,7 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// The member's data is not on the volume. With an empty volume etcd would forget
-    /// writes that it confirmed. So the member is lost and has to be replaced.
+    /// writes that it confirmed. So the data has to return, or the member is replaced.
     #[error("the member's data is missing on its volume ({what})")]
     DataMissing {
         /// What is missing.
@@ -95,7 +95,7 @@ pub enum Refusal {
     /// forget writes that it confirmed, and etcd may not notice.
     #[error(
         "the data is older than what this member had: its WAL ends at {ends_at}, the \
-         member had reached {reached}; reset or replace it"
+         member had reached {reached}"
     )]
     DataBehind {
         /// Where the log on the volume ends.
@@ -104,7 +104,7 @@ pub enum Refusal {
         reached: LogPosition,
     },
     /// etcd cannot use the data on the volume.
-    #[error("the data is damaged: {what}; reset or replace the member")]
+    #[error("the data is damaged: {what}")]
     DataDamaged {
         /// etcd's message, or the executor's if it found the damage first.
         what: String,
@@ -185,6 +185,15 @@ pub enum Refusal {
         /// The error message of the system.
         why: String,
     },
+}
+
+impl Refusal {
+    /// Whether not even root could change the volume: `EPERM`, `EIO` or `EROFS`. Executors of all releases
+    /// pass on the number of the error in the text.
+    pub fn is_volume_unwritable(&self) -> bool {
+        let errors = ["(os error 1)", "(os error 5)", "(os error 30)"];
+        matches!(self, Refusal::VolumeUnusable { why } if errors.iter().any(|error| why.contains(error)))
+    }
 }
 
 impl fmt::Display for Phase {

@@ -209,6 +209,10 @@ impl Model {
         let Some(pod) = pod.filter(|pod| self.runs(*pod)) else {
             return;
         };
+        // etcd dials its peers only after it has loaded its data.
+        if !report.links.outgoing.is_empty() {
+            self.record.set_volume_fault(pod, None);
+        }
         let now = self.clock;
         self.see(pod, |seen| seen.health = Some((now, report)));
     }
@@ -232,6 +236,7 @@ impl Model {
                 self.observed.without_quorum_since = None;
             }
             reached::note_answer(self, index, answer, self.clock);
+            self.record.set_volume_fault(index, None);
             self.change_seat(index, |seat| seat.note(|it| it.host_gone = false));
         }
         let at = probe.at;

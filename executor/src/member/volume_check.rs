@@ -55,8 +55,13 @@ impl<R: Reporter> Member<'_, R> {
             match data_gate::decide(identity, history, guard.as_ref(), &found) {
                 Gate::Refuse(refusal) => return Err(refusal),
                 Gate::SetAside(owner) => {
-                    let kept = kept_data::wanted(self.spec, &self.data, owner)
-                        .map_err(unusable)?;
+                    let kept = kept_data::wanted(
+                        self.spec,
+                        &self.data,
+                        owner,
+                        history.was_started,
+                    )
+                    .map_err(unusable)?;
                     let aside = volume::set_aside_marked(&self.data, &owner, kept)
                         .map_err(unusable)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");

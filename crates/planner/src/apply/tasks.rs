@@ -12,7 +12,7 @@ use crate::model::offer::{
     AgentFacts, AgentId, Attributes, Domain, ExecutorId, Hostname, Offer, TaskId,
 };
 use crate::model::record::{
-    EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Seat,
+    EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Seat, VolumeFault,
 };
 use crate::model::seen::Seen;
 use crate::model::target::Network;
@@ -320,6 +320,13 @@ impl Model {
         {
             seat.note_started();
         }
+        // Only etcd itself finds some damage.
+        let is_damaged = self.record.volume_fault(index) == Some(VolumeFault::Damaged);
+        if matches!(phase, Some(Phase::Answering { .. } | Phase::Holds { .. }))
+            || phase == Some(&Phase::EtcdStarted) && !is_damaged
+        {
+            self.record.set_volume_fault(index, None);
+        }
         if has_crashed {
             self.see(index, Seen::forget_answers);
         }
@@ -374,6 +381,9 @@ impl Model {
                 }
                 _ => None,
             });
+        if let Some(fault) = refusal.and_then(VolumeFault::of) {
+            self.record.set_volume_fault(index, Some(fault));
+        }
         let Some(seat) = self.record.seats.get_mut(index) else {
             return;
         };
@@ -415,12 +425,13 @@ impl Model {
             EndKind::Failed
             | EndKind::PlaceUnusable
             | EndKind::TooLittleMemory { .. }
+            | EndKind::DataMissing
             | EndKind::DataBehind
             | EndKind::DataDamaged
             | EndKind::Gone => {
                 seat.failures.note(&status.words, now);
             }
-            EndKind::DataMissing | EndKind::AgentGivenUp => {}
+            EndKind::AgentGivenUp => {}
         }
     }
 }

@@ -350,6 +350,7 @@ pub(crate) fn take_back(draft: &mut Draft<'_>) {
         members.is_none_or(|all| all.iter().any(|seen| seen.member_id == it.member_id))
     };
     for index in draft.seat_names() {
+        let was_requested = draft.record.volume_fault(index).is_none();
         let seat = draft.seat_mut(index);
         if let Membership::Lost {
             may_return: Some(enrolled),
@@ -359,8 +360,10 @@ pub(crate) fn take_back(draft: &mut Draft<'_>) {
             && is_member(enrolled)
         {
             seat.membership = Membership::Voter(enrolled.clone());
-            let why = "the other members lost their quorum meanwhile. Try again";
-            seat.duty = Duty::ServeOn(why.to_owned());
+            if was_requested && !index.is_leaving() {
+                let why = "the other members lost their quorum meanwhile. Try again";
+                seat.duty = Duty::ServeOn(why.to_owned());
+            }
         }
     }
 }

@@ -36,7 +36,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::DiskRoom;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::record::{
-    Cluster, Failures, Record, Restore, RestoreSource, RestoreStage, Seat,
+    Cluster, Failures, Record, Restore, RestoreSource, RestoreStage, Seat, VolumeFault,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -278,7 +278,11 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
     let is_over =
         |since: Option<Timestamp>| since.is_some_and(|it| now >= it.plus(after));
     // Others may come back with newer data.
-    let has_data = |seat: &&Seat| seat.votes() && !seat.notes().host_gone;
+    let has_data = |seat: &&Seat| {
+        seat.votes()
+            && !seat.notes().host_gone
+            && draft.record.volume_fault(seat.name()) != Some(VolumeFault::Missing)
+    };
     let with_data = draft.record.seats.values().filter(has_data).count();
     let voters = quorum::voters(&draft.record).len();
     let can_return = with_data >= quorum::majority(voters);

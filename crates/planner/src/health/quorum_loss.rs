@@ -3,15 +3,20 @@
 //! The scheduler keeps the remaining members running. As soon as enough others are back,
 //! etcd continues by itself.
 
+use std::time::Duration;
+
 use etcd_launch::PodIndex;
 
-use crate::health::quorum;
 use crate::health::serving::{self, Serving, Witness};
+use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::observed::TaskState;
-use crate::model::record::{Record, Restore};
+use crate::model::record::{Record, VolumeFault};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
+
+/// An election, or the start of a small member, takes less.
+const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
 
 /// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
 /// members that are known to be down count as such, since a scheduler that has just started knows
@@ -52,7 +57,8 @@ pub(crate) fn reason(
             }
         }
     }
-    let needed = quorum::majority(voters.len());
+    let count = quorum::voter_count(&draft.record);
+    let needed = quorum::majority(count);
     let serves =
         |voter| serving::of_member(model, voter) == Serving::Seen(Witness::Executor);
     let is_served = voters.iter().copied().any(serves);
@@ -60,44 +66,120 @@ pub(crate) fn reason(
         let members = silent.join(", ");
         return Some(WaitingReason::ShutOut { is_served, members });
     }
-    let is_gone = |index: &&PodIndex| {
-        let seat = draft.record.seats.get(**index);
-        seat.is_some_and(|seat| !seat.votes() || seat.notes().host_gone)
-    };
-    let with_data: Vec<PodIndex> =
-        voters.iter().filter(|it| !is_gone(it)).copied().collect();
     if do_not_meet(draft, &voters) {
         let remedy = recovery(model);
         let what = "the hosts have other addresses than before, so the members do not find each other";
         let what = format!("{what}. {remedy}");
         return Some(WaitingReason::NoQuorum { what });
     }
+    let with_data: Vec<PodIndex> = voters
+        .iter()
+        .copied()
+        .filter(|pod| draft.record.may_have_data(*pod))
+        .collect();
+    let restart = restart_advice(draft, &with_data, needed).unwrap_or_default();
+    if with_data.len() >= needed
+        && let Some(advice) = links::advice(model)
+    {
+        return Some(WaitingReason::NoQuorum {
+            what: advice + &restart,
+        });
+    }
     if left.len() >= needed {
         return None;
     }
     down.extend(silent);
-    let is_restored = draft
-        .record
-        .restore
-        .as_ref()
-        .is_some_and(Restore::is_under_way);
-    let what = format!(
-        "{} of {} voters are up, and {needed} are needed",
-        left.len(),
-        voters.len()
-    );
-    let remedy = match with_data.len() < needed && !is_restored {
-        true => {
-            let remedy = recovery(model);
-            format!(
-                "Too many are permanently gone: {}. {remedy}",
-                down.join(", ")
-            )
-        }
-        false => bring_back(needed - left.len(), &down, &left),
+    let unmanaged = draft.record.unmanaged_voters();
+    down.extend(unmanaged.map(|member| format!("{member} (added manually)")));
+    // A restore that has not replaced this cluster yet is the remedy already.
+    let is_restored = draft.record.restore.as_ref().is_some_and(|restore| {
+        restore.is_under_way()
+            && draft
+                .record
+                .cluster
+                .incarnation()
+                .is_some_and(|cluster| cluster.since < restore.since)
+    });
+    let repairs: String = voters
+        .iter()
+        .filter_map(|pod| repair_advice(&draft.record, *pod))
+        .collect();
+    let remedy = if with_data.len() >= needed || is_restored {
+        let hosts = with_data
+            .iter()
+            .filter_map(|pod| if_host_is_lost(model, *pod));
+        repairs
+            + &bring_back(needed - left.len(), &down, &left)
+            + &hosts.collect::<String>()
+            + &restart
+    } else if repairs.is_empty() {
+        format!(
+            "Too many are permanently gone: {}. {}",
+            down.join(", "),
+            recovery(model)
+        )
+    } else {
+        format!(
+            "{repairs}Only if that data is permanently lost: {}",
+            recovery(model)
+        )
     };
-    let what = format!("{what}. {remedy}");
+    let what = format!(
+        "{} of {count} voters are up, and {needed} are needed. {remedy}",
+        left.len()
+    );
     Some(WaitingReason::NoQuorum { what })
+}
+
+/// How the data on a pod's volume may become usable again, as a sentence that another one follows.
+fn repair_advice(record: &Record, pod: PodIndex) -> Option<String> {
+    let seat = record
+        .seats
+        .get(pod)
+        .filter(|seat| seat.votes() && !seat.notes().host_gone)?;
+    let repair = match record.volume_fault(pod)? {
+        VolumeFault::Missing => "Mount the disk with the missing data",
+        VolumeFault::Unwritable | VolumeFault::Unusable => "Repair the volume",
+        VolumeFault::Damaged => return None,
+    };
+    Some(format!(
+        "{repair} on agent {}, then run `pod restart {pod}`. ",
+        seat.hostname()?
+    ))
+}
+
+/// A further sentence if Mesos does not reach the agent of a pod.
+pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<String> {
+    let placement = model.record.seats.get(pod)?.placement.as_ref()?;
+    let agents = model.observed.agents.as_ref();
+    let is_away = agents.is_some_and(|agents| !agents.contains_key(&placement.agent_id))
+        || model
+            .task(pod)
+            .is_some_and(|task| task.state.is_out_of_reach());
+    let answers = quorum::fresh_answer(model, pod).is_some();
+    let host = &placement.hostname;
+    (is_away && !answers)
+        .then(|| format!(". If host {host} is permanently lost, run `agent gone {host}`"))
+}
+
+/// A further sentence if enough members run for a quorum, so that a silent one may hang. The oldest task
+/// comes first, which gives each of them a turn.
+fn restart_advice(
+    draft: &Draft<'_>,
+    with_data: &[PodIndex],
+    needed: usize,
+) -> Option<String> {
+    let running = with_data
+        .iter()
+        .copied()
+        .filter(|pod| draft.has_task_to_stop(*pod));
+    let silent = running
+        .clone()
+        .filter(|pod| quorum::is_silent(draft, *pod, MAY_HANG_AFTER));
+    let pod = silent
+        .min_by_key(|pod| draft.seat(*pod).running().map(|launch| launch.issued))?;
+    (running.count() >= needed)
+        .then(|| format!(". If `logs {pod}` shows no progress, run `pod restart {pod}`"))
 }
 
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one
@@ -160,6 +242,9 @@ fn standing(draft: &Draft<'_>, index: PodIndex) -> Standing {
         .task(index)
         .is_some_and(|it| it.state.is_out_of_reach());
     let seat = draft.record.seats.get(index);
+    if let Some(fault) = draft.record.volume_fault(index) {
+        return Standing::Down(fault.as_str().to_owned());
+    }
     if let Some(why) = seat.and_then(serving::why_stopped) {
         return Standing::Down(why.to_owned());
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::health::quorum;
-use crate::members::giving_up::{abandon_placement, avoid, lose_member};
-use crate::model::record::{EndKind, Failures, PlacementStage};
+use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
+use crate::model::record::{EndKind, Failures, Membership, PlacementStage};
 use crate::turn::draft::Draft;
 
 /// After a member has been healthy for this long, its failures are forgotten.
@@ -38,10 +38,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             | EndKind::TooLittleMemory { .. }
             | EndKind::DataBehind
             | EndKind::DataDamaged => {}
-            EndKind::DataMissing => {
-                seat.launch = None;
-                lose_member(draft, index, &end.why);
-            }
+            EndKind::DataMissing => give_up_missing_data(draft, index, &end.why),
             EndKind::PlaceUnusable => leave_unusable_place(draft, index, &end.why),
             EndKind::AgentGivenUp => {
                 seat.launch = None;
@@ -50,6 +47,21 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
                 lose_member(draft, index, &why);
             }
         }
+    }
+}
+
+/// The member is removed if the others have a quorum, and returns if they lose it before that.
+fn give_up_missing_data(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
+    if is_data_needed(draft, index) {
+        return;
+    }
+    let seat = draft.seat_mut(index);
+    let voter = seat.membership.enrolled().filter(|_| seat.votes()).cloned();
+    seat.launch = None;
+    seat.failures = Failures::default();
+    lose_member(draft, index, why);
+    if let Membership::Lost { may_return, .. } = &mut draft.seat_mut(index).membership {
+        *may_return = voter;
     }
 }
 

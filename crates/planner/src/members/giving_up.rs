@@ -2,10 +2,11 @@
 
 use etcd_launch::PodIndex;
 
+use crate::health::quorum;
 use crate::model::offer::AgentId;
 use crate::model::record::{
     AbandonedPlacement, AvoidedAgent, Cluster, Fate, Membership, PlacementStage,
-    ReplaceCause, back_off,
+    ReplaceCause, VolumeFault, back_off,
 };
 use crate::places::placing::AVOIDED_IS_FORGOTTEN_AFTER;
 use crate::turn::draft::Draft;
@@ -22,9 +23,22 @@ pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &s
     let was_confirmed = placement.stage == PlacementStage::Confirmed;
     if !was_confirmed {
         avoid(draft, placement.agent_id, why);
+    } else if is_data_needed(draft, index) {
+        return draft
+            .record
+            .set_volume_fault(index, Some(VolumeFault::Missing));
     }
     abandon_placement(draft, index, why);
     lose_member(draft, index, why);
+}
+
+/// Whether a voter whose data is missing keeps its place, since only its disk may be unmounted. It does
+/// until the others are seen to have a quorum, and so every acknowledged write.
+pub(crate) fn is_data_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let (healthy, voters) = quorum::health_without(draft.model, &draft.record, index);
+    draft.record.cluster.is_formed()
+        && draft.seat(index).votes()
+        && healthy < quorum::majority(voters)
 }
 
 /// Prefers other agents for a while, longer with every failure.

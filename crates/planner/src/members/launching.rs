@@ -1,7 +1,9 @@
 //! Launches pods on the places that they have.
 
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
-use etcd_launch::{ClusterStart, DataHistory, FORMAT, Founder, LaunchSpec, PodIndex};
+use etcd_launch::{
+    ClusterId, ClusterStart, DataHistory, FORMAT, Founder, LaunchSpec, PodIndex,
+};
 
 use crate::floor::plan_order;
 use crate::health::{member_list, quorum};
@@ -9,7 +11,7 @@ use crate::members::{peer_url, recipe};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::record::{
-    Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource,
+    Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource, VolumeFault,
 };
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
@@ -119,14 +121,26 @@ pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<Waitin
     let seat = draft.seat(index);
     let end = seat.last_end()?;
     let (why, failures) = (end.why.clone(), seat.failures.in_a_row);
+    let has_quorum = quorum::health_without(draft.model, &draft.record, index).0 > 0;
     match end.kind {
+        EndKind::DataMissing => Some(waits!(
+            data_missing,
+            "the volume is checked again within 5 minutes: {why}"
+        )),
+        EndKind::DataBehind if !has_quorum => Some(waits!(
+            data_behind,
+            "stale data, and no quorum to copy it from: {why}"
+        )),
+        EndKind::DataDamaged if !has_quorum => Some(waits!(
+            data_damaged,
+            "data damaged, and no quorum to copy it from: {why}"
+        )),
         EndKind::DataBehind => Some(WaitingReason::DataBehind { why, failures }),
         EndKind::DataDamaged => Some(WaitingReason::DataDamaged { why, failures }),
         EndKind::TooLittleMemory { .. } => lent_memory::reason(seat),
         EndKind::Asked
         | EndKind::Failed
         | EndKind::Gone
-        | EndKind::DataMissing
         | EndKind::PlaceUnusable
         | EndKind::AgentGivenUp => None,
     }
@@ -299,7 +313,7 @@ fn launch_spec(
         new_revisions,
         first_raft_index,
         restored_bytes,
-        kept_clusters: draft.record.unsaved().map(|it| it.cluster_id).collect(),
+        kept_clusters: kept_clusters(draft, index),
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.
             was_started: was_started && reseed_from.is_none(),
@@ -322,6 +336,31 @@ fn launch_spec(
         stop_grace_ms: recipe.stop_grace_ms,
         paused: seat.wish.paused.is_some(),
     })
+}
+
+/// The replaced clusters whose data must stay on a volume until a backup has it. If the volume could not be
+/// read when its cluster was replaced, whatever it has now is in no backup.
+fn kept_clusters(draft: &Draft<'_>, index: PodIndex) -> Vec<ClusterId> {
+    let record = &draft.record;
+    let mut clusters: Vec<ClusterId> =
+        record.unsaved().map(|data| data.cluster_id).collect();
+    if record
+        .volume_fault(index)
+        .is_some_and(|fault| fault != VolumeFault::Damaged)
+    {
+        let current = record
+            .cluster
+            .incarnation()
+            .map(|cluster| cluster.cluster_id);
+        let former = draft
+            .seat(index)
+            .superseded
+            .iter()
+            .map(|member| member.cluster_id);
+        clusters.extend(former.filter(|id| Some(*id) != current));
+        clusters.dedup();
+    }
+    clusters
 }
 
 /// etcd's `initial-cluster` for a launch. `None` if it is not known well enough.

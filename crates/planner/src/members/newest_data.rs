@@ -13,7 +13,9 @@ use crate::floor::stopping;
 use crate::health::quorum;
 use crate::members::third_volumes;
 use crate::model::observed::TaskState;
-use crate::model::record::{Cluster, Holds, Paused, Record, Seat, StopCause};
+use crate::model::record::{
+    Cluster, Holds, Paused, Record, Seat, StopCause, VolumeFault,
+};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -52,8 +54,14 @@ pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
 }
 
 /// Volumes without data are not waited for, and neither are hosts that are gone for good.
-pub(super) fn may_have_data(seat: &Seat) -> bool {
-    seat.membership.enrolled().is_some() && !seat.notes().host_gone
+pub(super) fn may_have_data(record: &Record, seat: &Seat) -> bool {
+    let fault = seat
+        .placement
+        .as_ref()
+        .and_then(|place| record.volume_faults.get(&place.reservation_id));
+    fault != Some(&VolumeFault::Missing)
+        && seat.membership.enrolled().is_some()
+        && !seat.notes().host_gone
 }
 
 /// Lets the members of the newest cluster start.
@@ -62,7 +70,7 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
     let pods = draft.seat_names().into_iter();
     let pods = pods.filter(|index| is_compared(draft.seat(*index)));
     let (compared, empty): (Vec<PodIndex>, Vec<PodIndex>) =
-        pods.partition(|index| may_have_data(draft.seat(*index)));
+        pods.partition(|index| may_have_data(&draft.record, draft.seat(*index)));
     let unknown = draft.record.is_cluster_unknown();
     let Some(since) = draft.record.adopted.filter(|_| unknown) else {
         for index in compared.into_iter().chain(empty) {

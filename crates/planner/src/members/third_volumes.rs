@@ -98,7 +98,7 @@ fn claim_of_seat(draft: &Draft<'_>, index: PodIndex) -> Option<Claim> {
     if !newest_data::is_compared(seat) || seat.running().is_some_and(|it| !it.paused) {
         return None;
     }
-    Some(match newest_data::may_have_data(seat) {
+    Some(match newest_data::may_have_data(&draft.record, seat) {
         true => claim(draft, newest_data::found(draft, index)),
         false => Claim::NoData,
     })
@@ -122,7 +122,7 @@ fn trade(draft: &mut Draft<'_>, index: PodIndex, third: AbandonedPlacement) {
         ..new
     };
     let old = std::mem::replace(seat, new);
-    let leave = match newest_data::may_have_data(&old) {
+    let leave = match newest_data::may_have_data(&draft.record, &old) {
         true => without_seat,
         false => adoption::left_over,
     };

@@ -31,6 +31,7 @@ mod replaced;
 mod restore;
 mod seat;
 mod seats;
+mod volume_fault;
 mod wish;
 
 pub use authority::{Authority, Rotation, RotationStage};
@@ -49,6 +50,7 @@ pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
 pub use restore::{Restore, RestoreSource, RestoreStage};
 pub use seat::{Reached, Seat};
 pub use seats::Seats;
+pub use volume_fault::VolumeFault;
 pub use wish::{KeptBack, Paused, Updating, Wish};
 
 /// The newest format of the record that this release writes.
@@ -138,6 +140,9 @@ pub struct Record {
     /// Members that were added by hand. An etcd that starts without a quorum would not list them again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmanaged: Vec<UnmanagedMember>,
+    /// The volumes on which etcd could not start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_faults: BTreeMap<ReservationId, VolumeFault>,
 }
 
 impl Record {
@@ -170,6 +175,7 @@ impl Record {
             shown_as_left: BTreeSet::new(),
             client_addresses: BTreeSet::new(),
             unmanaged: Vec::new(),
+            volume_faults: BTreeMap::new(),
         }
     }
 

@@ -213,7 +213,8 @@ pub fn judge_member(
         **voter == index || (!fenced.contains(voter) && may_run(model, **voter))
     };
     let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
-    if voters.len() > 1 && running.len() >= quorum::majority(voters.len()) {
+    let count = quorum::voter_count(&model.record);
+    if count > 1 && running.len() >= quorum::majority(count) {
         if !quorum_loss::are_scattered(&model.record, &running) {
             return Err(RestoreRefusal::MostRun);
         }
@@ -258,7 +259,8 @@ fn has_started(model: &Model, index: PodIndex) -> Option<bool> {
 
 /// Whether a member may serve clients.
 fn may_run(model: &Model, index: PodIndex) -> bool {
-    has_started(model, index).unwrap_or(true)
+    model.record.volume_fault(index).is_none()
+        && has_started(model, index).unwrap_or(true)
 }
 
 /// Whether a member is there with its data: its executor or its etcd has said so.

@@ -18,7 +18,7 @@ use crate::model::Model;
 use crate::model::offer::ReservationId;
 use crate::model::record::{
     Cluster, DataCopy, Failures, PlacementStage, Record, ReplacedData, Restore,
-    RestoreSource, Seat, Upload,
+    RestoreSource, Seat, Upload, VolumeFault,
 };
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -43,7 +43,8 @@ pub(super) fn of_current_cluster(
     let has_data = |(pod, seat): &(PodIndex, &Seat)| {
         let serves = matches!(serving::of_member(model, *pod), Serving::Seen(_));
         let is_gone = seat.notes().host_gone || restore.fenced.contains(pod);
-        let is_empty = model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log);
+        let is_empty = model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
+            || record.volume_fault(*pod) == Some(VolumeFault::Missing);
         // A learner may be being promoted, or have the last copy.
         let is_started = seat.membership.enrolled().is_some_and(|it| it.started);
         let is_member = seat.votes() || is_started;
@@ -167,11 +168,15 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
         let found = here.map(|it| (it.owner.member_id, it.log_end));
         match (known, found) {
             (Some(at), Some(_)) => data.copies[at].found = found,
-            (None, Some(_)) => data.copies.push(DataCopy {
-                found,
-                is_voter: false,
-                ..unread(&id)
-            }),
+            (None, Some(_)) => {
+                // It may have more than what was saved.
+                data.is_released = false;
+                data.copies.push(DataCopy {
+                    found,
+                    is_voter: false,
+                    ..unread(&id)
+                });
+            }
             (Some(at), None) => drop(data.copies.remove(at)),
             (None, None) => {}
         }
@@ -210,12 +215,22 @@ pub(crate) fn note_received(
         return;
     };
     match result {
+        Ok(()) if has_newer_copy(data) => data.upload = None,
         Ok(()) => release(data),
         Err(why) if data.upload.take_if(|it| it.secret == secret).is_some() => {
             data.failures.note(&why, model.clock);
         }
         Err(_) => {}
     }
+}
+
+/// Whether a copy that has turned up during the upload makes the uploaded one incomplete.
+fn has_newer_copy(data: &ReplacedData) -> bool {
+    data.upload.as_ref().is_some_and(|upload| {
+        let is_source = |copy: &DataCopy| copy.reservation_id == upload.from;
+        data.copies.iter().any(is_source)
+            && !complete_copies(data).into_iter().any(is_source)
+    })
 }
 
 pub(crate) fn release(data: &mut ReplacedData) {

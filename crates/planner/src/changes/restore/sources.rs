@@ -6,12 +6,14 @@ use std::cmp::Reverse;
 use etcd_launch::{LogPosition, PodIndex};
 
 use super::judging::{judge, judge_member, judge_unsaved};
-use crate::health::quorum;
+use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::observed::NewestBackup;
 
 const WAITING_FOR_MEMBERS: &str =
     "Waiting up to 1 min to see which member has the newest data";
+
+const ANY_BACKUP: &str = "BACKUP";
 
 /// The newest data that is left.
 pub(super) enum Source<'m> {
@@ -21,9 +23,12 @@ pub(super) enum Source<'m> {
 
 /// The voters whose volumes may still have data, the newest first.
 fn volumes(model: &Model) -> Vec<PodIndex> {
-    let seats = model.record.seats.iter();
-    let left = seats.filter(|(_, seat)| seat.votes() && !seat.notes().host_gone);
-    let mut pods: Vec<PodIndex> = left.map(|(pod, _)| pod).collect();
+    let record = &model.record;
+    let mut pods: Vec<PodIndex> = record
+        .seats
+        .names()
+        .filter(|pod| record.may_have_data(*pod))
+        .collect();
     // An initial member may not have met the others before its host moved.
     pods.retain(|pod| {
         is_away(model, *pod)
@@ -87,7 +92,8 @@ pub(crate) fn advice(model: &Model) -> String {
 fn command(model: &Model, volumes: &[PodIndex]) -> Result<String, String> {
     if let Some(pod) = volumes.iter().find(|pod| is_away(model, **pod)) {
         return Err(format!(
-            "Bring back the host of {pod} first, which may have the newest data"
+            "Bring back the host of {pod} first, which may have the newest data{}",
+            quorum_loss::if_host_is_lost(model, *pod).unwrap_or_default()
         ));
     }
     if volumes.len() > 1 && volumes.iter().any(|pod| last_entry(model, *pod).is_none()) {
@@ -99,14 +105,19 @@ fn command(model: &Model, volumes: &[PodIndex]) -> Result<String, String> {
         (None, NewestBackup::Pending) => {
             return Err("Looking for the newest backup".to_owned());
         }
-        (None, _) => Source::Backup("latest"),
+        (None, NewestBackup::None) => Source::Backup(ANY_BACKUP),
+        (None, NewestBackup::Unreadable(_)) => Source::Backup("latest"),
     };
     let (verdict, command) = match source {
         Source::Member(pod) => (
             judge_member(model, pod, &[]),
             format!("Re-bootstrap from the remaining data: `reseed {pod}`"),
         ),
-        Source::Backup(id) if volumes.is_empty() => (
+        Source::Backup(ANY_BACKUP) => (
+    judge(model, &[]),
+    "The store has no backup of this cluster, so choose another one or a snapshot file: `restore BACKUP`".to_owned(),
+),
+Source::Backup(id) if volumes.is_empty() => (
             judge(model, &[]),
             format!("Restore the newest backup: `restore {id}`"),
         ),

@@ -84,7 +84,7 @@ pub enum EndKind {
     Failed,
     /// Mesos lost it. It is launched again if its volume is still there.
     Gone,
-    /// The executor found no data of the member, so the member is lost.
+    /// The executor found no data of the member. It is replaced once the others have a quorum.
     DataMissing,
     /// The executor cannot use the volume, and etcd was never started there. The pod gets
     /// another place.

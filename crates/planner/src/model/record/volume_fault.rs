@@ -1,0 +1,79 @@
+//! What an executor found wrong with a volume at its last look. Each launch looks again.
+
+use etcd_launch::{PodIndex, Refusal};
+use serde::{Deserialize, Serialize};
+
+use super::{Placement, Record};
+
+/// Why etcd cannot start on a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeFault {
+    /// The member's data is not there. The disk may only be unmounted.
+    Missing,
+    /// The data is damaged, or older than what the member has acknowledged.
+    Damaged,
+    /// The file system refuses all changes. A Mesos agent exits if it cannot delete a volume.
+    Unwritable,
+    /// Any other error, such as a full disk or another member's data.
+    Unusable,
+}
+
+impl VolumeFault {
+    pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
+        Some(match refusal {
+            Refusal::DataMissing { .. } => VolumeFault::Missing,
+            Refusal::DataBehind { .. } | Refusal::DataDamaged { .. } => {
+                VolumeFault::Damaged
+            }
+            _ if refusal.is_volume_unwritable() => VolumeFault::Unwritable,
+            Refusal::VolumeUnusable { .. } | Refusal::ForeignData { .. } => {
+                VolumeFault::Unusable
+            }
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            VolumeFault::Missing => "data missing",
+            VolumeFault::Damaged => "data damaged or stale",
+            VolumeFault::Unwritable => "volume unwritable",
+            VolumeFault::Unusable => "volume unusable",
+        }
+    }
+}
+
+impl Record {
+    /// The fault of a pod's volume.
+    pub fn volume_fault(&self, pod: PodIndex) -> Option<VolumeFault> {
+        self.volume_faults.get(self.reservation_of(pod)?).copied()
+    }
+
+    pub(crate) fn set_volume_fault(&mut self, pod: PodIndex, fault: Option<VolumeFault>) {
+        if let Some(id) = self.reservation_of(pod).cloned() {
+            match fault {
+                Some(fault) => self.volume_faults.insert(id, fault),
+                None => self.volume_faults.remove(&id),
+            };
+        }
+    }
+
+    /// Whether destroying this volume would make its agent exit.
+    pub fn is_unwritable(&self, placement: &Placement) -> bool {
+        self.volume_faults.get(&placement.reservation_id)
+            == Some(&VolumeFault::Unwritable)
+    }
+
+    /// Whether a pod has a voter whose data is not known to be gone or unusable.
+    pub(crate) fn may_have_data(&self, pod: PodIndex) -> bool {
+        let seat = self.seats.get(pod);
+        seat.is_some_and(|seat| seat.votes() && !seat.notes().host_gone)
+            && self.volume_fault(pod).is_none()
+    }
+
+    pub(crate) fn forget_faults_of_released_volumes(&mut self) {
+        let mut faults = std::mem::take(&mut self.volume_faults);
+        faults.retain(|id, _| self.has_reservation(id));
+        self.volume_faults = faults;
+    }
+}
