@@ -337,7 +337,7 @@ fn still_reserved(hosts: &[Hostname]) -> String {
     match hosts {
         [] => String::new(),
         hosts => format!(
-            ". Lost agents still have reservations of the service: {}",
+            ". Agents that are lost or have unwritable volumes still have reservations of the service: {}",
             hosts_listed(hosts)
         ),
     }

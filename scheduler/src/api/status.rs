@@ -361,7 +361,9 @@ fn left_as_they_are(published: &Published) -> Vec<String> {
     let mut warnings: Vec<String> =
         plans.flat_map(|plan| plan.left_undone.clone()).collect();
     for abandoned in &published.record.abandoned {
-        let what_follows = if abandoned.fate == Fate::GiveBack {
+        let what_follows = if published.record.is_unwritable(&abandoned.placement) {
+            "The volume is unwritable, and is kept until you release it."
+        } else if abandoned.fate == Fate::GiveBack {
             "The volume is deleted when the agent offers it."
         } else {
             "The volume is kept until all members are healthy without it."

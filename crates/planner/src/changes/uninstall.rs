@@ -111,11 +111,13 @@ fn remove_pod(draft: &mut Draft<'_>, index: PodIndex) {
     }
 }
 
-/// Leaves out the places on lost agents, and remembers their hosts for the operator.
+/// Leaves out unwritable volumes and the places on lost agents, and remembers their hosts for the operator.
 fn leave_lost_agents(draft: &mut Draft<'_>) {
     let places = std::mem::take(&mut draft.record.abandoned);
-    let is_lost =
-        |place: &AbandonedPlacement| is_given_up(draft, &place.placement.agent_id);
+    let is_lost = |place: &AbandonedPlacement| {
+        is_given_up(draft, &place.placement.agent_id)
+            || draft.record.is_unwritable(&place.placement)
+    };
     let (lost, left): (Vec<_>, Vec<_>) = places.into_iter().partition(is_lost);
     draft.record.abandoned = left;
     if let Some(uninstall) = &mut draft.record.uninstall {

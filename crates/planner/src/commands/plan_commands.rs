@@ -203,6 +203,8 @@ fn kept(record: &Record, part: &PlanPart) -> Vec<ReservationId> {
     record
         .kept_for_operator()
         .filter(|place| part.contains(PlanName::Decommission, place.pod))
+        // Whoever resumes the whole plan after a scale-in may not know of it.
+        .filter(|place| part.phase.is_some() || !record.is_unwritable(&place.placement))
         .map(|place| place.placement.reservation_id.clone())
         .collect()
 }
@@ -223,6 +225,10 @@ fn go_on(model: &mut Model, part: &PlanPart) {
         return;
     }
     let kept = kept(&model.record, part);
+    model
+        .record
+        .volume_faults
+        .retain(|id, _| !kept.contains(id));
     for place in &mut model.record.abandoned {
         if kept.contains(&place.placement.reservation_id) {
             place.fate = Fate::GiveBack;

@@ -40,10 +40,14 @@ const REFUSE_FOR: Duration = Duration::from_secs(60);
 /// Gives back places that are no longer needed if an offer shows them. Forgets places
 /// that are gone.
 pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
+    draft.record.forget_faults_of_released_volumes();
     note_what_can_be_missed(draft);
     let abandoned = std::mem::take(&mut draft.record.abandoned);
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
+        if place.fate == Fate::GiveBack && draft.record.is_unwritable(&place.placement) {
+            place.fate = Fate::KeepForOperator;
+        }
         let reservation_id = &place.placement.reservation_id;
         if place.fate != Fate::GiveBack
             || has_not_left(draft, &place)

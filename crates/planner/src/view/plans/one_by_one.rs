@@ -133,6 +133,15 @@ pub(super) fn decommissioning(
     });
     let kept = record.kept_for_operator().map(|place| {
         let hostname = place.placement.hostname.clone();
+if record.is_unwritable(&place.placement) {
+    let reason = waits!(
+                volume_unwritable,
+                "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent \
+                 exit. Repair the volume on agent {hostname}, then run `plan resume decommission {pod}`",
+                pod = place.pod
+    );
+    return (place.pod, Status::Waiting, Some(reason));
+}
         let reason = waits!(
             volume_kept,
             "left the cluster. Its volume on {hostname} is kept until you run `plan \
@@ -143,6 +152,9 @@ pub(super) fn decommissioning(
     leaving
         .chain(kept)
         .map(|(pod, status, waiting)| {
+            let needs_repair = waiting
+                .clone()
+                .filter(|reason| reason.code() == "volume_unwritable");
             let step = StepView {
                 pod,
                 name: step_name(pod),
@@ -151,7 +163,7 @@ pub(super) fn decommissioning(
             };
             let name = PhaseName::of(plan, pod);
             let held = interruption(model, &PlanPart::phase(plan, name.clone()));
-            phase(name, Strategy::Serial, vec![step], held)
+            phase(name, Strategy::Serial, vec![step], held.or(needs_repair))
         })
         .collect()
 }
