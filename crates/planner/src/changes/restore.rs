@@ -470,7 +470,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     }
     let is_formed = draft.record.cluster.is_formed();
     let replaced = saving::of_current_cluster(draft, &restore);
-    let is_kept = replaced.is_some() && !restore.without_saving;
+    let is_kept = is_formed && replaced.is_some() && !restore.without_saving;
     let is_safe = is_kept || restore.is_saved;
     // Staged data takes the space that the disks report as missing.
     let has_room = draft.record.staging.is_some();
@@ -576,10 +576,11 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
         .filter_map(|(pod, _)| {
             let position = match quorum::fresh_answer(draft.model, pod) {
                 Some(answer) if alarms::is_corrupt(answer) => return None,
-                Some(answer) => answer.raft_applied_index,
+                Some(answer) if !is_reseed => (0, answer.raft_applied_index),
                 // An etcd that was started without a quorum never answers.
-                None if is_reseed => draft.model.seen(pod).disk_room?.log_end?.index,
-                None => return None,
+                _ if is_reseed => sources::last_entry(draft.model, pod)
+                    .map(|end| (end.term, end.index))?,
+                _ => return None,
             };
             let identity = draft.record.ids_of(pod)?;
             Some((position, pod, identity))

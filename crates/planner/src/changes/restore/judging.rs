@@ -181,7 +181,8 @@ fn is_stuck(model: &Model) -> bool {
             || seats
                 .any(|(index, seat)| seat.failures.in_a_row > 0 || has_crashed(&index));
     }
-    seats.any(|(_, seat)| seat.failures.in_a_row > 0)
+    // Failures from before the members have stopped say nothing about the restored data.
+    !model.record.cluster.is_formed() && seats.any(|(_, seat)| seat.failures.in_a_row > 0)
 }
 
 /// Whether the cluster can begin anew with the data of a member. The hosts of fenced pods never come

@@ -29,25 +29,35 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
 
-/// The data that restoring a backup would replace now. `None` if no member has any.
+/// The data that a restore or its rollback would replace now. `None` if no member has any. A cluster that is
+/// still forming may serve clients already, unseen by the scheduler.
 pub(super) fn of_current_cluster(
     draft: &Draft<'_>,
     restore: &Restore,
 ) -> Option<ReplacedData> {
     let (model, record) = (draft.model, &draft.record);
-    let (Cluster::Formed(old), Some(RestoreSource::Backup { id, .. })) =
-        (&record.cluster, restore.source())
-    else {
-        return None;
+    let old = record.cluster.incarnation()?;
+    let replaced_by = match restore.source()? {
+        _ if !record.cluster.is_formed() => None,
+        RestoreSource::Backup { id, .. } => Some(id.clone()),
+        // A reseed carries the data over.
+        RestoreSource::Member { identity, .. }
+            if identity.cluster_id == old.cluster_id =>
+        {
+            return None;
+        }
+        RestoreSource::Member { .. } => None,
     };
     let has_data = |(pod, seat): &(PodIndex, &Seat)| {
         let serves = matches!(serving::of_member(model, *pod), Serving::Seen(_));
         let is_gone = seat.notes().host_gone || restore.fenced.contains(pod);
-        let is_empty = model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
+        let is_empty = replaced_by.is_some()
+            && model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
             || record.volume_fault(*pod) == Some(VolumeFault::Missing);
         // A learner may be being promoted, or have the last copy.
         let is_started = seat.membership.enrolled().is_some_and(|it| it.started);
-        let is_member = seat.votes() || is_started;
+        let is_member =
+            is_started || seat.votes() && (record.cluster.is_formed() || seat.runs());
         is_member && (serves || !is_gone && !is_empty)
     };
     let copies = record
@@ -70,7 +80,7 @@ pub(super) fn of_current_cluster(
         copies.collect(),
     );
     (!data.copies.is_empty()).then(|| ReplacedData {
-        replaced_by: Some(id.clone()),
+        replaced_by,
         ..data
     })
 }
@@ -186,15 +196,15 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
 
 /// A rollback loses no write if it starts from the newest WAL.
 fn rank_for_rollback(record: &mut Record) {
-    let (Some(restore), Some(data)) = (&mut record.restore, record.replaced.last())
-    else {
+    let Some(restore) = &mut record.restore else {
         return;
     };
     let end = |source: &RestoreSource| {
         let RestoreSource::Member { identity, .. } = source else {
             return None;
         };
-        let mut found = data.copies.iter().filter_map(|it| it.found);
+        let copies = record.replaced.iter().flat_map(|data| &data.copies);
+        let mut found = copies.filter_map(|it| it.found);
         let (_, end) = found.find(|(member, _)| *member == identity.member_id)?;
         Some((end.term, end.index))
     };
@@ -283,7 +293,7 @@ fn forget_deleted(record: &mut Record) {
         });
     }
     for data in all.extract_if(.., |it| it.copies.is_empty()) {
-        let was_known = data.cluster_id != ClusterId(0);
+        let was_known = data.cluster_id != ClusterId(0) && data.replaced_by.is_some();
         let restore = record.restore.as_mut().filter(|it| !it.without_saving);
         if let Some(restore) = restore.filter(|_| was_known && !data.is_released) {
             let why = "the data from before the restore was not saved, and no volume has it any more";

@@ -50,7 +50,7 @@ fn is_away(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// How far a member's data goes, as etcd or its executor has told.
-fn last_entry(model: &Model, index: PodIndex) -> Option<LogPosition> {
+pub(super) fn last_entry(model: &Model, index: PodIndex) -> Option<LogPosition> {
     let told = model.seen(index).disk_room.and_then(|told| told.log_end);
     let answered = quorum::fresh_answer(model, index).map(|answer| LogPosition {
         term: answer.raft_term,

@@ -27,7 +27,8 @@ pub struct Staging {
 pub struct ReplacedData {
     /// The cluster. 0 if it was adopted, and no member has told its id.
     pub cluster_id: ClusterId,
-    /// The id of the backup that replaced it. `None` if the state store was lost since.
+    /// The id of the backup that replaced it. `None` if that is unknown, or if it is the cluster of a
+    /// restore that did not complete.
     pub replaced_by: Option<String>,
     /// Any set of this many voters includes one that has every acknowledged write.
     pub read_quorum: usize,
