@@ -104,11 +104,9 @@ impl Model {
             Event::VerificationEnded(task_id) => {
                 verification::give_up(&mut self.observed, &task_id);
             }
-            Event::RestorePrepared {
-                since,
-                from,
-                is_saved,
-            } => restore::note_prepared(&mut self.record, since, Ok((from, is_saved))),
+            Event::RestorePrepared { since, from } => {
+                restore::note_prepared(&mut self.record, since, Ok(from))
+            }
             Event::NotAtHand { programs, why } => {
                 if self.observed.why_not_at_hand(&programs).is_none() {
                     self.observed.not_at_hand.push((*programs, why));

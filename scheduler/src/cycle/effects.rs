@@ -409,11 +409,7 @@ pub async fn ask_backups(
             let prepared = backups.prepare_restore(backup, *must_save, *without_saving);
             let prepared = prepared.await;
             let since = *since;
-            prepared.map(|(from, is_saved)| Event::RestorePrepared {
-                since,
-                from,
-                is_saved,
-            })
+            prepared.map(|(from, _)| Event::RestorePrepared { since, from })
         }
         _ => return,
     };

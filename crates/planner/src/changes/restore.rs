@@ -236,7 +236,7 @@ fn has_formed(record: &Record, restore: &Restore) -> bool {
 pub(crate) fn note_prepared(
     record: &mut Record,
     since: Timestamp,
-    result: Result<(RestoreSource, bool), String>,
+    result: Result<RestoreSource, String>,
 ) {
     let replaces = record.cluster.incarnation().map(|it| it.cluster_id);
     let Some(restore) = record.restore.as_mut().filter(|it| it.since == since) else {
@@ -246,8 +246,7 @@ pub(crate) fn note_prepared(
         return;
     }
     restore.stage = match result {
-        Ok((from, is_saved)) => {
-            restore.is_saved |= is_saved;
+        Ok(from) => {
             if let RestoreSource::Backup { id, .. } = &from {
                 restore.what = format!("backup {id}");
             }

@@ -210,8 +210,6 @@ pub enum Event {
         since: Timestamp,
         /// What the cluster will begin with.
         from: RestoreSource,
-        /// Whether clients are blocked and the current data is in a backup, so that members stop at once.
-        is_saved: bool,
     },
     /// Agents cannot download the programs of a recipe.
     NotAtHand {

@@ -165,7 +165,6 @@ fn prepared(since: Timestamp) -> Event {
             newer_revisions: 1,
             bytes: 1,
         },
-        is_saved: true,
     }
 }
 
@@ -175,11 +174,7 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
     let after = |launched: u64, seconds: u64, has_quorum: bool| {
         let mut run = Run::new(|_| {});
         run.model.apply(asked("latest"), NOW);
-        let mut unsaved = prepared(NOW);
-        if let Event::RestorePrepared { is_saved, .. } = &mut unsaved {
-            *is_saved = false;
-        }
-        run.model.apply(unsaved, NOW);
+        run.model.apply(prepared(NOW), NOW);
         (0..3).for_each(|pod| run.runs(pod));
         run.ends(0);
         let asked = run.now;
@@ -249,6 +244,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
     let backup = "1";
     run.model.apply(asked(backup), NOW);
     run.model.apply(prepared(NOW), NOW);
+    run.stages();
     let decision = plan(&run.model, &turn_at(NOW));
     assert!(matches!(
         decision.record.cluster,
@@ -362,7 +358,7 @@ fn the_loss_of_all_data_names_the_way_back() {
         waiting.map(|it| it.to_string()).unwrap_or_default()
     };
     for index in 0..3 {
-        assert!(!told(&run.model).contains("restore latest"), "{index}");
+        assert!(!told(&run.model).contains("restore BACKUP"), "{index}");
         let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
         let member_id = pod.membership.member_id().unwrap();
         let why = "its disk was empty".into();
@@ -377,9 +373,9 @@ fn the_loss_of_all_data_names_the_way_back() {
     }
     let all = told(&run.model);
     assert!(all.contains("the data of all members is lost"), "{all}");
-    assert!(all.contains("`restore latest`"), "{all}");
+    assert!(all.contains("`restore BACKUP`"), "{all}");
     run.model.apply(asked("latest"), NOW);
-    assert!(!told(&run.model).contains("restore latest"));
+    assert!(!told(&run.model).contains("restore BACKUP"));
 }
 
 #[test]
@@ -388,6 +384,7 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
         let mut run = Run::new(|_| {});
         run.model.apply(asked("1"), NOW);
         run.model.apply(prepared(NOW), NOW);
+        run.stages();
         let decision = plan(&run.model, &turn_at(NOW));
         run.model.absorb(decision, NOW);
         let record = &mut run.model.record;
@@ -429,6 +426,7 @@ fn members_begin_anew_on_their_places() {
     run.wait(3600);
     run.model.apply(asked("1"), run.now);
     run.model.apply(prepared(run.now), run.now);
+    run.stages();
     let decision = plan(&run.model, &turn_at(run.now));
     run.model.absorb(decision, run.now);
     let Cluster::Abandoning { incarnation, .. } = run.model.record.cluster.clone() else {

@@ -15,7 +15,7 @@ const MB: u64 = 1 << 20;
 
 impl Run {
     /// Three members with volumes of 5120 MB, and a checked backup of this size.
-    fn restoring(bytes: u64, change: impl FnOnce(&mut Model)) -> Self {
+    pub(super) fn restoring(bytes: u64, change: impl FnOnce(&mut Model)) -> Self {
         let mut run = Run::new(|_| {});
         change(&mut run.model);
         let asked = Event::RestoreAsked {
@@ -32,18 +32,22 @@ impl Run {
             bytes,
         };
         run.model.apply(asked, NOW);
-        run.model.apply(
-            Event::RestorePrepared {
-                since: NOW,
-                from,
-                is_saved: false,
-            },
-            NOW,
-        );
+        run.model
+            .apply(Event::RestorePrepared { since: NOW, from }, NOW);
         run
     }
 
-    fn decides(&mut self) -> Decision {
+    /// The executors stage the backup, so that the next decision stops the members.
+    pub(super) fn stages(&mut self) {
+        let requests = self.requests();
+        assert_eq!(requests.len(), 3);
+        for (pod, request) in requests {
+            let (id, state) = (request.stage.unwrap().id, JobState::Done);
+            self.reports(pod, |report| report.stage = Some(Job { id, state }));
+        }
+    }
+
+    pub(super) fn decides(&mut self) -> Decision {
         let turn = Turn {
             identify_founders: |_, founders| {
                 Ok((
@@ -344,4 +348,70 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     assert_eq!(run.decides().record.abandoned[0].fate, Fate::Keep);
     run.model.apply(Event::KeptDataDiscarded, run.now);
     assert_eq!(run.decides().record.abandoned[0].fate, Fate::GiveBack);
+}
+
+/// It had blocked the clients and saved their data before it persisted this state.
+#[test]
+fn a_restore_that_release_1_0_has_prepared_stops_the_members_at_once() {
+    let mut run = Run::restoring(MB, |_| {});
+    run.model.record.restore.as_mut().unwrap().is_saved = true;
+    assert_eq!(run.outcome(), "stops");
+}
+
+#[test]
+fn a_learner_with_the_last_copy_is_saved() {
+    let mut run = Run::restoring(MB, |model| {
+        model.record.seats.remove(PodIndex(2));
+        model
+            .observed
+            .seats
+            .values_mut()
+            .for_each(|seen| seen.probe = None);
+        let voter = model.record.seats.get_mut(PodIndex(0)).unwrap();
+        voter.note(|place| place.host_gone = true);
+        let learner = model.record.seats.get_mut(PodIndex(1)).unwrap();
+        learner.membership =
+            Membership::Learner(learner.membership.enrolled().unwrap().clone());
+    });
+    let record = run.decides().record;
+    let copies = record.unsaved().flat_map(|data| &data.copies);
+    let volumes: Vec<&str> = copies.map(|copy| copy.reservation_id.0.as_str()).collect();
+    assert_eq!(volumes, ["r-1"]);
+}
+
+#[test]
+fn an_earlier_failure_lets_no_restore_overtake_another() {
+    let mut run = Run::restoring(MB, |model| {
+        model
+            .record
+            .seats
+            .get_mut(PodIndex(0))
+            .unwrap()
+            .failures
+            .in_a_row = 1;
+    });
+    let refusal = etcd_planner::changes::restore::judge(&run.model, &[]).unwrap_err();
+    assert!(
+        refusal
+            .to_string()
+            .starts_with("backup 1 is being restored"),
+        "{refusal}"
+    );
+    run.stages();
+    assert_eq!(run.outcome(), "stops");
+}
+
+#[test]
+fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
+    let mut run = Run::restored();
+    run.model.record.replaced[0].copies.truncate(1);
+    run.keeps(0, (2, 20));
+    assert_eq!(run.exporter(), Some(0));
+    run.keeps(1, (2, 30));
+    run.upload_ends(Ok(()));
+    assert_eq!(run.exporter(), Some(1));
+    run.upload_ends(Ok(()));
+    assert_eq!(run.model.record.unsaved().count(), 0);
+    run.keeps(2, (2, 40));
+    assert_eq!(run.exporter(), Some(2));
 }

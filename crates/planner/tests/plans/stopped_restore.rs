@@ -1,39 +1,16 @@
 //! A restore that an operator has stopped is not called complete.
 
-use etcd_planner::record::{RestoreSource, RestoreStage};
+use etcd_planner::record::RestoreStage;
 
 use super::resizing::Run;
 use super::*;
 
 #[test]
 fn a_restore_that_was_stopped_is_an_error() {
-    let mut run = Run::new(|_| {});
+    let mut run = Run::restoring(1, |_| {});
     let by = || "alice".to_owned();
-    run.model.apply(
-        Event::RestoreAsked {
-            backup: "1".into(),
-            deletes_old: false,
-            without_saving: false,
-            fenced: Vec::new(),
-            by: by(),
-        },
-        NOW,
-    );
-    let from = RestoreSource::Backup {
-        id: "1".into(),
-        path: "/artifacts/1/x".into(),
-        newer_revisions: 1,
-        bytes: 1,
-    };
-    let prepared = Event::RestorePrepared {
-        since: NOW,
-        from,
-        is_saved: true,
-    };
-    run.model.apply(prepared, NOW);
-    // The members stop.
-    let decision = plan(&run.model, &turn_at(NOW));
-    run.model.absorb(decision, NOW);
+    run.stages();
+    assert!(!run.decides().record.cluster.is_formed());
     let stop = || {
         Event::PlanCommand(PlanCommand {
             verb: PlanVerb::Stop,

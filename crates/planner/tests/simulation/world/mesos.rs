@@ -219,7 +219,6 @@ impl World {
     fn prepare_restore(&mut self, since: Timestamp) -> Result<(), String> {
         self.inbox.push(Event::RestorePrepared {
             since,
-            is_saved: false,
             from: RestoreSource::Backup {
                 id: "1".into(),
                 path: "/artifacts/1/etcd_snapshot.tar.gz".into(),
