@@ -18,6 +18,9 @@ const REPORT_EXPIRES_AFTER: Duration = REPORT_INTERVAL.saturating_mul(3);
 /// etcd dials a missing peer continuously, but one attempt can take some seconds.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
 
+/// An election, or the start of a small member, takes less.
+pub(crate) const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
+
 /// The current report of a pod's executor, and when it came.
 pub(crate) fn report(model: &Model, pod: PodIndex) -> Option<(Timestamp, &HealthReport)> {
     let (at, report) = model.seen(pod).health.as_ref()?;
@@ -105,9 +108,29 @@ pub(crate) fn advice(model: &Model) -> Option<String> {
     let FailedLink { from, to, cause } = failed(model).next()?;
     let placement = |pod| model.record.seats[pod].placement.as_ref();
     let (source, target) = (placement(from)?, placement(to)?);
+    // The report of a member that hangs is outdated.
+    let restart = restart_advice(model, [from, to].into_iter()).unwrap_or_default();
     Some(format!(
-        "{cause}. Allow connections from agent {} to port {} of agent {}",
+        "{cause}. Allow connections from agent {} to port {} of agent {}{restart}",
         source.hostname, target.needs.peer_port, target.hostname
+    ))
+}
+
+/// A further sentence if one of these members may hang. The oldest task comes first, which gives each a turn.
+pub(crate) fn restart_advice(
+    model: &Model,
+    pods: impl Iterator<Item = PodIndex>,
+) -> Option<String> {
+    let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
+    let silent =
+        pods.filter(|pod| model.seen(*pod).silent_since.is_some_and(is_long_ago));
+    let pod = silent.min_by_key(|pod| {
+        model.record.seats[*pod]
+            .running()
+            .map(|launch| launch.issued)
+    })?;
+    Some(format!(
+        ". If `logs {pod}` shows no progress, run `pod restart {pod}`"
     ))
 }
 

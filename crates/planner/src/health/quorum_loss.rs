@@ -3,8 +3,6 @@
 //! The scheduler keeps the remaining members running. As soon as enough others are back,
 //! etcd continues by itself.
 
-use std::time::Duration;
-
 use etcd_launch::PodIndex;
 
 use crate::health::serving::{self, Serving, Witness};
@@ -14,9 +12,6 @@ use crate::model::observed::TaskState;
 use crate::model::record::{Record, VolumeFault};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
-
-/// An election, or the start of a small member, takes less.
-const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
 
 /// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
 /// members that are known to be down count as such, since a scheduler that has just started knows
@@ -37,7 +32,15 @@ pub(crate) fn reason(
     {
         return None;
     }
-    let voters = quorum::voters(&draft.record);
+    let promoted = maybe_promoted(model).filter(|pod| {
+        draft
+            .record
+            .seats
+            .get(*pod)
+            .is_some_and(|seat| seat.membership.is_learner())
+    });
+    let mut voters = quorum::voters(&draft.record);
+    voters.extend(promoted);
     let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for index in &voters {
         match standing(draft, *index) {
@@ -57,7 +60,7 @@ pub(crate) fn reason(
             }
         }
     }
-    let count = quorum::voter_count(&draft.record);
+    let count = quorum::voter_count(&draft.record) + promoted.iter().count();
     let needed = quorum::majority(count);
     let serves =
         |voter| serving::of_member(model, voter) == Serving::Seen(Witness::Executor);
@@ -66,7 +69,7 @@ pub(crate) fn reason(
         let members = silent.join(", ");
         return Some(WaitingReason::ShutOut { is_served, members });
     }
-    if do_not_meet(draft, &voters) {
+    if do_not_meet(draft, &quorum::voters(&draft.record)) {
         let remedy = recovery(model);
         let what = "the hosts have other addresses than before, so the members do not find each other";
         let what = format!("{what}. {remedy}");
@@ -77,13 +80,10 @@ pub(crate) fn reason(
         .copied()
         .filter(|pod| draft.record.may_have_data(*pod))
         .collect();
-    let restart = restart_advice(draft, &with_data, needed).unwrap_or_default();
     if with_data.len() >= needed
         && let Some(advice) = links::advice(model)
     {
-        return Some(WaitingReason::NoQuorum {
-            what: advice + &restart,
-        });
+        return Some(WaitingReason::NoQuorum { what: advice });
     }
     if left.len() >= needed {
         return None;
@@ -105,6 +105,14 @@ pub(crate) fn reason(
         .filter_map(|pod| repair_advice(&draft.record, *pod))
         .collect();
     let remedy = if with_data.len() >= needed || is_restored {
+        // With fewer, the silent ones only wait for a quorum.
+        let running = with_data
+            .iter()
+            .copied()
+            .filter(|pod| draft.has_task_to_stop(*pod));
+        let restart = links::restart_advice(model, running.clone())
+            .filter(|_| running.count() >= needed)
+            .unwrap_or_default();
         let hosts = with_data
             .iter()
             .filter_map(|pod| if_host_is_lost(model, *pod));
@@ -136,7 +144,7 @@ fn repair_advice(record: &Record, pod: PodIndex) -> Option<String> {
     let seat = record
         .seats
         .get(pod)
-        .filter(|seat| seat.votes() && !seat.notes().host_gone)?;
+        .filter(|seat| seat.membership.enrolled().is_some() && !seat.notes().host_gone)?;
     let repair = match record.volume_fault(pod)? {
         VolumeFault::Missing => "Mount the disk with the missing data",
         VolumeFault::Unwritable | VolumeFault::Unusable => "Repair the volume",
@@ -162,24 +170,27 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<String> {
         .then(|| format!(". If host {host} is permanently lost, run `agent gone {host}`"))
 }
 
-/// A further sentence if enough members run for a quorum, so that a silent one may hang. The oldest task
-/// comes first, which gives each of them a turn.
-fn restart_advice(
-    draft: &Draft<'_>,
-    with_data: &[PodIndex],
-    needed: usize,
-) -> Option<String> {
-    let running = with_data
-        .iter()
-        .copied()
-        .filter(|pod| draft.has_task_to_stop(*pod));
-    let silent = running
-        .clone()
-        .filter(|pod| quorum::is_silent(draft, *pod, MAY_HANG_AFTER));
-    let pod = silent
-        .min_by_key(|pod| draft.seat(*pod).running().map(|launch| launch.issued))?;
-    (running.count() >= needed)
-        .then(|| format!(". If `logs {pod}` shows no progress, run `pod restart {pod}`"))
+/// A learner whose promotion the quorum may have committed just before it was lost. Its vote is then needed.
+pub(crate) fn maybe_promoted(model: &Model) -> Option<PodIndex> {
+    let seats = &model.record.seats;
+    let seat = seats.values().find(|seat| seat.membership.is_learner())?;
+    let learner = seat
+        .membership
+        .enrolled()
+        .filter(|learner| learner.started)?;
+    let answers = seats
+        .names()
+        .filter_map(|pod| quorum::fresh_answer(model, pod));
+    let newest = answers
+        .filter(|answer| !answer.members.is_empty())
+        .max_by_key(|answer| answer.raft_applied_index);
+    let mut members = newest.into_iter().flat_map(|answer| &answer.members);
+    let is_listed =
+        members.any(|member| member.member_id == learner.member_id && member.is_learner);
+    let lasts =
+        model.clock.since(model.observed.without_quorum_since?) >= links::MAY_HANG_AFTER;
+    (lasts && !is_listed && serving::NobodyIsServed::seen(model, &[]).is_ok())
+        .then(|| seat.name())
 }
 
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one

@@ -8,6 +8,7 @@ use crate::changes::pause;
 use crate::changes::restore::sources;
 use crate::floor::plan_order;
 use crate::health::{quorum, quorum_loss};
+use crate::members::recipe;
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
 use crate::model::record::{Membership, PlacementStage};
@@ -38,6 +39,18 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
     {
         what.push_str(
             ". If the service never had data, `uninstall` it and start it again",
+        );
+    }
+    if let Some((pod, _)) = recipe::failed(draft.model, &draft.record)
+        && quorum::is_healthy_voter_seen(draft.model, pod)
+        && let Some(failure) = draft.seat(pod).wish.kept_back.clone()
+    {
+        draft.wait(
+            pod,
+            WaitingReason::UpdateFailed {
+                why: failure.why,
+                went_back: failure.went_back,
+            },
         );
     }
     for index in draft.seat_names() {

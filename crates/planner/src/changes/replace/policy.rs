@@ -28,7 +28,11 @@ pub(crate) fn replace_what_is_down_for_long(draft: &mut Draft<'_>) {
         return;
     }
     for index in pods {
-        let Some(since) = draft.seat(index).down_since else {
+        let Some(since) = draft
+            .seat(index)
+            .down_since
+            .filter(|_| draft.seat(index).deployed)
+        else {
             continue;
         };
         let (due, how) = (since.plus(after), HowToReplace::default());
@@ -53,8 +57,11 @@ fn note_how_long_it_is_down(draft: &mut Draft<'_>, index: PodIndex) {
         defragmenting::busy(draft.model, &draft.record, now) == Some(index);
     // The scheduler may be the one that is cut off.
     let is_served = matches!(serving::of_member(draft.model, index), Serving::Seen(_));
-    let counts =
-        seat.deployed && seat.votes() && !is_wanted_so && !is_maintained && !is_served;
+    let counts = (seat.deployed || draft.record.cluster.is_formed())
+        && seat.votes()
+        && !is_wanted_so
+        && !is_maintained
+        && !is_served;
     match condition(draft, index) {
         Condition::Down if counts => {
             draft.seat_mut(index).down_since.get_or_insert(now);

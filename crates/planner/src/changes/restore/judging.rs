@@ -199,7 +199,8 @@ pub fn judge_member(
     if !model.record.cluster.is_formed() {
         return Err(RestoreRefusal::NotFormed);
     }
-    let voters = quorum::voters(&model.record);
+    let mut voters = quorum::voters(&model.record);
+    voters.extend(quorum_loss::maybe_promoted(model));
     // One is enough: it has just answered a read that needs a quorum.
     if voters
         .iter()
@@ -214,7 +215,7 @@ pub fn judge_member(
         **voter == index || (!fenced.contains(voter) && may_run(model, **voter))
     };
     let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
-    let count = quorum::voter_count(&model.record);
+    let count = voters.len() + model.record.unmanaged_voters().count();
     if count > 1 && running.len() >= quorum::majority(count) {
         if !quorum_loss::are_scattered(&model.record, &running) {
             return Err(RestoreRefusal::MostRun);

@@ -24,9 +24,8 @@ pub(super) enum Source<'m> {
 /// The voters whose volumes may still have data, the newest first.
 fn volumes(model: &Model) -> Vec<PodIndex> {
     let record = &model.record;
-    let mut pods: Vec<PodIndex> = record
-        .seats
-        .names()
+    let mut pods: Vec<PodIndex> = quorum::voters(record)
+        .into_iter()
         .filter(|pod| record.may_have_data(*pod))
         .collect();
     // An initial member may not have met the others before its host moved.

@@ -64,11 +64,12 @@ impl Record {
             == Some(&VolumeFault::Unwritable)
     }
 
-    /// Whether a pod has a voter whose data is not known to be gone or unusable.
+    /// Whether a pod has a member whose data is not known to be gone or unusable.
     pub(crate) fn may_have_data(&self, pod: PodIndex) -> bool {
         let seat = self.seats.get(pod);
-        seat.is_some_and(|seat| seat.votes() && !seat.notes().host_gone)
-            && self.volume_fault(pod).is_none()
+        seat.is_some_and(|seat| {
+            seat.membership.enrolled().is_some() && !seat.notes().host_gone
+        }) && self.volume_fault(pod).is_none()
     }
 
     pub(crate) fn forget_faults_of_released_volumes(&mut self) {
