@@ -40,7 +40,7 @@ const OF_SERVICE: [(&str, &str); 3] = [
 ];
 
 /// Reasons of pods and plans that need an operator, the most urgent first. Others pass by themselves.
-const OF_PODS: [(&str, &str); 25] = [
+const OF_PODS: [(&str, &str); 26] = [
     ("data_differs", AS_SAID),
     ("agent_unreachable", LOST_HOST),
     ("data_damaged", BAD_DATA),
@@ -87,6 +87,7 @@ const OF_PODS: [(&str, &str); 25] = [
     ("awaits_approval", AS_SAID),
     ("clients_switch", AS_SAID),
     ("clients_renew", AS_SAID),
+    ("volume_unread", AS_SAID),
     ("volume_unwritable", AS_SAID),
 ];
 

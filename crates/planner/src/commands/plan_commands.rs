@@ -225,6 +225,7 @@ fn go_on(model: &mut Model, part: &PlanPart) {
         return;
     }
     let kept = kept(&model.record, part);
+    model.record.unread_volumes.retain(|id| !kept.contains(id));
     model
         .record
         .volume_faults

@@ -143,6 +143,11 @@ fn begin(
     record.framework_user = Some(found.framework_user.clone());
     record.reserved_as.clone_from(&found.reserved_as);
     record.adopted = Some(now);
+    record.unread_volumes = found
+        .places
+        .iter()
+        .map(|place| place.placement.reservation_id.clone())
+        .collect();
     record.authentication_in_doubt = target.tls.has_certificates();
     record.cluster = formed(cluster_id, now);
     record

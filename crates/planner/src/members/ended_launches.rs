@@ -90,6 +90,10 @@ pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
         seat.deployed |= !seat.wish.restart_asked;
         if steady {
             seat.failures = Failures::default();
+            // Its executor would have reported kept data by now. That of 1.0.0 keeps none, and does not answer.
+            if let Some(id) = draft.record.reservation_of(index).cloned() {
+                draft.record.unread_volumes.remove(&id);
+            }
         }
     }
 }

@@ -143,6 +143,9 @@ pub struct Record {
     /// The volumes on which etcd could not start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub volume_faults: BTreeMap<ReservationId, VolumeFault>,
+    /// Volumes that may have data of a replaced cluster, and that no executor has read since.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unread_volumes: BTreeSet<ReservationId>,
 }
 
 impl Record {
@@ -175,6 +178,7 @@ impl Record {
             shown_as_left: BTreeSet::new(),
             client_addresses: BTreeSet::new(),
             unmanaged: Vec::new(),
+            unread_volumes: BTreeSet::new(),
             volume_faults: BTreeMap::new(),
         }
     }

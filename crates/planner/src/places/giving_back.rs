@@ -40,14 +40,11 @@ const REFUSE_FOR: Duration = Duration::from_secs(60);
 /// Gives back places that are no longer needed if an offer shows them. Forgets places
 /// that are gone.
 pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
-    draft.record.forget_faults_of_released_volumes();
+    draft.record.forget_released_volumes();
     note_what_can_be_missed(draft);
     let abandoned = std::mem::take(&mut draft.record.abandoned);
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
-        if place.fate == Fate::GiveBack && draft.record.is_unwritable(&place.placement) {
-            place.fate = Fate::KeepForOperator;
-        }
         let reservation_id = &place.placement.reservation_id;
         if place.fate != Fate::GiveBack
             || has_not_left(draft, &place)
@@ -80,7 +77,11 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
             let is_rest = place
                 .partial_since
                 .is_some_and(|since| seen.at.since(since) >= REST_AFTER);
-            if is_whole || seen.has_volume && is_rest {
+            let needs_operator = draft.record.is_unwritable(&place.placement)
+                || draft.record.unread_volumes.contains(reservation_id);
+            if seen.has_volume && needs_operator {
+                place.fate = Fate::KeepForOperator;
+            } else if is_whole || seen.has_volume && is_rest {
                 draft.effects.push(Effect::Release {
                     offer_id: offer_id.clone(),
                     pod: place.pod,

@@ -148,6 +148,7 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
     let Some(id) = record.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
         return;
     };
+    record.unread_volumes.remove(&id);
     let unread = |reservation_id: &ReservationId| DataCopy {
         reservation_id: reservation_id.clone(),
         is_voter: true,
@@ -481,9 +482,12 @@ pub(super) fn released(draft: &Draft<'_>, pod: PodIndex) -> Vec<ClusterId> {
 /// Whether a pod's executor has yet to say which unsaved data its volume has.
 pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
     let mut copies = record.unsaved().flat_map(|it| &it.copies);
-    copies.any(|it| {
-        it.found.is_none() && Some(&it.reservation_id) == record.reservation_of(pod)
-    })
+    record
+        .reservation_of(pod)
+        .is_some_and(|id| record.unread_volumes.contains(id))
+        || copies.any(|it| {
+            it.found.is_none() && Some(&it.reservation_id) == record.reservation_of(pod)
+        })
 }
 
 /// The pod whose step of the plan stands for the first attempt to save the data, and how far that is.

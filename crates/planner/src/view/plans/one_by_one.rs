@@ -142,7 +142,16 @@ if record.is_unwritable(&place.placement) {
     );
     return (place.pod, Status::Waiting, Some(reason));
 }
-        let reason = waits!(
+        if record.unread_volumes.contains(&place.placement.reservation_id) {
+    let reason = waits!(
+                volume_unread,
+                "a former volume of {pod} on agent {hostname} may have data from before a restore that \
+                 is in no backup. To delete the volume, run `plan resume decommission {pod}`",
+                pod = place.pod
+    );
+    return (place.pod, Status::Waiting, Some(reason));
+}
+let reason = waits!(
             volume_kept,
             "left the cluster. Its volume on {hostname} is kept until you run `plan \
              resume decommission`"
@@ -152,9 +161,9 @@ if record.is_unwritable(&place.placement) {
     leaving
         .chain(kept)
         .map(|(pod, status, waiting)| {
-            let needs_repair = waiting
-                .clone()
-                .filter(|reason| reason.code() == "volume_unwritable");
+            let needs_operator = waiting.clone().filter(|reason| {
+                ["volume_unwritable", "volume_unread"].contains(&reason.code())
+            });
             let step = StepView {
                 pod,
                 name: step_name(pod),
@@ -163,7 +172,7 @@ if record.is_unwritable(&place.placement) {
             };
             let name = PhaseName::of(plan, pod);
             let held = interruption(model, &PlanPart::phase(plan, name.clone()));
-            phase(name, Strategy::Serial, vec![step], held.or(needs_repair))
+            phase(name, Strategy::Serial, vec![step], held.or(needs_operator))
         })
         .collect()
 }
