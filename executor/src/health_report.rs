@@ -20,8 +20,9 @@ pub(crate) async fn run(reporter: &MesosReporter, sandbox: &Path) -> Infallible 
     loop {
         let _ = timeout(REPORT_INTERVAL, changes.changed()).await;
         // A starting etcd may not have created its files yet.
-        let serves = reporter.seen.borrow().serves;
-        let is_data_deleted = serves && is_data_deleted(&data).await;
+        let has_started =
+            reporter.seen.borrow().serves || !changes.borrow().outgoing.is_empty();
+        let is_data_deleted = has_started && is_data_deleted(&data).await;
         let message = ExecutorMessage::Health(HealthReport {
             format: FORMAT,
             pod: reporter.pod,

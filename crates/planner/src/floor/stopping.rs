@@ -149,12 +149,13 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
     stop_now(draft, index, cause);
 }
 
-/// Whether neither the scheduler nor its executor gets an answer from a member, and no other one is known to
-/// serve. A restart may then be what brings the quorum back.
+/// Whether neither the scheduler nor its executor gets an answer from a member, and no quorum depends on it.
+/// Its restart may be what everything else waits for.
 fn is_unresponsive(draft: &Draft<'_>, index: PodIndex) -> bool {
     quorum::is_silent(draft, index, quorum::SILENT_IS_REPLACED_AFTER)
         && matches!(serving::of_member(draft.model, index), Serving::Absent(_))
-        && serving::NobodyIsServed::seen(draft.model, &[]).is_ok()
+        && (quorum::may_stop(draft.model, &draft.record, index).is_ok()
+            || serving::NobodyIsServed::seen(draft.model, &[]).is_ok())
 }
 
 /// Why a member that is to come back in its place could not.
@@ -168,8 +169,7 @@ fn would_stay_away(
         .placement
         .as_ref()
         .filter(|_| comes_back)?;
-    if links::report(draft.model, index).is_some_and(|(_, report)| report.is_data_deleted)
-    {
+    if links::is_data_deleted(draft.model, index) && !is_unresponsive(draft, index) {
         return Some(waits!(
             data_deleted,
             "the member could not start again, since its data files were deleted"

@@ -19,12 +19,21 @@ const REPORT_EXPIRES_AFTER: Duration = REPORT_INTERVAL.saturating_mul(3);
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
 
 /// An election, or the start of a small member, takes less.
-pub(crate) const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
+const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
 
 /// The current report of a pod's executor, and when it came.
 pub(crate) fn report(model: &Model, pod: PodIndex) -> Option<(Timestamp, &HealthReport)> {
     let (at, report) = model.seen(pod).health.as_ref()?;
     (model.clock.since(*at) <= REPORT_EXPIRES_AFTER).then_some((*at, report))
+}
+
+/// Whether a member's data would be gone with its process.
+pub(crate) fn is_data_deleted(model: &Model, pod: PodIndex) -> bool {
+    model
+        .seen(pod)
+        .health
+        .as_ref()
+        .is_some_and(|(_, report)| report.is_data_deleted)
 }
 
 pub(crate) fn is_up(model: &Model, from: PodIndex, to: MemberId) -> bool {

@@ -3,6 +3,8 @@
 //! The scheduler keeps the remaining members running. As soon as enough others are back,
 //! etcd continues by itself.
 
+use std::time::Duration;
+
 use etcd_launch::PodIndex;
 
 use crate::health::serving::{self, Serving, Witness};
@@ -12,6 +14,9 @@ use crate::model::observed::TaskState;
 use crate::model::record::{Record, VolumeFault};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
+
+/// Members with the largest databases start and elect a leader within this time.
+const DEADLOCKED_AFTER: Duration = Duration::from_secs(300);
 
 /// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
 /// members that are known to be down count as such, since a scheduler that has just started knows
@@ -32,15 +37,7 @@ pub(crate) fn reason(
     {
         return None;
     }
-    let promoted = maybe_promoted(model).filter(|pod| {
-        draft
-            .record
-            .seats
-            .get(*pod)
-            .is_some_and(|seat| seat.membership.is_learner())
-    });
-    let mut voters = quorum::voters(&draft.record);
-    voters.extend(promoted);
+    let voters = quorum::voters(&draft.record);
     let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for index in &voters {
         match standing(draft, *index) {
@@ -60,7 +57,7 @@ pub(crate) fn reason(
             }
         }
     }
-    let count = quorum::voter_count(&draft.record) + promoted.iter().count();
+    let count = quorum::voter_count(&draft.record);
     let needed = quorum::majority(count);
     let serves =
         |voter| serving::of_member(model, voter) == Serving::Seen(Witness::Executor);
@@ -69,7 +66,7 @@ pub(crate) fn reason(
         let members = silent.join(", ");
         return Some(WaitingReason::ShutOut { is_served, members });
     }
-    if do_not_meet(draft, &quorum::voters(&draft.record)) {
+    if do_not_meet(draft, &voters) {
         let remedy = recovery(model);
         let what = "the hosts have other addresses than before, so the members do not find each other";
         let what = format!("{what}. {remedy}");
@@ -85,7 +82,8 @@ pub(crate) fn reason(
     {
         return Some(WaitingReason::NoQuorum { what: advice });
     }
-    if left.len() >= needed {
+    let is_deadlocked = is_deadlocked(model);
+    if left.len() >= needed && !is_deadlocked {
         return None;
     }
     down.extend(silent);
@@ -104,7 +102,7 @@ pub(crate) fn reason(
         .iter()
         .filter_map(|pod| repair_advice(&draft.record, *pod))
         .collect();
-    let remedy = if with_data.len() >= needed || is_restored {
+    let remedy = if with_data.len() >= needed && !is_deadlocked || is_restored {
         // With fewer, the silent ones only wait for a quorum.
         let running = with_data
             .iter()
@@ -117,9 +115,14 @@ pub(crate) fn reason(
             .iter()
             .filter_map(|pod| if_host_is_lost(model, *pod));
         repairs
-            + &bring_back(needed - left.len(), &down, &left)
+            + &bring_back(needed.saturating_sub(left.len()), &down, &left)
             + &hosts.collect::<String>()
             + &restart
+    } else if repairs.is_empty() && with_data.len() >= needed {
+        format!(
+            "All members with data have run for minutes without electing a leader. {}",
+            recovery(model)
+        )
     } else if repairs.is_empty() {
         format!(
             "Too many are permanently gone: {}. {}",
@@ -170,27 +173,33 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<String> {
         .then(|| format!(". If host {host} is permanently lost, run `agent gone {host}`"))
 }
 
-/// A learner whose promotion the quorum may have committed just before it was lost. Its vote is then needed.
-pub(crate) fn maybe_promoted(model: &Model) -> Option<PodIndex> {
-    let seats = &model.record.seats;
-    let seat = seats.values().find(|seat| seat.membership.is_learner())?;
-    let learner = seat
-        .membership
-        .enrolled()
-        .filter(|learner| learner.started)?;
-    let answers = seats
-        .names()
-        .filter_map(|pod| quorum::fresh_answer(model, pod));
-    let newest = answers
-        .filter(|answer| !answer.members.is_empty())
-        .max_by_key(|answer| answer.raft_applied_index);
-    let mut members = newest.into_iter().flat_map(|answer| &answer.members);
-    let is_listed =
-        members.any(|member| member.member_id == learner.member_id && member.is_learner);
-    let lasts =
-        model.clock.since(model.observed.without_quorum_since?) >= links::MAY_HANG_AFTER;
-    (lasts && !is_listed && serving::NobodyIsServed::seen(model, &[]).is_ok())
-        .then(|| seat.name())
+/// Whether all voters with data run and reach each other, and still elect no leader. Then etcd has other
+/// voters than the scheduler knows: the last change of the members came just before the quorum was lost.
+pub(crate) fn is_deadlocked(model: &Model) -> bool {
+    let since = model.observed.without_quorum_since;
+    let Some(since) = since.filter(|since| model.clock.since(*since) >= DEADLOCKED_AFTER)
+    else {
+        return false;
+    };
+    let takes_part = |pod: PodIndex| {
+        let is_reachable = model
+            .task(pod)
+            .is_some_and(|task| !task.state.is_out_of_reach());
+        let launch = model.record.seats[pod]
+            .running()
+            .filter(|launch| !launch.paused);
+        // One that has been silent since before may hang.
+        is_reachable
+            && launch.is_some_and(|launch| {
+                launch.issued > since || quorum::fresh_answer(model, pod).is_some()
+            })
+    };
+    let mut with_data = quorum::voters(&model.record)
+        .into_iter()
+        .filter(|pod| model.record.may_have_data(*pod));
+    with_data.all(takes_part)
+        && links::failed(model).next().is_none()
+        && serving::NobodyIsServed::seen(model, &[]).is_ok()
 }
 
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one

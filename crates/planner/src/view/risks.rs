@@ -32,9 +32,7 @@ fn unmanaged_member(model: &Model) -> Option<WaitingReason> {
 
 fn deleted_data(model: &Model) -> Option<WaitingReason> {
     let mut pods = model.record.seats.names();
-    let pod = pods.find(|pod| {
-        links::report(model, *pod).is_some_and(|(_, report)| report.is_data_deleted)
-    })?;
+    let pod = pods.find(|pod| links::is_data_deleted(model, *pod))?;
     let validate = |place| {
         replace::judge(
             model,

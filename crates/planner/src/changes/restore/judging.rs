@@ -6,7 +6,7 @@ use etcd_launch::{Phase, PodIndex};
 
 use crate::floor::stopping;
 use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
-use crate::health::{quorum, quorum_loss};
+use crate::health::{links, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::record::{Cluster, Restore, RestoreStage, Seat};
 use crate::turn::draft::Draft;
@@ -57,6 +57,9 @@ pub enum RestoreRefusal {
     /// The member has no data to begin with.
     #[error("{0} does not run, so its newest data is not known. Bring it back first")]
     NotRunning(PodIndex),
+    /// The member could not start again.
+    #[error("the volume of {0} has no usable data. See `status`")]
+    DataUnusable(PodIndex),
     /// Others may still serve clients.
     #[error("{0}")]
     Unreachable(String),
@@ -199,8 +202,7 @@ pub fn judge_member(
     if !model.record.cluster.is_formed() {
         return Err(RestoreRefusal::NotFormed);
     }
-    let mut voters = quorum::voters(&model.record);
-    voters.extend(quorum_loss::maybe_promoted(model));
+    let voters = quorum::voters(&model.record);
     // One is enough: it has just answered a read that needs a quorum.
     if voters
         .iter()
@@ -215,9 +217,11 @@ pub fn judge_member(
         **voter == index || (!fenced.contains(voter) && may_run(model, **voter))
     };
     let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
-    let count = voters.len() + model.record.unmanaged_voters().count();
+    let count = quorum::voter_count(&model.record);
     if count > 1 && running.len() >= quorum::majority(count) {
-        if !quorum_loss::are_scattered(&model.record, &running) {
+        if !quorum_loss::are_scattered(&model.record, &running)
+            && !quorum_loss::is_deadlocked(model)
+        {
             return Err(RestoreRefusal::MostRun);
         }
         // After a move of all hosts the members do not find each other.
@@ -228,6 +232,10 @@ pub fn judge_member(
     let votes = seat.is_some_and(|seat| seat.votes() && seat.runs());
     if fenced.contains(&index) {
         return Err(RestoreRefusal::SourceFenced(index));
+    }
+    if links::is_data_deleted(model, index) || model.record.volume_fault(index).is_some()
+    {
+        return Err(RestoreRefusal::DataUnusable(index));
     }
     match is_known_to_run(model, index) && votes {
         true => Ok(()),

@@ -79,7 +79,7 @@ pub(super) fn of_current_cluster(
         quorum::voters(record).len(),
         copies.collect(),
     );
-    (!data.copies.is_empty()).then(|| ReplacedData {
+    (!data.copies.is_empty()).then_some(ReplacedData {
         replaced_by,
         ..data
     })

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use etcd_launch::{LogPosition, PodIndex};
 
 use super::judging::{judge, judge_member, judge_unsaved};
-use crate::health::{quorum, quorum_loss};
+use crate::health::{links, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::observed::NewestBackup;
 
@@ -26,7 +26,7 @@ fn volumes(model: &Model) -> Vec<PodIndex> {
     let record = &model.record;
     let mut pods: Vec<PodIndex> = quorum::voters(record)
         .into_iter()
-        .filter(|pod| record.may_have_data(*pod))
+        .filter(|pod| record.may_have_data(*pod) && !links::is_data_deleted(model, *pod))
         .collect();
     // An initial member may not have met the others before its host moved.
     pods.retain(|pod| {
@@ -85,7 +85,16 @@ pub(super) fn newer(model: &Model, pod: PodIndex) -> Result<Source<'_>, String> 
 
 /// The command that recovers the newest data, with the ranking behind it, or what has to happen first.
 pub(crate) fn advice(model: &Model) -> String {
-    command(model, &volumes(model)).unwrap_or_else(|obstacle| obstacle)
+    let advice = command(model, &volumes(model)).unwrap_or_else(|obstacle| obstacle);
+    let is_only_in_memory = |pod: &PodIndex| {
+        links::is_data_deleted(model, *pod) && quorum::fresh_answer(model, *pod).is_some()
+    };
+    match model.record.seats.names().find(is_only_in_memory) {
+        Some(pod) => format!(
+            "Run `backup create` first, since {pod} runs on deleted files. {advice}"
+        ),
+        None => advice,
+    }
 }
 
 fn command(model: &Model, volumes: &[PodIndex]) -> Result<String, String> {
