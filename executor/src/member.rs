@@ -387,10 +387,11 @@ impl<R: Reporter> Member<'_, R> {
             self.spec.local_host(),
             self.spec.client_port
         );
-        MemberClient::connect_with(&url, self.tls_files().as_ref(), LIMITS).await
+        // An operator may renew its certificate with a CA that only the clients know yet.
+        MemberClient::connect_to_child(&url, self.tls_files().as_ref(), LIMITS).await
     }
 
-    /// The certificates that prove that this member's etcd answers.
+    /// The certificates for calls to this member's etcd.
     fn tls_files(&self) -> Option<TlsFiles> {
         if !self.spec.tls.has_certificates() {
             return None;

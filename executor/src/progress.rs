@@ -23,12 +23,22 @@ pub async fn follow(
     note_serves: impl Fn(bool),
     reached: &mut Option<LogPosition>,
 ) -> Infallible {
+    let mut is_rejected = false;
     loop {
         let looked = match connect().await {
             Ok(client) => proven_position(&client).await,
             Err(error) => Err(error),
         };
-        note_serves(looked.is_ok());
+        // Our own failure is no reason to take the member from its clients. etcd may close the connection
+        // before its alert is read, so a broken connection changes nothing.
+        is_rejected = match &looked {
+            Err(error) if error.is_client_tls_failure() => true,
+            Err(EtcdError::Unreachable { .. }) => is_rejected,
+            _ => false,
+        };
+        if !is_rejected {
+            note_serves(looked.is_ok());
+        }
         let pause = if looked.is_ok() {
             LOOK_EVERY
         } else {

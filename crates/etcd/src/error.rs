@@ -185,6 +185,19 @@ impl EtcdError {
         )
     }
 
+    /// Whether this client's own TLS files are unusable or were rejected. Other clients may be served.
+    pub fn is_client_tls_failure(&self) -> bool {
+        match self {
+            EtcdError::TlsFile { .. } | EtcdError::BadEndpoint { .. } => true,
+            EtcdError::Unreachable { detail, .. } => detail
+                .split_once("fatal alert: ")
+                .is_some_and(|(_, alert)| {
+                    alert.contains("Certificate") || alert.contains("UnknownCA")
+                }),
+            _ => false,
+        }
+    }
+
     /// For errors with this file or directory.
     pub(crate) fn unreadable(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| EtcdError::DataDirUnreadable {

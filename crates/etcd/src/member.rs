@@ -14,6 +14,7 @@ use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use crate::EtcdError;
 use crate::trust;
+use crate::trust::Verification;
 
 /// The time limits for each kind of call. The defaults below give the reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,6 +194,28 @@ impl MemberClient {
         tls: Option<&TlsFiles>,
         limits: CallLimits,
     ) -> Result<Self, EtcdError> {
+        Self::build(client_url, tls, limits, Verification::Required).await
+    }
+
+    /// The same for an etcd that is the caller's own child process, whatever certificate it presents.
+    ///
+    /// # Errors
+    ///
+    /// As [`MemberClient::connect_with`].
+    pub async fn connect_to_child(
+        client_url: &str,
+        tls: Option<&TlsFiles>,
+        limits: CallLimits,
+    ) -> Result<Self, EtcdError> {
+        Self::build(client_url, tls, limits, Verification::Skipped).await
+    }
+
+    async fn build(
+        client_url: &str,
+        tls: Option<&TlsFiles>,
+        limits: CallLimits,
+        verification: Verification,
+    ) -> Result<Self, EtcdError> {
         let bad_endpoint = |detail: String| EtcdError::BadEndpoint {
             endpoint: client_url.to_owned(),
             detail,
@@ -213,7 +236,8 @@ impl MemberClient {
             .connect_timeout(limits.connect);
         let client = if let Some(files) = tls {
             let authorities = read_pem(&files.ca).await?;
-            let known = trust::in_certificates(&authorities).map_err(bad_endpoint)?;
+            let known =
+                trust::verifier(&authorities, verification).map_err(bad_endpoint)?;
             let config = ClientTlsConfig::new();
             let config = match &files.identity {
                 Some(own) => {

@@ -23,6 +23,14 @@ use crate::TlsFiles;
 struct Known {
     certificates: Vec<CertificateDer<'static>>,
     signed: Arc<WebPkiServerVerifier>,
+    verification: Verification,
+}
+
+/// Whether a client checks the certificate of the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verification {
+    Required,
+    Skipped,
 }
 
 /// Trusts the certificates of a PEM file.
@@ -31,6 +39,13 @@ struct Known {
 ///
 /// Why there is nothing to trust.
 pub fn in_certificates(pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    verifier(pem, Verification::Required)
+}
+
+pub(crate) fn verifier(
+    pem: &[u8],
+    verification: Verification,
+) -> Result<Arc<dyn ServerCertVerifier>, String> {
     let certificates = CertificateDer::pem_slice_iter(pem);
     let certificates: Vec<CertificateDer<'static>> = certificates
         .collect::<Result<_, _>>()
@@ -44,6 +59,7 @@ pub fn in_certificates(pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String
     Ok(Arc::new(Known {
         certificates,
         signed,
+        verification,
     }))
 }
 
@@ -76,7 +92,9 @@ impl ServerCertVerifier for Known {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.certificates.iter().any(|known| known == end_entity) {
+        if self.verification == Verification::Skipped
+            || self.certificates.iter().any(|known| known == end_entity)
+        {
             return Ok(ServerCertVerified::assertion());
         }
         self.signed.verify_server_cert(

@@ -283,9 +283,16 @@ impl From<&Interruption> for WaitingReason {
     }
 }
 
+/// How rustls says that it does not know the CA of a certificate.
+pub const UNKNOWN_ISSUER: &str = "UnknownIssuer";
+
 fn shut_out(is_served: bool, members: &str) -> String {
     let check = "the network, the firewall and the certificates between the scheduler and the members";
     match is_served {
+        true if members.contains(UNKNOWN_ISSUER) => format!(
+            "clients are served, but the scheduler does not know the CA of {members}. If the members \
+             have pre-issued certificates, add their CA to etcd.tls_ca_certificate"
+        ),
         true => format!(
             "clients are served, but the scheduler gets no answer from {members}. Check {check}"
         ),

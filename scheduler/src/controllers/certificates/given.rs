@@ -15,7 +15,7 @@ pub(super) struct Given {
     /// Options and their values.
     places: Vec<(&'static str, String)>,
     /// Whether members have certificates that were signed elsewhere.
-    signs_elsewhere: bool,
+    pub(super) signs_elsewhere: bool,
     found: Mutex<Result<Vec<String>, Unusable>>,
 }
 

@@ -546,6 +546,28 @@ impl Certificates {
         Ok(renew_after(&as_client).unsigned_abs())
     }
 
+    /// Makes the scheduler trust what `etcd.tls_ca_certificate` has now. Members load a renewed
+    /// pre-issued certificate at once, and it may come from a new CA.
+    async fn refresh_trust(&self, numbers: &Numbers) -> Result<(), CertificateError> {
+        if !self
+            .given
+            .as_ref()
+            .is_some_and(|given| given.signs_elsewhere)
+            || !self.are_open()
+        {
+            return Ok(());
+        }
+        self.look_for_given().await?;
+        let (file, trusted) = (
+            self.state_dir.join(OWN_FILES[0]),
+            self.for_clients(numbers)?,
+        );
+        if std::fs::read_to_string(&file).is_ok_and(|current| current == trusted) {
+            return Ok(());
+        }
+        write(&file, &trusted)
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut Opened) -> T) -> T {
         change(&mut self.opened.write().unwrap_or_else(PoisonError::into_inner))
     }

@@ -11,6 +11,7 @@ use etcd_config::Signer;
 use etcd_launch::PodIndex;
 use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
 use etcd_planner::record::Authority;
+use etcd_planner::words::UNKNOWN_ISSUER;
 use etcd_planner::{Event, Timestamp};
 use rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -61,6 +62,7 @@ pub async fn watch(
     // From when and until when, and for which stage of an exchange.
     let mut own = None::<(Timestamp, Instant, Authority)>;
     let (mut tried, mut cannot_sign) = (Tried::default(), None);
+    let mut is_distrusted = false;
     while !results.is_closed() {
         let now = Arc::clone(&published.borrow());
         let numbers = &now.record.authority;
@@ -98,6 +100,19 @@ pub async fn watch(
             }
         }
         let is_needed = are_needed(&now.target, &now.record);
+        let mut failures = now
+            .probes
+            .values()
+            .filter_map(|probe| probe.answer.as_ref().err());
+        let was_distrusted = std::mem::replace(
+            &mut is_distrusted,
+            failures.any(|failure| failure.why.contains(UNKNOWN_ISSUER)),
+        );
+        if (is_time || is_distrusted && !was_distrusted)
+            && let Err(error) = certificates.refresh_trust(numbers).await
+        {
+            warn!(%error, "cannot reload etcd.tls_ca_certificate");
+        }
         if is_needed && certificates.are_open() {
             tried.keep_up(&certificates, &now.record, is_time).await;
         }
