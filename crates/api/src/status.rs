@@ -296,6 +296,10 @@ pub struct PlanSummary {
     pub complete_steps: usize,
     /// All steps.
     pub total_steps: usize,
+    /// Changes with each request that replaces the plan's work: the ID of the target for `update`, the number
+    /// of requests so far for `restore`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
     /// What the plan as a whole waits for, for example an operator.
     #[serde(default)]
     pub waiting: Option<Waiting>,

@@ -12,6 +12,7 @@ mod history;
 mod key_lines;
 mod keys;
 mod logs;
+mod operation;
 mod partial_restore;
 mod plain;
 mod reservations;
@@ -29,8 +30,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use etcd_api::asks::Given;
-use etcd_api::configurations::ConfigurationOptions;
+use etcd_api::configurations::{ConfigurationOptions, TargetChange};
 
+use self::operation::Operation;
 use self::snapshot::cannot_write;
 use self::wait::Waiting;
 use crate::arguments::{Common, completion, grammar};
@@ -66,6 +68,7 @@ pub(crate) async fn carry_out(
         at_most: common.timeout,
         json: output.json,
         ends: None,
+        operation: None,
     };
     let words = match (given.ask.words, given.text("name")) {
         // As with etcdctl.
@@ -100,7 +103,7 @@ pub(crate) async fn carry_out(
         "backup download" | "backup save" => {
             backup::save(&client()?, given, output).await
         }
-        "restore" => restore::restore(&client()?, given, &waiting, output).await,
+        "restore" => restore::restore(&client()?, given, waiting, output).await,
         restore::DISCARD => restore::discard(&client()?, given, output).await,
         "backup keys" | "backup get" | "backup diff" => {
             keys::look(client, given, output).await
@@ -176,10 +179,19 @@ async fn change_options(
         if given.is("wait") {
             waiting.ends = wait::connected_since(client).await;
         }
-        let restarts = cosmos::update(client, service, given, &typed, output).await?;
-        waiting.ends = waiting.ends.filter(|_| restarts);
+        waiting.operation =
+            cosmos::update(client, service, given, &typed, output).await?;
+        waiting.ends = waiting.ends.filter(|_| waiting.operation.is_some());
     } else {
         let answer = client.ask(&update::request(given)?).await?;
+        waiting.operation =
+            answer
+                .parse()
+                .ok()
+                .map(|change: TargetChange| Operation::Update {
+                    options: update::changed_options(&change),
+                    target_id: Some(change.target_id),
+                });
         output.answer(&answer, |change| {
             update::told(&change, &call.typed(), output.paint)
         })?;

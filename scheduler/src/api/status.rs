@@ -79,7 +79,11 @@ fn service_status(published: &Published) -> ServiceStatus {
             .into_iter()
             .map(|pod| pod_status(published, pod))
             .collect(),
-        plans: published.plans.iter().map(plan_summary).collect(),
+        plans: published
+            .plans
+            .iter()
+            .map(|plan| plan_summary(published, plan))
+            .collect(),
         update_snapshot: published.record.snapshot.as_ref().map(snapshot_file),
         newest_backup_at_ms: None,
         recovery_point_ms: None,
@@ -238,7 +242,7 @@ fn waiting(reason: &WaitingReason) -> Waiting {
     }
 }
 
-fn plan_summary(plan: &PlanView) -> PlanSummary {
+fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummary {
     let (complete_steps, total_steps) = progress(plan);
     let phases = plan.phases.iter().map(|phase| &phase.waiting);
     let waits = [&plan.waiting].into_iter().chain(phases).flatten().next();
@@ -247,6 +251,11 @@ fn plan_summary(plan: &PlanView) -> PlanSummary {
         status: plan.status.as_str().to_owned(),
         complete_steps,
         total_steps,
+        operation: match PlanName::parse(plan.name) {
+            Some(PlanName::Update) => Some(published.target_id.0.clone()),
+            Some(PlanName::Restore) => Some(published.record.restores.to_string()),
+            _ => None,
+        },
         waiting: waits.map(waiting),
     }
 }

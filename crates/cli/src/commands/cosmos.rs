@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::client::request::{DRY_RUN, Request};
+use crate::commands::operation::Operation;
 use crate::commands::update;
 use crate::failure::Failure;
 use crate::output::tree;
@@ -67,7 +68,7 @@ pub(crate) fn versions(description: &Description) -> String {
 }
 
 /// `update start` and `update cancel`. The scheduler first tells what would change, and refuses
-/// what it could not carry out. Then Cosmos starts it again with the new options. Gives whether it
+/// what it could not carry out. Then Cosmos starts it again with the new options. Returns the update if it
 /// does.
 ///
 /// # Errors
@@ -79,7 +80,7 @@ pub(crate) async fn update(
     given: &Given,
     typed: &str,
     output: &Output,
-) -> Result<bool, Failure> {
+) -> Result<Option<Operation>, Failure> {
     let mut options = match given.is("previous") {
         true => Some(update::previous(client, given).await?),
         false => update::options(given)?.map(|(_, options)| options),
@@ -90,7 +91,7 @@ pub(crate) async fn update(
         return Err(Failure::Usage(update::NOTHING_GIVEN.to_owned()));
     }
     let mut told = update::started(typed);
-    let mut restarts = true;
+    let (mut restarts, mut changed) = (true, Vec::new());
     if let Some(options) = &mut options {
         let present = describe(client, service).await?;
         present
@@ -110,12 +111,13 @@ pub(crate) async fn update(
             update::request_with(given, whole.to_string()).with(DRY_RUN, Some(true));
         match client.ask(&tried).await {
             Ok(answer) if given.is("dry-run") && output.json => {
-                return output.print(&laid_out(&answer)).map(|()| false);
+                return output.print(&laid_out(&answer)).map(|()| None);
             }
             Ok(answer) => {
                 let mut change: TargetChange = answer.parse()?;
                 restarts =
                     !change.changes.is_empty() || given.get("package-version").is_some();
+                changed = update::changed_options(&change);
                 change.dry_run = given.is("dry-run");
                 told = update::told(&change, typed, output.paint);
             }
@@ -132,7 +134,7 @@ pub(crate) async fn update(
                     that DC/OS allows."
                 .to_owned();
         }
-        return output.print(&told).map(|()| false);
+        return output.print(&told).map(|()| None);
     }
     let body = json!({
         "appId": service, "options": options, "replace": given.is("replace"),
@@ -141,7 +143,11 @@ pub(crate) async fn update(
     let request = Request::cosmos("update", body.to_string());
     let answer = client.at_cluster().ask(&request).await?;
     let told = if output.json { laid_out(&answer) } else { told };
-    output.print(&told).map(|()| restarts)
+    output.print(&told)?;
+    Ok(restarts.then_some(Operation::Update {
+        target_id: None,
+        options: changed,
+    }))
 }
 
 /// DC/OS keeps the permission to remove members. It counts only for the change that it came with.

@@ -17,6 +17,7 @@ use crate::client::request::Request;
 use crate::client::request::status_request;
 use crate::commands::backup::{import, is_elsewhere, path};
 use crate::commands::key_lines;
+use crate::commands::operation::Operation;
 use crate::commands::wait::{self, Waiting};
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
 use crate::failure::Failure;
@@ -36,7 +37,7 @@ pub(crate) const DISCARD: &str = "backup discard-kept-data";
 pub(crate) async fn restore(
     client: &Client,
     given: &Given,
-    waiting: &Waiting,
+    mut waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
     let wanted = given.text("backup");
@@ -107,15 +108,16 @@ pub(crate) async fn restore(
         false => id,
     };
     let request = Request::of(&given.clone().with("backup", &id));
+    waiting.operation = Operation::next_restore(&client.read(&status_request()).await?);
     let told: Message = client.read(&request).await?;
-    until_members_stop(client, &id, output).await?;
+    until_members_stop(client, &id, waiting.operation.clone(), output).await?;
     output.data(&told, |_| {
         format!(
             "The members are being restored from backup {id}. See the progress with `plan watch restore`."
         )
     })?;
     if given.is("wait") {
-        wait::until_complete(client, waiting).await?;
+        wait::until_complete(client, &waiting).await?;
         let status: ServiceStatus = client.read(&status_request()).await?;
         let kept = status.warnings.iter().filter(|it| it.contains(DISCARD));
         kept.for_each(|it| eprintln!("warning: {it}"));
@@ -176,14 +178,19 @@ async fn leased_keys(client: &Client, id: &str, drops: bool) -> String {
 async fn until_members_stop(
     client: &Client,
     id: &str,
+    mut operation: Option<Operation>,
     output: &Output,
 ) -> Result<(), Failure> {
     let (mut heard, mut told) = (Instant::now(), Told::default());
-    let mut looks = 0;
+    let (mut looks, mut is_stopped) = (0, false);
     loop {
         let line = match client.read::<ServiceStatus>(&status_request()).await {
             Ok(status) => {
                 heard = Instant::now();
+                if let Some(operation) = &mut operation {
+                    operation.check(client, &status).await?;
+                }
+                is_stopped = wait::is_idle(&status, PLAN);
                 let (prepares, line) = preparing(&status);
                 // The request shows some milliseconds after its answer.
                 looks = if prepares { 0 } else { looks + 1 };
@@ -205,6 +212,11 @@ async fn until_members_stop(
         tokio::time::sleep(LOOK_AGAIN).await;
     }
     progress("");
+    if is_stopped {
+        return Err(Failure::NotDone(
+            "plan restore was stopped before it was complete".to_owned(),
+        ));
+    }
     // A restore that has failed leaves nothing to be done, so its plan is complete. It has errors.
     let plan: PlanInfo = client.read(&Request::get(&["v1", "plans", PLAN])).await?;
     if plan.errors.is_empty() {

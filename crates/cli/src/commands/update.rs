@@ -173,6 +173,14 @@ pub(crate) fn started(typed: &str) -> String {
     format!("Update started. Please use `{typed} update status` to view progress.")
 }
 
+pub(crate) fn changed_options(change: &TargetChange) -> Vec<String> {
+    change
+        .changes
+        .iter()
+        .map(|change| change.option.clone())
+        .collect()
+}
+
 /// The table of changes.
 pub(crate) fn changes(changes: &[OptionChange], paint: Paint) -> String {
     let rows = changes.iter().map(|change| {

@@ -9,6 +9,7 @@ use etcd_api::{PlanInfo, ServiceStatus};
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::client::request::status_request;
+use crate::commands::operation::Operation;
 use crate::commands::wish::Wish;
 use crate::failure::Failure;
 use crate::output::news::Told;
@@ -42,6 +43,8 @@ pub(crate) struct Waiting {
     /// Since when a scheduler that is about to end has been connected to Mesos. Its answers
     /// do not count.
     pub(crate) ends: Option<u64>,
+    /// The request, if a later one can replace it.
+    pub(crate) operation: Option<Operation>,
 }
 
 /// Since when the present scheduler has been connected, if it answers.
@@ -81,6 +84,7 @@ pub(crate) async fn until_so(
     let Waiting { plan, json, .. } = waiting;
     let started = Instant::now();
     let (mut complete, mut idle) = (0, 0);
+    let mut operation = waiting.operation.clone();
     let late = format!(
         "plan {plan} is not complete, and continues. See the progress with `plan watch {plan}`"
     );
@@ -94,6 +98,16 @@ pub(crate) async fn until_so(
             }
             let line = "waiting for DC/OS to start the scheduler again";
             return Ok(Look::Waits(line.to_owned()));
+        }
+        // The first answer may be from before the request.
+        if let Some(operation) = operation
+            .as_mut()
+            .filter(|_| started.elapsed() >= LOOK_AGAIN)
+        {
+            match operation.check(client, &status).await {
+                Err(replaced @ Failure::NotDone(_)) => return Ok(Look::Failed(replaced)),
+                checked => checked?,
+            }
         }
         complete = match is_complete(&status, plan) {
             Ok(true) => complete + 1,
@@ -212,7 +226,7 @@ fn is_old(status: &ServiceStatus, waiting: &Waiting) -> bool {
 }
 
 /// Whether the plan does nothing until an operator starts it.
-fn is_idle(status: &ServiceStatus, name: &str) -> bool {
+pub(crate) fn is_idle(status: &ServiceStatus, name: &str) -> bool {
     let plan = status.plans.iter().find(|plan| plan.name == name);
     let waiting = plan.and_then(|plan| plan.waiting.as_ref());
     waiting.is_some_and(|waiting| waiting.code == "not_started")
@@ -283,6 +297,7 @@ mod tests {
             name: name.to_owned(),
             status: "IN_PROGRESS".to_owned(),
             complete_steps,
+            operation: None,
             total_steps: 3,
             waiting: waiting.map(|code| status::Waiting {
                 code: code.to_owned(),
@@ -309,6 +324,7 @@ mod tests {
             at_most: None,
             json: false,
             ends: None,
+            operation: None,
         };
         assert!(!is_old(&status, &waiting));
         waiting.ends = status.mesos.since_ms;

@@ -25,6 +25,7 @@ pub(crate) struct Wish {
     pod: String,
     change: Change,
     before: Option<String>,
+    cluster_id: Option<String>,
 }
 
 impl Wish {
@@ -58,6 +59,7 @@ impl Wish {
             pod,
             change,
             before,
+            cluster_id: status.cluster.cluster_id.clone(),
         }
     }
 
@@ -76,6 +78,11 @@ impl Wish {
         let refused = format!("{pod} was not replaced: ");
         let mut warnings = status.warnings.iter();
         match self.change {
+            Change::Replaced if self.cluster_id != status.cluster.cluster_id => {
+                Err(format!(
+                    "the cluster was restored while {pod} was being replaced. See `status`"
+                ))
+            }
             Change::Kept if !is_same => Err(format!("{pod} has another member already")),
             Change::Replaced if is_same => {
                 let why = warnings.find(|it| it.starts_with(&refused));

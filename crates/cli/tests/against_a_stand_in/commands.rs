@@ -360,3 +360,39 @@ fn backup_create_waits_for_a_takeover_and_reports_the_interruption() {
         ended.error
     );
 }
+
+/// A status in which the plan has completed this operation.
+fn completed(plan: &str, operation: &str) -> String {
+    let status = status(plan, 1, 1);
+    let (_, body) = status.split_once("\r\n\r\n").unwrap();
+    let mut body: serde_json::Value = serde_json::from_str(body).unwrap();
+    body["plans"][0]["operation"] = operation.into();
+    response("200 OK", JSON, &body.to_string())
+}
+
+#[test]
+fn an_update_fails_if_a_later_one_has_undone_it() {
+    for (option, code) in [("etcd.heartbeat_interval", 1), ("etcd.quota", 0)] {
+        let diff = serde_json::json!({"from": "b", "to": "c", "restarts_members": false, "changes": [
+            {"option": option, "from": 200, "to": 100, "class": "x", "meaning": "x"}]});
+        let diff = response("200 OK", JSON, &diff.to_string());
+        let ((changed, file), later) = (change(), completed("update", "c"));
+        let stand_in = StandIn::answering(&[
+            &changed,
+            &completed("update", "b"),
+            &later,
+            &diff,
+            &plan(""),
+        ]);
+        let (options, url) = (file.path().display(), stand_in.url());
+        let ended = run(
+            &format!("update start --options {options} --wait --url {url}"),
+            &[],
+        );
+        assert_eq!(ended.code, code, "{}", ended.error);
+        let names_it = ended
+            .error
+            .contains("a later update has set etcd.heartbeat_interval to 100");
+        assert_eq!(names_it, code == 1, "{}", ended.error);
+    }
+}
