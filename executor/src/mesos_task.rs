@@ -16,6 +16,7 @@ use tracing::{error, info, warn};
 use crate::certificates::Keeper;
 use crate::health_report;
 use crate::member::{self, StopAsked};
+use crate::program_check;
 use crate::reporter::{EtcdSeen, MesosReporter, Reporter};
 use crate::spec_reading::read_spec;
 use crate::trial::Trials;
@@ -63,6 +64,7 @@ pub async fn run() -> anyhow::Result<()> {
         None => std::env::current_dir()?,
     };
     let authorities = certificate_authorities(&sandbox);
+    let agent_host = environment.agent.host().to_owned();
     let (handle, mut events) = ExecutorSession::start(environment, authorities)?;
     let waited = tokio::time::timeout(TASK_WITHIN, first_task(&mut events)).await;
     let Ok(Some(task)) = waited else {
@@ -77,7 +79,15 @@ pub async fn run() -> anyhow::Result<()> {
         let _ = tokio::time::timeout(LAST_REPORT_WITHIN, handle.updates_settled()).await;
         return Ok(());
     }
-    Box::pin(run_member(task, handle, events, &sandbox, shutdown_grace)).await
+    Box::pin(run_member(
+        task,
+        handle,
+        events,
+        &sandbox,
+        shutdown_grace,
+        &agent_host,
+    ))
+    .await
 }
 
 /// Runs the member of a task until it has ended.
@@ -87,8 +97,14 @@ async fn run_member(
     events: mpsc::Receiver<ExecutorEvent>,
     sandbox: &Path,
     shutdown_grace: Duration,
+    agent_host: &str,
 ) -> anyhow::Result<()> {
-    let spec = read_spec(task.data.as_deref().unwrap_or_default(), &task.name);
+    let mut spec = read_spec(task.data.as_deref().unwrap_or_default(), &task.name);
+    if let Ok(spec) = &mut spec
+        && spec.listen_host.is_none()
+    {
+        spec.listen_host = program_check::listen_host_behind_nat(spec, agent_host);
+    }
     let (pod, generation, grace) = match &spec {
         Ok(spec) => (spec.pod, spec.generation, spec.stop_grace_ms),
         Err(unreadable) => (unreadable.pod, unreadable.generation, 0),

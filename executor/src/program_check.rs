@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_admin::program::checksum;
+use etcd_launch::spec::bare_host;
 use etcd_launch::{EtcdVersion, LaunchSpec, Refusal, Sha256};
 
 /// After a member has ended, its ports are free within milliseconds. A port that is in
@@ -108,11 +109,30 @@ pub(crate) fn check_program(
     }
 }
 
+/// Where etcd listens if the agent advertises an address that its host does not have, as behind NAT: where
+/// the agent listens. Any other missing address is an error, for example that of a host that has moved.
+pub(crate) fn listen_host_behind_nat(
+    spec: &LaunchSpec,
+    agent_host: &str,
+) -> Option<String> {
+    let is_foreign = |host: &str| {
+        TcpListener::bind((host, 0))
+            .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+    };
+    let is_behind_nat = spec.advertise_host == agent_host && is_foreign(agent_host);
+    is_behind_nat.then(|| {
+        let of_agent = std::env::var("LIBPROCESS_IP")
+            .ok()
+            .filter(|host| !is_foreign(host));
+        of_agent.unwrap_or_else(|| "0.0.0.0".to_owned())
+    })
+}
+
 /// Waits until both ports are free.
 pub async fn wait_for_ports(spec: &LaunchSpec) -> Result<(), Refusal> {
     let started = tokio::time::Instant::now();
     for port in [spec.client_port, spec.peer_port] {
-        while let Err(error) = TcpListener::bind((spec.bind_host(), port)) {
+        while let Err(error) = TcpListener::bind((bare_host(spec.bind_host()), port)) {
             if started.elapsed() >= PORTS_FREE_WITHIN {
                 let address = format!("{}:{port}", spec.bind_host());
                 return Err(refusal_of_bind(address, &error));

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_client::{Channel, Client, ConnectOptions, GetOptions, MemberAddOptions};
+use etcd_launch::spec::bare_host;
 use etcd_launch::verification::Content;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
@@ -238,7 +239,8 @@ impl MemberClient {
             let authorities = read_pem(&files.ca).await?;
             let known =
                 trust::verifier(&authorities, verification).map_err(bad_endpoint)?;
-            let config = ClientTlsConfig::new();
+            let config = ClientTlsConfig::new()
+                .domain_name(bare_host(transport.uri().host().unwrap_or_default()));
             let config = match &files.identity {
                 Some(own) => {
                     let certificate = read_pem(&own.certificate).await?;

@@ -102,6 +102,11 @@ impl LaunchSpec {
     }
 }
 
+/// The host part of a URL as sockets and certificates need it: an IPv6 address without its brackets.
+pub fn bare_host(host: &str) -> &str {
+    host.trim_matches(['[', ']'])
+}
+
 /// The etcd program in the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdProgram {

@@ -30,6 +30,7 @@ macro_rules! named {
     };
 }
 
+pub mod address;
 pub mod adoption;
 pub mod alarm;
 pub mod effect;

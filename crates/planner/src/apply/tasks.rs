@@ -6,6 +6,7 @@ use etcd_launch::{Phase, PodIndex, Refusal};
 use crate::changes::agents;
 use crate::members::ended_launches::STEADY_AFTER;
 use crate::members::reached;
+use crate::model::address;
 use crate::model::event::{TaskStatus, TaskVerdict};
 use crate::model::observed::{TaskEnd, TaskSeen, TaskState, VolumeSeen};
 use crate::model::offer::{
@@ -47,7 +48,10 @@ impl From<&AgentFacts> for Host {
         Host {
             id: agent.id.clone(),
             name: agent.hostname.clone(),
-            address: address.unwrap_or(&agent.address).to_owned(),
+            address: address::of_member(
+                address.unwrap_or(&agent.address),
+                &agent.attributes,
+            ),
             attributes: agent.attributes.clone(),
             domain: agent.domain.clone(),
         }

@@ -37,6 +37,10 @@ pub enum OfferRefusal {
     Avoided,
     /// The offer was just used for another pod.
     Taken,
+    /// Another agent with a member advertises the same address, as behind one NAT.
+    SharedAddress,
+    /// The agent's attribute `etcd_address` cannot be used.
+    InvalidAddress,
     /// Not enough CPUs.
     Cpus {
         /// The wanted amount.
@@ -76,6 +80,12 @@ impl fmt::Display for OfferRefusal {
                 f.write_str("not in the masters' region")
             }
             OfferRefusal::Constraint { rule } => f.write_str(rule),
+            OfferRefusal::SharedAddress => {
+                f.write_str("another member's agent advertises the same address")
+            }
+            OfferRefusal::InvalidAddress => {
+                f.write_str("attribute etcd_address is not a routable IP address")
+            }
             OfferRefusal::Taken => f.write_str("just taken for another pod"),
             OfferRefusal::Avoided => f.write_str("a reservation failed there recently"),
             OfferRefusal::Cpus { wanted } => write!(f, "fewer than {wanted} cpus"),

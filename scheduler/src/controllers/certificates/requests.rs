@@ -5,6 +5,7 @@ use std::sync::PoisonError;
 
 use etcd_launch::PodIndex;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
+use etcd_launch::spec::bare_host;
 use etcd_planner::Record;
 use etcd_planner::record::{Authority as Numbers, Seat};
 use rcgen::{CertificateSigningRequestParams, SanType};
@@ -83,7 +84,7 @@ impl Certificates {
         let reached_at = vec![
             format!("{}.{}", request.pod.task_name(), frame.framework_host),
             format!("api.{}", frame.framework_vip_host),
-            placement.address.clone(),
+            bare_host(&placement.address).to_owned(),
             "localhost".to_owned(),
             "127.0.0.1".to_owned(),
         ];

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use etcd_config::Signer;
 use etcd_launch::PodIndex;
+use etcd_launch::spec::bare_host;
 use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
 use etcd_planner::record::Authority;
 use etcd_planner::words::UNKNOWN_ISSUER;
@@ -163,7 +164,7 @@ pub(super) fn members(published: &Published) -> impl Iterator<Item = Ports> {
         let launch = pod.running()?;
         let placement = pod.placement.as_ref()?;
         let tls = pod.launched_recipe()?.tls;
-        let at = |port| (placement.address.clone(), port);
+        let at = |port| (bare_host(&placement.address).to_owned(), port);
         let peers = at(placement.needs.peer_port);
         tls.has_certificates().then(|| Ports {
             pod: index,

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use crate::model::Model;
 use crate::model::offer::{AgentId, Disk, Offer};
 use crate::model::record::Record;
 use crate::model::refusal::OfferRefusal;
 use crate::model::target::{DiskWish, Target};
 use crate::model::time::Timestamp;
+use crate::model::{Model, address};
 use crate::places::constraints::Spot;
 use crate::places::{constraints, offers_refused};
 use crate::turn::draft::Draft;
@@ -131,7 +131,25 @@ impl<'a> Rules<'a> {
             .into_iter()
             .chain(broken)
             .chain(avoided)
+            .chain(self.address_refusal(offer))
             .chain(self.lacking_resources(offer).into_iter().flatten())
+    }
+
+    fn address_refusal(&self, offer: &Offer) -> Option<OfferRefusal> {
+        if let Some(Err(_)) = address::configured(&offer.attributes) {
+            return Some(OfferRefusal::InvalidAddress);
+        }
+        let mut places = self
+            .record
+            .seats
+            .values()
+            .filter_map(|seat| seat.placement.as_ref());
+        let is_shared = places.any(|place| {
+            place.address == offer.address
+                && place.agent_id != offer.agent_id
+                && place.needs.peer_port == self.target.needs.peer_port
+        });
+        is_shared.then_some(OfferRefusal::SharedAddress)
     }
 
     fn lacking_resources(&self, offer: &Offer) -> [Option<OfferRefusal>; 6] {
@@ -197,6 +215,10 @@ impl<'a> Rules<'a> {
                 let cause =
                     offers_refused::why_no_port(model, record, &offer.agent_id, *port)?;
                 Some(cause.to_string())
+            }
+            OfferRefusal::SharedAddress => Some(offer.address.clone()),
+            OfferRefusal::InvalidAddress => {
+                Some(address::configured(&offer.attributes)?.err()?.to_owned())
             }
             OfferRefusal::Taken => None,
         }

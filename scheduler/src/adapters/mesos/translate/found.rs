@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use etcd_launch::PodIndex;
 use etcd_planner::adoption::{Found, PlaceFound, TaskFound, needs_found};
 use etcd_planner::event::TaskVerdict;
+use etcd_planner::model::address;
 use etcd_planner::offer::{
     AgentId, Attributes, Disk, Domain, ExecutorId, FrameworkId, Hostname, ReservationId,
     ReservedBundle, TaskId, VolumeId,
@@ -177,11 +178,15 @@ impl Site {
     fn of(agent: &Agent) -> Self {
         let info = &agent.agent_info;
         let address = agents::address(agent).and_then(|it| it.rsplit_once(':'));
+        let attributes = agents::attributes(&info.attributes);
         Site {
             agent_id: info.id.clone().map(|id| id.value).unwrap_or_default(),
             hostname: info.hostname.clone(),
-            address: address.map_or(info.hostname.clone(), |(ip, _)| ip.to_owned()),
-            attributes: agents::attributes(&info.attributes),
+            address: address::of_member(
+                address.map_or(&info.hostname, |(ip, _)| ip),
+                &attributes,
+            ),
+            attributes,
             domain: agents::domain(info.domain.as_ref()),
         }
     }

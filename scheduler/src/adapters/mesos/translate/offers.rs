@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use etcd_planner::Timestamp;
+use etcd_planner::model::address;
 use etcd_planner::offer::{
     AgentId, BaseReservation, Bundle, Disk, DiskKind, FrameworkId, Hostname, Megabytes,
     MilliCpus, Offer, OfferId, PortRange, ReservationId, ReservedBundle, ReservedFor,
@@ -49,12 +50,13 @@ pub fn offer(offer: &v1::Offer, claims: &Claims, received: Timestamp) -> Offer {
         }
     }
     let (base, pool) = largest(pools);
+    let attributes = agents::attributes(&offer.attributes);
     Offer {
         id: OfferId(offer.id.value.clone()),
         agent_id: AgentId(offer.agent_id.value.clone()),
         hostname: Hostname(offer.hostname.clone()),
-        address: address(offer),
-        attributes: agents::attributes(&offer.attributes),
+        address: address::of_member(&address(offer), &attributes),
+        attributes,
         domain: agents::domain(offer.domain.as_ref()),
         role,
         unavailable_from: offer

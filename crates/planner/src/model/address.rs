@@ -1,0 +1,28 @@
+//! The address of a member on its agent's network.
+
+use std::net::IpAddr;
+
+use crate::model::offer::Attributes;
+
+/// The attribute with which an agent names another address than its own. Mesos itself uses only IPv4.
+pub const ADDRESS_ATTRIBUTE: &str = "etcd_address";
+
+/// The attribute's address. Link-local ones would need an interface, which differs between hosts.
+pub(crate) fn configured(attributes: &Attributes) -> Option<Result<IpAddr, &str>> {
+    let text = attributes.get(ADDRESS_ATTRIBUTE)?.first()?;
+    let is_usable = |address: &IpAddr| {
+        !address.is_unspecified()
+            && !address.is_multicast()
+            && !matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local())
+    };
+    Some(text.parse().ok().filter(is_usable).ok_or(text))
+}
+
+/// The host part of a member's URLs, with brackets for IPv6.
+pub fn of_member(agent_address: &str, attributes: &Attributes) -> String {
+    match configured(attributes) {
+        Some(Ok(IpAddr::V6(address))) => format!("[{address}]"),
+        Some(Ok(address)) => address.to_string(),
+        Some(Err(_)) | None => agent_address.to_owned(),
+    }
+}
