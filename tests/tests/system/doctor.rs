@@ -12,7 +12,7 @@ use crate::shell::Shell;
 async fn each_finding_disappears_with_its_command() {
     let host = |zone| Host::new().zone("r", zone);
     let mut service =
-        Service::on(ClusterOptions::of(["a", "a", "b", "b"].map(host)).region("r"))
+        Service::on(ClusterOptions::of(["a", "a", "b"].map(host)).region("r"))
             .await
             .unwrap();
     service.set_option("backup", "verify", json!(false));
@@ -33,8 +33,8 @@ async fn each_finding_disappears_with_its_command() {
         "no_backup_schedule",
         "no_continuous_backup",
         "no_compaction",
-        "runs_as_root",
         "one_zone",
+        "runs_as_root",
         "no_tls",
         "plaintext_accepted",
         "no_client_certificates",
@@ -54,10 +54,19 @@ async fn each_finding_disappears_with_its_command() {
                     it.contains("plan resume")
                 }))
             }
-            "one_zone" => {
-                service.cluster.add_host(&host("c")).unwrap();
+            // When every member moves, the agent that one has left is the best for the next.
+            "one_zone" | "runs_as_root" => {
+                let (zone, agents) = if code == "one_zone" {
+                    ("c", 4)
+                } else {
+                    ("d", 5)
+                };
+                service.cluster.add_host(&host(zone)).unwrap();
                 let master = service.cluster.master();
-                master.wait_until_registered(5, PATIENCE).await.unwrap();
+                master
+                    .wait_until_registered(agents, PATIENCE)
+                    .await
+                    .unwrap();
                 shell.healthy(3);
             }
             _ => {}

@@ -148,6 +148,14 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
         let refusal = rules.first_refusal(offer).unwrap_or(OfferRefusal::Taken);
         refusals.insert(offer.agent_id.clone(), refusal);
     }
+    if best
+        .as_ref()
+        .is_some_and(|best| rules.awaits_emptier_zone(&staying, best.offer))
+    {
+        let offers = offers.len();
+        draft.wake_in(Duration::from_secs(1));
+        return draft.wait(index, WaitingReason::CollectingOffers { offers });
+    }
     let outcomes = outcomes(&rules, index, &offers, best.as_ref());
     let chosen = best.map(|choice| (choice.offer, choice.disk));
     draft.judged.note(refusals.iter());

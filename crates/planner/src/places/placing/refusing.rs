@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::model::offer::{AgentId, Disk, Offer};
-use crate::model::record::Record;
+use crate::model::record::{Duty, Record};
 use crate::model::refusal::OfferRefusal;
 use crate::model::target::{DiskWish, Target};
 use crate::model::time::Timestamp;
@@ -20,6 +20,9 @@ pub(crate) const AVOIDED_IS_FORGOTTEN_AFTER: Duration = Duration::from_secs(3600
 /// For so long a member that is replaced waits for other agents than those that were drained lately. Their
 /// hosts may be deleted at any moment.
 const PREFERS_OTHERS_FOR: Duration = Duration::from_secs(30);
+
+/// The agent that the last member has left is released and offered again within this time.
+const AWAITS_ZONE_FOR: Duration = Duration::from_secs(15);
 
 /// The rules for one pod's offers.
 pub(super) struct Rules<'a> {
@@ -73,23 +76,52 @@ impl<'a> Rules<'a> {
         let since =
             names.find_map(|name| Some(seats.get(name)?.duty.request().as_ref()?.since));
         let is_new = |since| self.now.since(since) < PREFERS_OTHERS_FOR;
+        since.is_some_and(is_new) && self.has_free_agent(|_| true)
+    }
+
+    /// Whether a healthy member that moves waits for an agent in a zone with fewer members than this offer's.
+    pub(super) fn awaits_emptier_zone(
+        &self,
+        staying: &[Spot<'_>],
+        offer: &Offer,
+    ) -> bool {
+        let Some(Duty::HandOver(_, since)) = self
+            .record
+            .seats
+            .get(self.pod.leaving())
+            .map(|seat| &seat.duty)
+        else {
+            return false;
+        };
+        let members = |spot: Spot<'_>| {
+            staying
+                .iter()
+                .filter(|other| other.domain == spot.domain)
+                .count()
+        };
+        self.now.since(*since) < AWAITS_ZONE_FOR
+            && self.has_free_agent(|spot| members(spot) < members(offer.into()))
+    }
+
+    /// Whether the master lists such an agent, without a member and allowed for this pod.
+    fn has_free_agent(&self, is_wanted: impl Fn(Spot<'_>) -> bool) -> bool {
+        let seats = &self.record.seats;
         let Some(agents) = self.model.observed.agents.as_ref() else {
             return false;
         };
         let places = seats.values().filter_map(|seat| seat.placement.as_ref());
         let taken: Vec<&AgentId> = places.map(|place| &place.agent_id).collect();
         let constraints = self.target.placement.constraints();
-        since.is_some_and(is_new)
-            && agents.values().any(|agent| {
-                let spot = Spot::from(agent);
-                let mut rules = constraints.iter();
-                !taken.contains(&&agent.id)
-                    && !agent.is_to_be_empty(self.now)
-                    && !self.record.avoided.contains_key(&agent.id)
-                    && is_in_region(self.model, spot)
-                    && rules
-                        .all(|rule| constraints::judge(rule, spot, self.others).is_ok())
-            })
+        agents.values().any(|agent| {
+            let spot = Spot::from(agent);
+            let mut rules = constraints.iter();
+            is_wanted(spot)
+                && !taken.contains(&&agent.id)
+                && !agent.is_to_be_empty(self.now)
+                && !self.record.avoided.contains_key(&agent.id)
+                && is_in_region(self.model, spot)
+                && rules.all(|rule| constraints::judge(rule, spot, self.others).is_ok())
+        })
     }
 
     /// The first rule that the offer breaks, if any.
