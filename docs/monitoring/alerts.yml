@@ -100,6 +100,17 @@ groups:
           summary: "{{ $labels.service }} refuses writes: etcd has raised the alarm {{ $labels.kind }}."
           description: Run `dcos-etcd status` for the cause and the next step.
 
+      - alert: EtcdAtRisk
+        expr: |
+          max by (service, reason) (
+            last_over_time(etcd_scheduler_waiting{reason=~"unmanaged_member|peer_link_down|data_deleted"}[3m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.service }} may not survive the restart of a member ({{ $labels.reason }})."
+          description: Run `dcos-etcd status` for the cause and the next step.
+
       - alert: EtcdDataDiffers
         expr: max by (service, reason) (last_over_time(etcd_scheduler_waiting{reason="data_differs"}[3m])) > 0
         labels:

@@ -112,6 +112,17 @@ tests:
           - {labels: '{alertname="EtcdBackupFailing", severity="warning", service="s", kind="failed"}', value: 21}
           - {labels: '{alertname="EtcdBackupNotVerified", severity="warning", service="s", kind="not_verified"}', value: 26}
 
+  - name: a link between healthy members is down
+    interval: 1m
+    input_series:
+      - {series: 'etcd_scheduler_waiting{service="s", reason="peer_link_down"}', values: 1x30}
+      - {series: 'etcd_scheduler_waiting{service="s", reason="launching"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (reason) (ALERTS{alertname="EtcdAtRisk", alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{reason="peer_link_down"}', value: 1}
+
   - name: the other kinds of backup trouble
     interval: 1m
     input_series:
