@@ -148,7 +148,7 @@ impl ServiceStatus {
         table.iter().find_map(|&(code, advice)| {
             let advice = match advice {
                 BAD_DATA if !has_quorum => READ_LOG,
-                LOST_HOST if !has_quorum => "Bring back agent HOST",
+                LOST_HOST if !has_quorum => "Bring back agent HOST. If the host is permanently lost, run `agent gone HOST`",
                 advice => advice,
             };
             self.pods.iter().filter(|pod| counts(pod)).find_map(|pod| {

@@ -152,9 +152,12 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
 /// Whether neither the scheduler nor its executor gets an answer from a member, and no quorum depends on it.
 /// Its restart may be what everything else waits for.
 fn is_unresponsive(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let healthy = draft.record.seats.iter().filter(|(pod, seat)| {
+        !seat.is_told_to_stop() && quorum::is_healthy_voter_seen(draft.model, *pod)
+    });
     quorum::is_silent(draft, index, quorum::SILENT_IS_REPLACED_AFTER)
         && matches!(serving::of_member(draft.model, index), Serving::Absent(_))
-        && (quorum::may_stop(draft.model, &draft.record, index).is_ok()
+        && (healthy.count() >= quorum::majority(quorum::voter_count(&draft.record))
             || serving::NobodyIsServed::seen(draft.model, &[]).is_ok())
 }
 

@@ -124,6 +124,11 @@ pub(crate) fn reason(
             recovery(model)
         )
     } else if repairs.is_empty() {
+        down.retain(|entry| {
+            !with_data
+                .iter()
+                .any(|pod| entry.starts_with(&format!("{pod} ")))
+        });
         format!(
             "Too many are permanently gone: {}. {}",
             down.join(", "),
@@ -169,7 +174,7 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<String> {
             .is_some_and(|task| task.state.is_out_of_reach());
     let answers = quorum::fresh_answer(model, pod).is_some();
     let host = &placement.hostname;
-    (is_away && !answers)
+    (is_away && !answers && !placement.notes.host_gone)
         .then(|| format!(". If host {host} is permanently lost, run `agent gone {host}`"))
 }
 

@@ -3,11 +3,14 @@
 use crate::changes::replace;
 use crate::health::{links, tolerance};
 use crate::model::Model;
-use crate::model::record::{HowToReplace, NewPlace};
+use crate::model::record::{Cluster, HowToReplace, NewPlace};
 use crate::words::WaitingReason;
 
 pub(super) fn most_urgent(model: &Model) -> Option<WaitingReason> {
-    if !model.record.cluster.is_formed() {
+    if !matches!(
+        model.record.cluster,
+        Cluster::Forming(_) | Cluster::Formed(_)
+    ) {
         return None;
     }
     unmanaged_member(model)

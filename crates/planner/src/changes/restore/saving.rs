@@ -388,10 +388,32 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
             });
         }
         None if is_early => {}
+        None if set_former_volumes_apart(draft, data) => {
+            draft.wake_in(Duration::from_secs(1))
+        }
         None => data
             .failures
             .note("no running pod is known to have all of it", now),
     }
+}
+
+/// No executor reads a volume that its pod has left. Such volumes are retained for the operator, so that
+/// what the others have can be saved. Returns whether there was one.
+fn set_former_volumes_apart(draft: &mut Draft<'_>, data: &mut ReplacedData) -> bool {
+    let (current, former): (Vec<DataCopy>, Vec<DataCopy>) = data
+        .copies
+        .iter()
+        .cloned()
+        .partition(|copy| pod_with(&draft.record, &copy.reservation_id).is_some());
+    if former.is_empty() || current.iter().all(|copy| copy.found.is_none()) {
+        return false;
+    }
+    data.copies = current;
+    draft
+        .record
+        .unread_volumes
+        .extend(former.into_iter().map(|copy| copy.reservation_id));
+    true
 }
 
 /// The copies that have every acknowledged write that any volume still has, the newest first.

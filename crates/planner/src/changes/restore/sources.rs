@@ -137,8 +137,13 @@ Source::Backup(id) if volumes.is_empty() => (
             ),
         ),
     };
-    verdict
-        .map_err(|refusal| format!("The cluster cannot be recovered yet: {refusal}"))?;
+    verdict.map_err(|refusal| {
+        let pods = model.record.seats.names();
+        let hosts: String = pods
+            .filter_map(|pod| quorum_loss::if_host_is_lost(model, pod))
+            .collect();
+        format!("The cluster cannot be recovered yet: {refusal}{hosts}")
+    })?;
     Ok(command + &ranking(model, volumes))
 }
 
