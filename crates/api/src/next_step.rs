@@ -1,6 +1,6 @@
 //! What an operator should do first. `dcos-etcd status` and the page show it below the headline.
 
-use crate::status::{PodStatus, ServiceStatus};
+use crate::status::{ClusterState, PodStatus, ServiceStatus};
 use crate::summary::{TOO_LITTLE_MEMORY, capitalized};
 
 /// The most urgent trouble, and what to do about it. Commands stand between backticks.
@@ -105,8 +105,13 @@ const LASTS_MS: u64 = 30_000;
 impl ServiceStatus {
     /// What an operator should do first. `None` if the scheduler needs no help.
     pub fn next_step(&self) -> Option<NextStep> {
+        let forming_since = self
+            .cluster
+            .since_ms
+            .filter(|_| self.cluster.state == ClusterState::Forming);
         let lasts = |pod: &PodStatus| {
             pod.down_since_ms
+                .or(forming_since)
                 .is_some_and(|since| self.at_ms.saturating_sub(since) >= LASTS_MS)
         };
         // A member is reset only while the others can do without it.

@@ -85,6 +85,12 @@ impl Procedure for Plan {
             None if restore.stage == RestoreStage::Preparing => {
                 format!("checking backup {}", restore.what)
             }
+            None if stages
+                && is_to_stop(&model.record, restore)
+                && matches!(restore.source(), Some(RestoreSource::Member { .. })) =>
+            {
+                format!("checking {}", restore.what)
+            }
             None => return saving::first_attempt(model).map(|(_, reason)| reason),
         };
         Some(waits!(
@@ -466,6 +472,15 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     if draft.record.seats.values().any(is_unknown) {
         // Mesos will tell.
         return;
+    }
+    match sources::validate_reseed(draft, &restore) {
+        Verdict::Stop => {}
+        Verdict::Wait => return draft.wake_in(Duration::from_secs(1)),
+        Verdict::Fail(why) => {
+            restore.stage = RestoreStage::Failed { why };
+            draft.record.restore = Some(restore);
+            return;
+        }
     }
     let is_formed = draft.record.cluster.is_formed();
     let replaced = saving::of_current_cluster(draft, &restore);

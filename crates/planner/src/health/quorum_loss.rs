@@ -98,9 +98,11 @@ pub(crate) fn reason(
                 .incarnation()
                 .is_some_and(|cluster| cluster.since < restore.since)
     });
-    let repairs: String = voters
-        .iter()
-        .filter_map(|pod| repair_advice(&draft.record, *pod))
+    let repairs: String = draft
+        .record
+        .seats
+        .names()
+        .filter_map(|pod| repair_advice(&draft.record, pod))
         .collect();
     let remedy = if with_data.len() >= needed && !is_deadlocked || is_restored {
         // With fewer, the silent ones only wait for a quorum.
@@ -152,7 +154,10 @@ fn repair_advice(record: &Record, pod: PodIndex) -> Option<String> {
     let seat = record
         .seats
         .get(pod)
-        .filter(|seat| seat.membership.enrolled().is_some() && !seat.notes().host_gone)?;
+        .filter(|seat| !seat.notes().host_gone)?;
+    if !seat.votes() && !seat.membership.enrolled()?.started {
+        return None;
+    }
     let repair = match record.volume_fault(pod)? {
         VolumeFault::Missing => "Mount the disk with the missing data",
         VolumeFault::Unwritable | VolumeFault::Unusable => "Repair the volume",

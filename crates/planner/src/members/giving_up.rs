@@ -35,10 +35,15 @@ pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &s
 /// Whether a voter whose data is missing keeps its place, since only its disk may be unmounted. It does
 /// until the others are seen to have a quorum, and so every acknowledged write.
 pub(crate) fn is_data_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
+    // A learner may have been promoted unseen.
+    let seat = draft.seat(index);
+    let may_vote = seat.votes()
+        || seat
+            .membership
+            .enrolled()
+            .is_some_and(|learner| learner.started);
     let (healthy, voters) = quorum::health_without(draft.model, &draft.record, index);
-    draft.record.cluster.is_formed()
-        && draft.seat(index).votes()
-        && healthy < quorum::majority(voters)
+    draft.record.cluster.is_formed() && may_vote && healthy < quorum::majority(voters)
 }
 
 /// Prefers other agents for a while, longer with every failure.

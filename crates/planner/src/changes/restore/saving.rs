@@ -65,10 +65,15 @@ pub(super) fn of_current_cluster(
         .iter()
         .filter(has_data)
         .filter_map(|(pod, seat)| {
+            // A damaged copy never counts as complete, wherever its WAL ends.
+            let reached = match record.volume_fault(pod) {
+                Some(VolumeFault::Damaged) => u64::MAX,
+                _ => seat.reached().map_or(0, |it| it.index),
+            };
             Some(DataCopy {
                 reservation_id: record.reservation_of(pod)?.clone(),
                 is_voter: seat.votes(),
-                reached: seat.reached().map_or(0, |it| it.index),
+                reached,
                 is_corrupt: quorum::fresh_answer(model, pod)
                     .is_some_and(alarms::is_corrupt),
                 found: None,
@@ -109,7 +114,8 @@ pub(super) fn obstacle(draft: &Draft<'_>, data: &ReplacedData) -> Option<String>
             && draft.seat(*pod).wish.paused.is_none()
     });
     let pod = unread
-        .first()
+        .iter()
+        .find(|pod| draft.record.volume_fault(**pod).is_none())
         .filter(|_| read.len() < data.copies_to_read())?;
     Some(format!(
         "the current data cannot be saved: {pod} is paused or leaving, and may have the newest writes. \
@@ -405,9 +411,10 @@ fn set_former_volumes_apart(draft: &mut Draft<'_>, data: &mut ReplacedData) -> b
         .iter()
         .cloned()
         .partition(|copy| pod_with(&draft.record, &copy.reservation_id).is_some());
-    if former.is_empty() || current.iter().all(|copy| copy.found.is_none()) {
+    if former.is_empty() {
         return false;
     }
+    data.is_released = current.is_empty();
     data.copies = current;
     draft
         .record

@@ -3,12 +3,17 @@
 
 use std::cmp::Reverse;
 
+use etcd_launch::health::REPORT_INTERVAL;
 use etcd_launch::{LogPosition, PodIndex};
 
+use super::RestoreRefusal;
 use super::judging::{judge, judge_member, judge_unsaved};
+use super::staging::Verdict;
 use crate::health::{links, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::observed::NewestBackup;
+use crate::model::record::{Restore, RestoreSource};
+use crate::turn::draft::Draft;
 
 const WAITING_FOR_MEMBERS: &str =
     "Waiting up to 1 min to see which member has the newest data";
@@ -80,6 +85,36 @@ pub(super) fn newer(model: &Model, pod: PodIndex) -> Result<Source<'_>, String> 
                 },
             )
         }
+    }
+}
+
+/// A last look at the source of a reseed before the members stop. Its etcd may not have loaded the data yet,
+/// or its executor may not have reported to this scheduler.
+pub(super) fn validate_reseed(draft: &Draft<'_>, restore: &Restore) -> Verdict {
+    let (model, record) = (draft.model, &draft.record);
+    let pod = match restore.source() {
+        Some(RestoreSource::Member { pod, identity })
+            if record.ids_of(*pod) == Some(*identity) =>
+        {
+            *pod
+        }
+        _ => return Verdict::Stop,
+    };
+    if record.volume_fault(pod).is_some() || links::is_data_deleted(model, pod) {
+        return Verdict::Fail(RestoreRefusal::DataUnusable(pod).to_string());
+    }
+    let is_loaded = links::report(model, pod)
+        .is_some_and(|(_, report)| !report.links.outgoing.is_empty());
+    let since = record.seats[pod]
+        .running()
+        .map(|launch| launch.issued)
+        .max(model.session().map(|session| session.since));
+    if !is_loaded
+        && since.is_some_and(|since| draft.now().since(since) < 3 * REPORT_INTERVAL)
+    {
+        Verdict::Wait
+    } else {
+        Verdict::Stop
     }
 }
 
