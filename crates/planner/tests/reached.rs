@@ -235,7 +235,7 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
     let mut model = launched();
     probed(&mut model, 1, answer(1, 2, 10, true));
     let mut at = 5;
-    for times in ["once", "2 times in a row", "3 times in a row"] {
+    for times in 1..=3 {
         ended(&mut model, at, Some(refusal.clone()));
         let pod = &model.record.seats[POD];
         assert_eq!(
@@ -249,7 +249,8 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
         let waiting = &decision.waiting[&POD];
         assert_eq!(waiting.code(), code);
         let why = "TASK_FAILED: so said the executor";
-        let expected = format!("{text} (failed {times}: {why})");
+        assert_eq!(model.record.seats[POD].failures.in_a_row, times);
+        let expected = format!("{text}, and no quorum to copy it from: {why}");
         assert_eq!(waiting.to_string(), expected);
         at += 60;
         // And while its resources are not offered, either.
@@ -270,7 +271,7 @@ fn data_that_is_older() {
         refusal,
         EndKind::DataBehind,
         "data_behind",
-        "data behind the cluster: reset or replace the pod",
+        "stale data",
         "term 2 index 40",
     );
 }
@@ -284,7 +285,7 @@ fn data_that_is_damaged() {
         refusal,
         EndKind::DataDamaged,
         "data_damaged",
-        "data damaged: reset or replace the pod",
+        "data damaged",
         "term 2 index 10",
     );
 }

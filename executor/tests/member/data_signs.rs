@@ -63,7 +63,7 @@ fn an_older_copy_is_refused_and_the_newer_one_starts() {
         refusal.to_string(),
         format!(
             "the data is older than what this member had: its WAL ends at term {} \
-             index {}, the member had reached term {} index {}; reset or replace it",
+             index {}, the member had reached term {} index {}",
             ends_at.term, ends_at.index, reached.term, reached.index
         )
     );

@@ -321,7 +321,7 @@ mod tests {
             status(&service, Paint::Plain, false),
             "\
 2 of 3 voters healthy; cannot tolerate another failure (etcd-2: launches failed, down for 0 s)
-Next step: Read `logs etcd-2`, and correct the failure. `pod restart etcd-2` then tries at once
+Next step: Correct the failure on agent agent-2, then run `pod restart etcd-2`. If you cannot, run `pod replace etcd-2`
 
 etcd (scheduler 0.1.0)
 Mesos: connected since 2023-11-14T21:56:40.000Z, framework f-1

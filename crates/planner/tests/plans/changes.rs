@@ -222,7 +222,8 @@ fn an_update_that_fails() {
         update (serial): ERROR
           agents (serial): ERROR: PENDING ERROR COMPLETE
           undone: etcd-2 runs with older options
-        etcd-0: update_stopped",
+        etcd-0: update_stopped
+        etcd-1: update_failed",
     );
     check(
         failed(true),

@@ -88,8 +88,8 @@ fn a_learner_votes_once_it_is_in_sync() {
     };
     check(4, 5_000, false, true);
     check(4, 5_001, false, false);
-    // Two voters become three: two are needed before and after. etcd judges.
-    check(3, 5_001, false, true);
+    // etcd's own check is relative, and passes any learner after a restore.
+    check(3, 5_001, false, false);
     // Two voters would be needed, and the first one was told to stop.
     check(2, 0, false, true);
     check(2, 0, true, false);

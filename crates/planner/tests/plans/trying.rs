@@ -69,7 +69,7 @@ fn nothing_is_touched_for_options_that_are_refused() {
     let why = "bad flag".to_owned();
     answer(&mut model, "t2/0", TrialVerdict::Refused { why });
     turn(&mut model, later(1));
-    assert_eq!(turn(&mut model, later(2)), "waits for nothing");
+    assert_eq!(turn(&mut model, later(2)), "waits for update_failed");
     check(
         model,
         "continue update",
@@ -79,6 +79,7 @@ fn nothing_is_touched_for_options_that_are_refused() {
         update (serial): ERROR
           agents (serial): ERROR: PENDING ERROR PENDING
         etcd-0: update_stopped
+        etcd-1: update_failed
         etcd-2: update_stopped",
     );
 }
@@ -93,7 +94,7 @@ fn what_was_refused_is_tried_again_after_another_target() {
     let why = "bad flag".to_owned();
     answer(&mut model, "t2/0", TrialVerdict::Refused { why });
     turn(&mut model, later(1));
-    assert_eq!(turn(&mut model, later(60)), "waits for nothing");
+    assert_eq!(turn(&mut model, later(60)), "waits for update_failed");
     (model.target, model.target_id) = (before.target, before.target_id);
     turn(&mut model, later(61));
     (model.target, model.target_id) = refused;
