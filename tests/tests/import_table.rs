@@ -82,6 +82,12 @@ fn actual() -> Arrows {
                 .as_array()
                 .unwrap()
                 .iter()
+                // The simulated operator follows the advice of `status`.
+                .filter(|dependency| {
+                    !(own == "planner"
+                        && dependency["kind"] == "dev"
+                        && dependency["name"] == "etcd-api")
+                })
                 .filter_map(|dependency| parts.get(dependency["name"].as_str()?))
                 .filter(|used| **used != own)
                 .cloned()

@@ -10,9 +10,11 @@ use std::collections::BTreeMap;
 use etcd_launch::{ClusterId, Identity, MemberId};
 use etcd_planner::programs::EtcdVersion;
 
+mod raft;
 mod tls;
 mod versions;
 
+pub(crate) use raft::Block;
 pub(crate) use tls::Tls;
 use versions::Agreed;
 
@@ -25,6 +27,7 @@ pub(crate) struct Disk {
     pub(crate) started: (u64, usize),
     /// The WALs of replaced clusters that are not released.
     pub(crate) kept: Vec<Wal>,
+    pub(crate) is_read_only: bool,
     pub(crate) staged: Option<etcd_launch::volume_jobs::Stage>,
 }
 
@@ -32,6 +35,12 @@ pub(crate) struct Disk {
 pub(crate) struct Wal {
     pub(crate) identity: Identity,
     pub(crate) log: u64,
+    /// The term of its last entry.
+    pub(crate) term: u64,
+    /// Entries after `log`, which no client has seen acknowledged.
+    pub(crate) uncommitted: u64,
+    /// The database is deleted or damaged. A running etcd does not notice.
+    pub(crate) is_damaged: bool,
     /// For which minor version of etcd it is.
     pub(crate) data: u16,
 }
@@ -47,6 +56,13 @@ pub(crate) struct Member {
     pub(crate) had_log: bool,
     /// Its log while it runs.
     pub(crate) running: Option<u64>,
+    /// As in [`Wal`].
+    pub(crate) term: u64,
+    pub(crate) uncommitted: u64,
+    /// Its process exists, and does nothing.
+    pub(crate) hangs: bool,
+    /// It does not reach the leader.
+    pub(crate) is_cut_off: bool,
     /// Answers clients: it has once been part of a quorum in this run.
     pub(crate) serving: bool,
     /// The tick of its newest start.
@@ -60,6 +76,19 @@ pub(crate) struct Member {
     pub(crate) tls: Tls,
 }
 
+impl Wal {
+    pub(crate) fn new(identity: Identity, log: u64, data: u16) -> Self {
+        Wal {
+            identity,
+            log,
+            term: 1,
+            uncommitted: 0,
+            is_damaged: false,
+            data,
+        }
+    }
+}
+
 impl Member {
     /// One that has never run.
     pub(crate) fn new(peer_url: &str, name: &str, is_learner: bool) -> Self {
@@ -70,6 +99,10 @@ impl Member {
             is_learner,
             had_log: false,
             running: None,
+            term: 1,
+            uncommitted: 0,
+            hangs: false,
+            is_cut_off: false,
             serving: false,
             started_at: 0,
             busy_until: 0,
@@ -89,7 +122,7 @@ impl Member {
     }
 
     fn takes_part(&self, tick: u64) -> bool {
-        self.running.is_some() && !self.is_busy(tick)
+        self.running.is_some() && !self.is_busy(tick) && !self.hangs
     }
 }
 
@@ -106,6 +139,7 @@ pub(crate) struct Cluster {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Etcd {
     pub(crate) clusters: BTreeMap<ClusterId, Cluster>,
+    pub(crate) blocks: Vec<Block>,
 }
 
 impl Etcd {
@@ -158,11 +192,10 @@ impl Etcd {
         member.version = version;
         member.data = data;
         member.tls = tls;
-        disk.wal = Some(Wal {
-            identity: identity.clone(),
-            log,
-            data,
-        });
+        let wal = disk
+            .wal
+            .get_or_insert_with(|| Wal::new(identity.clone(), log, data));
+        (member.term, member.uncommitted) = (wal.term, wal.uncommitted);
         Ok(())
     }
 
@@ -183,6 +216,7 @@ impl Etcd {
             .and_then(|cluster| cluster.members.get_mut(&identity.member_id))
         {
             member.running = None;
+            member.hangs = false;
             member.serving = false;
         }
     }
@@ -191,55 +225,9 @@ impl Etcd {
     pub(crate) fn step(&mut self, tick: u64) -> Result<(), String> {
         for (cluster_id, cluster) in &mut self.clusters {
             cluster.check_calls()?;
-            let voters = cluster
-                .members
-                .values()
-                .filter(|member| !member.is_learner)
-                .count();
-            let running = cluster
-                .members
-                .iter()
-                .filter(|(_, it)| !it.is_learner && it.takes_part(tick));
-            let running: Vec<_> = running
-                .filter_map(|(id, it)| Some((it.running?, *id, it.is_found())))
-                .collect();
-            let wins = |&&(log, id, is_found): &&(u64, MemberId, bool)| {
-                let votes = running
-                    .iter()
-                    .filter(|it| it.0 <= log && (is_found || it.2 || it.1 == id));
-                votes.count() > voters / 2
-            };
-            let Some(&(log, longest_id, is_found)) = running.iter().filter(wins).max()
-            else {
-                cluster.leader = None;
-                continue;
-            };
-            if log < cluster.committed {
-                return Err(format!(
-                    "cluster {cluster_id}: elected a leader with {log} of {} acknowledged writes",
-                    cluster.committed
-                ));
-            }
-            let leader_runs = cluster.leader.is_some_and(|leader| {
-                cluster
-                    .members
-                    .get(&leader)
-                    .is_some_and(|member| member.takes_part(tick))
-            });
-            if !leader_runs {
-                cluster.term += 1;
-                cluster.leader = Some(longest_id);
-            }
-            cluster.committed = log + 1;
-            for (id, member) in &mut cluster.members {
-                let is_reached = is_found || *id == longest_id || member.is_found();
-                if !member.takes_part(tick) || !is_reached {
-                    continue;
-                }
-                member.running = Some(log + 1);
-                member.serving = true;
-            }
-            cluster.agree(tick);
+            cluster
+                .replicate(&self.blocks, tick)
+                .map_err(|error| format!("cluster {cluster_id}: {error}"))?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ mod world;
 use etcd_config::DeployStrategy;
 use etcd_config::DeployStrategy::Serial;
 use etcd_planner::Decision;
-use world::{Faults, Service, World};
+use world::{Faults, HiddenFault, Service, World};
 
 /// Each turn copies the record. With glibc, that takes a third of the time.
 #[global_allocator]
@@ -74,7 +74,10 @@ fn run_world(world: &mut World, faults_until: u64) -> Result<Ending, String> {
         }
     }
     let decision = world.decide();
-    if world.is_quorum_lost_for_good() && names_a_remedy(&decision) {
+    if !world.follows_status()
+        && world.is_quorum_lost_for_good()
+        && names_a_remedy(&decision)
+    {
         // Not to be guessed at; what can be asked for is that it is explained.
         return Ok(Ending::WithoutQuorum);
     }
@@ -153,8 +156,14 @@ fn check_seeds(name: &str, count: u64, each: impl Fn(u64) -> Result<Ending, Stri
     );
     assert!(
         failures.is_empty(),
-        "{} of {count} seeds failed; run one with ETCD_SIMULATION_SEED=n and --nocapture\n{}",
+        "{} of {count} seeds failed ({}); run one with ETCD_SIMULATION_SEED=n and --nocapture\n{}",
         failures.len(),
+        failures
+            .iter()
+            .take(30)
+            .filter_map(|error| error.split([' ', ':']).nth(1))
+            .collect::<Vec<_>>()
+            .join(" "),
         failures[..failures.len().min(3)].join("\n")
     );
     assert!(
@@ -336,6 +345,21 @@ suites! {
             ..at_times(seed, faults(200, 60, 60))
         };
 
+    /// Volumes vanish and return, and data is damaged, deleted or read-only, on one host or on most.
+    volumes_fail [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5, 1]), by_seed(seed / 8, &[0, 1])),
+        Faults { hidden: 50, kinds: &HiddenFault::OF_VOLUMES, ..at_times(seed, faults(200, 60, 60)) };
+    /// Links fail in one direction or both, processes hang, and members are added and removed by hand.
+    members_do_not_meet [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5, 1]), 1),
+        Faults { hidden: 40, kinds: &HiddenFault::OF_MEMBERS, ..at_times(seed, faults(200, 60, 60)) };
+    all_hidden_faults_at_once [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
+        Faults { hidden: 30, kinds: &HiddenFault::ALL, stalls: 80, deaths: by_seed(seed / 3, &[0, 1]),
+            ..faults(250, 60, 60) };
+    /// The switch stops with a quorum.
+    peer_ports_reject_the_new_scheme [40]: |seed| service(by_seed(seed, &[3, 3, 5]), 0),
+        Faults { blocked_schemes: true, ..in_peace(500) };
+    /// Restored members serve meanwhile, and the operator stops or repeats the restore.
+    the_scheduler_stalls_in_a_restore [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5, 1]), 1),
+        Faults { restores: 40, stalls: 60, ..at_times(seed, faults(200, 60, 60)) };
     growth_from_one_member: |seed|
         started(Serial, service(by_seed(seed, &[1, 3, 3, 5]), 0)),
         faults(120, 30, 10);

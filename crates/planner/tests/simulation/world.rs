@@ -41,6 +41,7 @@ mod checks;
 mod earlier_release;
 mod executors;
 mod faults;
+mod hidden_faults;
 mod lost_record;
 mod mesos;
 mod new_images;
@@ -48,10 +49,14 @@ mod operator;
 mod power_cuts;
 mod restores;
 mod shut_out;
+mod status;
+mod wishes;
 mod year;
 
 use crate::chance::Chance;
 use crate::etcd::{Disk, Etcd, Tls, Wal};
+
+pub(crate) use hidden_faults::HiddenFault;
 
 /// What members have at first.
 const FIRST_ETCD: EtcdVersion = EtcdVersion::new(3, 5, 30);
@@ -152,6 +157,14 @@ pub(crate) struct Faults {
     pub(crate) shut_outs: u64,
     /// At most so many volumes are emptied or go back in time, also below a running etcd.
     pub(crate) swaps: u64,
+    /// One of these faults happens once in so many ticks; 0 for never. The operator then does only what
+    /// `status` advises.
+    pub(crate) hidden: u64,
+    pub(crate) kinds: &'static [HiddenFault],
+    /// TLS is switched on and off, and peer ports of the new scheme may accept nobody.
+    pub(crate) blocked_schemes: bool,
+    /// The scheduler stalls once in so many ticks; 0 for never.
+    pub(crate) stalls: u64,
     /// An operator tells plans something, once in so many ticks; 0 for never.
     pub(crate) commands: u64,
     /// An operator wants a pod replaced, once in so many ticks; 0 for never.
@@ -181,6 +194,10 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
+    pub(crate) fn follows_status(&self) -> bool {
+        self.hidden > 0 || self.blocked_schemes
+    }
+
     /// Nothing goes wrong.
     pub(crate) const NONE: Faults = Faults {
         until: 0,
@@ -194,6 +211,10 @@ impl Faults {
         reseeds: false,
         shut_outs: 0,
         swaps: 0,
+        hidden: 0,
+        kinds: &[],
+        blocked_schemes: false,
+        stalls: 0,
         commands: 0,
         replacements: 0,
         hands: 0,
@@ -257,6 +278,8 @@ pub(crate) struct World {
     operator: operator::Operator,
     shut_out: shut_out::ShutOut,
     restores: restores::Restores,
+    hidden: hidden_faults::HiddenFaults,
+    reader: status::Reader,
     /// Whether the scheduler may be shut out, and an operator does what the status says.
     obeys: bool,
     /// Whether the operator does nothing else.
@@ -374,6 +397,7 @@ impl Shell for World {
 
     async fn store(&mut self, decision: &Decision) -> Result<(), Stop> {
         self.check(decision)?;
+        wishes::check(&self.model, &decision.record)?;
         let command = self.taken_command.take();
         self.check_paused(&decision.record, command.as_ref())?;
         self.may_crash()?;
@@ -429,7 +453,8 @@ impl World {
         let target_id = TargetId("t1".into());
         let stored = Record::new(target_id.clone());
         let mut chance = Chance::new(seed);
-        let obeys = faults.shut_outs > 0 || faults.power_cuts > 0;
+        let only_obeys = faults.follows_status();
+        let obeys = only_obeys || faults.shut_outs > 0 || faults.power_cuts > 0;
         let mut shut_out = shut_out::ShutOut::default();
         shut_out.panics = faults.shut_outs > 0;
         let agents = (0..service.agents)
@@ -487,8 +512,10 @@ impl World {
             operator: operator::Operator::default(),
             shut_out,
             restores: restores::Restores::default(),
+            hidden: hidden_faults::HiddenFaults::default(),
+            reader: status::Reader::default(),
             obeys,
-            only_obeys: false,
+            only_obeys,
             calls: 0,
             trace: Vec::new(),
             tracing: false,
@@ -541,11 +568,17 @@ impl World {
         {
             self.cut_the_power();
         }
+        self.inject_hidden_faults();
         self.agents_step();
         self.executors_step()?;
         self.etcd.step(self.tick)?;
         self.save_logs();
         self.copy_volumes();
+        self.report_health();
+        if self.is_stalled() {
+            self.tell_room();
+            return Ok(());
+        }
         if self.masters_off_until <= self.tick {
             self.connect();
             if self.tick.is_multiple_of(10) {
@@ -572,6 +605,7 @@ impl World {
             self.check_record_size()?;
         }
         self.scheduler_step()?;
+        self.check_tolerance()?;
         self.check_advice()
     }
 
@@ -619,6 +653,7 @@ impl World {
                 Event::PlanCommand(command) => Some(command.clone()),
                 Event::TaskStatus(status) => {
                     statuses.push(status.clone());
+                    self.note_read_only(status);
                     None
                 }
                 _ => None,

@@ -1,6 +1,7 @@
 //! Advice is executable: every command that a waiting reason or a refusal proposes is accepted in that state.
 
 use etcd_planner::commands::judging::Command;
+use etcd_planner::offer::Hostname;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::record::{HowToReplace, NewPlace};
@@ -10,7 +11,9 @@ use super::*;
 const CHECK_EVERY: u64 = 7;
 
 /// What stands in backticks, and is read-only or not judged by the planner.
-const NOT_JUDGED: [&str; 11] = [
+const NOT_JUDGED: [&str; 13] = [
+    "backup create",
+    "logs",
     "agent list",
     "curl",
     "debug reservations",
@@ -62,6 +65,12 @@ fn parse(line: &str, about: Option<PodIndex>) -> Option<Command> {
     Some(match words[..] {
         ["pod", "replace", _, "--cancel"] => Command::CancelReplace { pod: pod? },
         ["pod", "replace", _] => replace(pod?, NewPlace::Any),
+        ["pod", "restart", _] => Command::RestartPod { pod: pod? },
+        ["agent", "gone", host] => Command::AgentGone {
+            host: Hostname(host.to_owned()),
+            dry_run: false,
+        },
+        ["backup", "discard-kept-data"] => Command::DiscardKeptData,
         ["pod", "reset", _] => replace(pod?, NewPlace::InPlace),
         ["debug", "pod", "resume", ..] => Command::ResumePod { pod: pod? },
         ["reseed", _] => Command::Reseed { pod: pod?, fenced },
@@ -96,7 +105,7 @@ fn parse(line: &str, about: Option<PodIndex>) -> Option<Command> {
 
 impl World {
     pub(super) fn check_advice(&mut self) -> Result<(), String> {
-        if !self.tick.is_multiple_of(CHECK_EVERY) {
+        if !self.tick.is_multiple_of(CHECK_EVERY) || self.is_stalled() {
             return Ok(());
         }
         let decision = self.decide();

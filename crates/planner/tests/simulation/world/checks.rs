@@ -20,7 +20,7 @@ impl World {
                 }
                 for operation in operations {
                     if let Operation::Launch(order) = operation {
-                        self.check_launch(&order.spec)?;
+                        self.check_launch(&order.spec, &decision.record)?;
                     }
                 }
             }
@@ -134,8 +134,10 @@ impl World {
         Ok(())
     }
 
-    fn check_launch(&self, spec: &LaunchSpec) -> Result<(), String> {
-        if spec.start == ClusterStart::New && !self.formed.is_empty() {
+    fn check_launch(&self, spec: &LaunchSpec, next: &Record) -> Result<(), String> {
+        let stage = next.restore.as_ref().map(|restore| &restore.stage);
+        let is_replaced = |id: &ClusterId| matches!(stage, Some(RestoreStage::Restoring { replaces, .. }) if [Some(*id), Some(ClusterId(0))].contains(replaces));
+        if spec.start == ClusterStart::New && !self.formed.iter().all(is_replaced) {
             return Err(format!(
                 "{} is launched as new after the cluster formed",
                 spec.pod
@@ -174,6 +176,8 @@ impl World {
             && !record.restore.as_ref().is_some_and(Restore::is_under_way)
             && nobody_else
             && self.are_volumes_tidy()
+            && !self.is_stalled()
+            && !self.has_hidden_fault()
             && (0..self.model.target.members).map(PodIndex).all(|index| {
                 record.seats.get(index).is_some_and(|pod| {
                     pod.deployed

@@ -58,11 +58,7 @@ fn world_of(sample: &Sample, seed: u64) -> World {
         );
         let disk = Disk {
             guard: Some((identity.clone(), true)),
-            wal: Some(crate::etcd::Wal {
-                identity,
-                log,
-                data: FIRST_ETCD.minor,
-            }),
+            wal: Some(crate::etcd::Wal::new(identity, log, FIRST_ETCD.minor)),
             ..Disk::default()
         };
         let agent = reserve(&mut world, seat.pod, &placement, disk);

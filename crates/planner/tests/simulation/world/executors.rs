@@ -1,6 +1,7 @@
 //! The stand-ins for agents and executors, and what probes see.
 
 use super::*;
+use crate::etcd::Wal;
 
 /// Executors tell every so many ticks how much room their disks have.
 const TELLS_ROOM_EVERY: u64 = 30;
@@ -82,6 +83,15 @@ impl World {
             self.end_task(id, TaskEnd::Failed, Some(Phase::Refused(refusal)));
             return Ok(());
         }
+        if !spec.paused && self.disk_of(id).is_some_and(|disk| disk.is_read_only) {
+            let why = "Read-only file system (os error 30)".into();
+            self.end_task(
+                id,
+                TaskEnd::Failed,
+                Some(Phase::Refused(Refusal::VolumeUnusable { why })),
+            );
+            return Ok(());
+        }
         self.set_aside(id);
         let Some(disk) = self.agents[agent]
             .reserved
@@ -93,7 +103,7 @@ impl World {
         };
         if self.faults.until > self.tick && self.chance.once_in(40) {
             let refusal = Refusal::VolumeUnusable {
-                why: "read-only".into(),
+                why: "No space left on device (os error 28)".into(),
             };
             self.end_task(id, TaskEnd::Failed, Some(Phase::Refused(refusal)));
             return Ok(());
@@ -176,6 +186,18 @@ impl World {
             TaskVerdict::Alive(TaskState::Starting),
             Some(Phase::EtcdStarted),
         );
+        if copy.wal.as_ref().is_some_and(|wal| wal.is_damaged) {
+            if self.tasks[id].crashes < 2 {
+                return self.crash_again(id);
+            }
+            let what = "invalid database".into();
+            self.end_task(
+                id,
+                TaskEnd::Failed,
+                Some(Phase::Refused(Refusal::DataDamaged { what })),
+            );
+            return Ok(());
+        }
         let version = self.tasks[id].version;
         let authority = &self.stored.authority;
         let tls = Tls {
@@ -212,7 +234,7 @@ impl World {
     }
 
     /// etcd ends at once, and its executor tries again a little later.
-    fn crash_again(&mut self, id: &TaskId) -> Result<(), String> {
+    pub(super) fn crash_again(&mut self, id: &TaskId) -> Result<(), String> {
         let tick = self.tick;
         let task = self.tasks.get_mut(id).ok_or("no such task")?;
         task.phase = TaskPhase::Crashed(tick + 2);
@@ -259,16 +281,17 @@ impl World {
                 .clusters
                 .get(&identity.cluster_id)
                 .and_then(|cluster| cluster.members.get(&identity.member_id));
-            let running = member.and_then(|member| Some((member.running?, member.data)));
+            let running = member.and_then(|member| Some((member.running?, member)));
             let disk = self.agents[task.agent]
                 .reserved
                 .get_mut(&task.placement.reservation_id)
                 .and_then(|held| held.volumes.get_mut(&task.placement.volume_id));
-            if let (Some((log, data)), Some(disk)) = (running, disk)
+            if let (Some((log, member)), Some(disk)) = (running, disk)
                 && let Some(wal) = &mut disk.wal
             {
                 wal.log = log;
-                wal.data = data;
+                (wal.data, wal.term, wal.uncommitted) =
+                    (member.data, member.term, member.uncommitted);
                 if self.tick.is_multiple_of(SEES_LOG_EVERY) {
                     task.seen_log = Some(log);
                 }
@@ -301,21 +324,22 @@ impl World {
             peer_urls: vec![member.peer_url.clone()],
             is_learner: member.is_learner,
         });
-        member.serving.then(|| MemberAnswer {
+        let leader = cluster.leader.filter(|_| !member.is_cut_off);
+        (member.serving && !member.hangs).then(|| MemberAnswer {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
             version: member.version.to_string(),
             storage_version,
             downgrade_to,
-            leader: cluster.leader,
-            raft_term: cluster.term,
-            raft_index: cluster.committed,
+            leader,
+            raft_term: member.term,
+            raft_index: member.running.unwrap_or(0),
             raft_applied_index: member.running.unwrap_or(0),
             db_size_bytes: 0,
             db_size_in_use_bytes: 0,
             is_learner: member.is_learner,
             errors: Vec::new(),
-            linearizable: cluster.leader.is_some() && !member.is_busy(self.tick),
+            linearizable: leader.is_some() && !member.is_busy(self.tick),
             members: members.collect(),
         })
     }
@@ -407,10 +431,8 @@ impl World {
                 generation: task.spec.generation,
                 volume_free_bytes: if is_full { 0 } else { 1 << 40 },
                 snapshot_bytes: None,
-                log_end: Some(wal.map_or_else(LogPosition::default, |wal| LogPosition {
-                    term: 1,
-                    index: wal.log,
-                })),
+                log_end: (!serves)
+                    .then(|| wal.map_or_else(LogPosition::default, Wal::end)),
                 data_bytes: None,
                 is_paused: task.spec.paused,
                 etcd: Some(EtcdSigns {

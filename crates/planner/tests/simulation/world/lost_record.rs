@@ -47,7 +47,6 @@ impl World {
         }
         self.stored = Record::new(self.model.target_id.clone());
         self.operator = operator::Operator::default();
-        self.restores.give_up();
         self.crash();
     }
 

@@ -305,7 +305,7 @@ impl World {
                     .get_mut(member_id)
                     .ok_or("member not found")?;
                 let committed = cluster.committed;
-                if member.running.is_none_or(|log| log + 5 < committed) {
+                if member.running.is_none_or(|log| log * 10 < committed * 9) {
                     return Err("not in sync with leader".into());
                 }
                 member.is_learner = false;
@@ -395,7 +395,11 @@ impl World {
             member.is_some_and(|it| !it.is_learner && it.running.is_some() && it.serving)
         };
         let is_formed = matches!(self.stored.cluster, Cluster::Formed(_));
-        if self.faults.breakage != u64::MAX || !is_formed || !serves(&id) {
+        if self.faults.breakage != u64::MAX
+            || self.faults.hidden > 0
+            || !is_formed
+            || !serves(&id)
+        {
             return;
         }
         let voters = cluster.members.values().filter(|it| !it.is_learner).count();
@@ -460,7 +464,10 @@ impl World {
         let tick = self.tick;
         self.with_quorum(|cluster| {
             let unsettled = cluster.members.values().any(|member| {
-                member.running.is_none() || member.started_at + HEALTH_INTERVAL > tick
+                member.hangs
+                    || member.is_cut_off
+                    || member.running.is_none()
+                    || member.started_at + HEALTH_INTERVAL > tick
             });
             if unsettled {
                 return Err("unhealthy cluster".into());
@@ -641,6 +648,17 @@ impl World {
             agent.reserved.insert(id, held);
             return Ok(());
         }
+        if held.volumes.values().any(|disk| disk.is_read_only)
+            && self
+                .hidden
+                .known_read_only
+                .contains(&placement.reservation_id)
+        {
+            self.broken = Some(format!(
+                "agent {} exits: it cannot delete a volume",
+                placement.hostname
+            ));
+        }
         let is_of_a_member = |identity: &Identity| {
             self.etcd
                 .clusters
@@ -650,10 +668,11 @@ impl World {
         };
         let mut logs = held.volumes.values().filter_map(|disk| disk.wal.as_ref());
         let is_kept = self.stored.uninstall.is_none();
+        let is_warned = self.restores.warned.contains(&placement.reservation_id);
         if is_kept && logs.any(|wal| is_of_a_member(&wal.identity)) {
             self.destroyed_data = Some(placement.hostname.to_string());
         }
-        for disk in held.volumes.values().filter(|_| is_kept) {
+        for disk in held.volumes.values().filter(|_| is_kept && !is_warned) {
             disk.wal
                 .iter()
                 .chain(&disk.kept)

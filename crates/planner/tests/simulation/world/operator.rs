@@ -48,7 +48,9 @@ impl World {
             }
             return;
         }
-        if self.obeys && self.tick.is_multiple_of(GOES_ON_EVERY) {
+        if self.faults.follows_status() {
+            self.follow_status();
+        } else if self.obeys && self.tick.is_multiple_of(GOES_ON_EVERY) {
             match self.faulty() && self.shut_out.panics && self.chance.once_in(4) {
                 true => self.panic(),
                 false => self.obey(),
@@ -410,7 +412,7 @@ impl World {
     }
 
     /// TLS is switched on or off.
-    fn set_tls(&mut self) {
+    pub(super) fn set_tls(&mut self) {
         let mut target = Box::new(self.model.target.clone());
         target.tls = match target.tls {
             TlsStage::On => TlsStage::Off,
@@ -594,7 +596,7 @@ impl World {
     }
 
     /// As etcd does, refuses what would cost quorum.
-    fn remove_by_hand(&mut self, id: MemberId) -> Result<(), String> {
+    pub(super) fn remove_by_hand(&mut self, id: MemberId) -> Result<(), String> {
         self.with_quorum(|cluster| {
             let voters = cluster
                 .members
@@ -615,7 +617,7 @@ impl World {
         })
     }
 
-    fn tell_plan(&mut self, verb: PlanVerb, part: PlanPart) {
+    pub(super) fn tell_plan(&mut self, verb: PlanVerb, part: PlanPart) {
         let command = PlanCommand {
             verb,
             part,

@@ -1,8 +1,13 @@
 //! Stand-ins for the jobs of executors and for the backup store during a restore, and the property that
 //! replaced data is deleted only after it is saved.
 
-use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
+use std::collections::BTreeSet;
 
+use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
+use etcd_planner::offer::ReservationId;
+use etcd_planner::record::Fate;
+
+use super::shut_out::OBEDIENT;
 use super::*;
 
 /// Executors remind the scheduler of kept and staged data every so many ticks.
@@ -14,27 +19,61 @@ pub(super) struct Restores {
     jobs: BTreeMap<TaskId, [Option<Job>; 2]>,
     /// Replaced clusters whose writes must not be lost, and how many of them a safety backup has.
     protected: BTreeMap<ClusterId, u64>,
+    /// Volumes that only the operator can release, after a warning that they may have unsaved data.
+    pub(super) warned: BTreeSet<ReservationId>,
+    /// When a cluster was last given up. Without running tasks, the next one begins in the same decision.
+    pub(super) stopped_at: u64,
 }
 
 impl Restores {
-    /// The operator has accepted the loss, or the scheduler no longer knows of the restore.
+    /// The operator has accepted the loss.
     pub(super) fn give_up(&mut self) {
         self.protected.clear();
     }
 }
 
 impl World {
-    /// Notes the cluster that a decision stops for a backup.
+    /// Notes the cluster that a decision stops for other data, whether or not it was seen to serve.
     pub(super) fn note_replaced(&mut self, next: &Record) {
+        let live = |record: &Record| match &record.cluster {
+            Cluster::Forming(cluster) | Cluster::Formed(cluster) => {
+                Some(cluster.cluster_id)
+            }
+            Cluster::Unborn | Cluster::Abandoning { .. } => None,
+        };
+        // After the loss of the state, a stopped cluster may be the one that continues.
+        self.restores
+            .protected
+            .retain(|cluster, _| Some(*cluster) != live(next));
+        let retained = next
+            .abandoned
+            .iter()
+            .filter(|place| place.fate == Fate::KeepForOperator);
+        let retained = retained.map(|place| place.placement.reservation_id.clone());
+        self.restores
+            .warned
+            .extend(retained.filter(|id| next.unread_volumes.contains(id)));
+        let Some(cluster) = live(&self.stored).filter(|old| Some(*old) != live(next))
+        else {
+            return;
+        };
+        // An adopted cluster has only got its real ID.
+        if cluster != ClusterId(0) {
+            self.restores.stopped_at = self.tick;
+        }
         let restore = next.restore.as_ref().filter(|it| !it.without_saving);
-        if let (Cluster::Formed(old), Cluster::Abandoning { .. }) =
-            (&self.stored.cluster, &next.cluster)
-            && matches!(
-                restore.and_then(Restore::source),
-                Some(RestoreSource::Backup { .. })
-            )
+        let is_reseed = |source: &RestoreSource| matches!(source, RestoreSource::Member { identity, .. } if identity.cluster_id == cluster);
+        if restore
+            .and_then(Restore::source)
+            .is_some_and(|source| !is_reseed(source))
         {
-            self.restores.protected.insert(old.cluster_id, 0);
+            let is_advised = restore.is_some_and(|restore| restore.by == OBEDIENT);
+            let restored = if is_advised {
+                self.backed_up(cluster)
+            } else {
+                0
+            };
+            self.restores.protected.insert(cluster, restored);
         }
     }
 
@@ -44,9 +83,8 @@ impl World {
         let Some(saved) = self.restores.protected.get(&cluster) else {
             return;
         };
-        // The volume of a member that was removed before the restore has its own rules.
-        let members = self.etcd.clusters.get(&cluster).map(|it| &it.members);
-        if members.is_some_and(|it| !it.contains_key(&wal.identity.member_id)) {
+        // It has only what the cluster began with, or cannot be read.
+        if wal.term == 1 || wal.is_damaged {
             return;
         }
         let left = self
@@ -61,7 +99,7 @@ impl World {
         }
     }
 
-    fn disk_of(&mut self, id: &TaskId) -> Option<&mut Disk> {
+    pub(super) fn disk_of(&mut self, id: &TaskId) -> Option<&mut Disk> {
         let task = self.tasks.get(id)?;
         let held = self.agents[task.agent]
             .reserved
@@ -102,16 +140,20 @@ impl World {
             .find(is_source)
             .cloned();
         if let Some(wal) = source.filter(|_| is_first && disk.wal.is_none()) {
-            disk.wal = Some(Wal {
-                identity: spec.identity.clone(),
-                ..wal
-            });
+            disk.wal = Some(Wal::new(spec.identity.clone(), wal.log, wal.data));
             disk.guard = Some((spec.identity.clone(), true));
         }
         let is_kept = |wal: &mut Wal| {
-            [wal.identity.cluster_id, ClusterId(0)]
+            let cluster = wal.identity.cluster_id;
+            let is_wanted = [cluster, ClusterId(0)]
                 .iter()
-                .any(|it| spec.kept_clusters.contains(it))
+                .any(|it| spec.kept_clusters.contains(it));
+            let is_unexpected = spec.history.was_started
+                || !is_first
+                || !former.contains(&lost_record::ids(&wal.identity));
+            cluster != spec.identity.cluster_id
+                && (is_wanted || is_unexpected)
+                && wal.term > 1
         };
         disk.kept.extend(old.take_if(is_kept));
         if let Some(wal) = old {
@@ -219,6 +261,7 @@ impl World {
                 .find(|it| lost_record::ids(&it.identity) == owner)
         });
         let log = kept
+            .filter(|wal| !wal.is_damaged)
             .map(|it| it.log)
             .filter(|_| !self.faulty() || !self.chance.once_in(2));
         if let Some((saved, log)) =
@@ -242,10 +285,7 @@ impl World {
         let kept = disk.map(|disk| {
             let kept = disk.kept.iter().map(|wal| KeptData {
                 owner: lost_record::ids(&wal.identity),
-                log_end: LogPosition {
-                    term: 1,
-                    index: wal.log,
-                },
+                log_end: wal.end(),
             });
             kept.collect()
         });

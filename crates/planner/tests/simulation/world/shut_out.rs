@@ -10,7 +10,7 @@ use super::*;
 pub(super) const SHUT_OUT_ONCE_IN: u64 = 60;
 const BACKUP_EVERY: u64 = 3;
 /// The operator who types only what the status advises.
-const OBEDIENT: &str = "bob";
+pub(super) const OBEDIENT: &str = "bob";
 
 /// What keeps the scheduler from members that serve.
 #[derive(Default)]
@@ -21,8 +21,8 @@ pub(super) struct ShutOut {
     deaf_until: u64,
     /// Somebody has switched on etcd's users.
     users_are_on: bool,
-    /// How many writes the newest backup of each cluster has.
-    backups: BTreeMap<ClusterId, u64>,
+    /// The last write in the newest backup of each cluster.
+    backups: BTreeMap<ClusterId, LogPosition>,
     /// Whether the operator believes the worst at times.
     pub(super) panics: bool,
     /// Whether etcd serves, as each executor last saw.
@@ -85,8 +85,17 @@ impl World {
         let alive = self.agents.iter().filter(|it| !it.gone && !it.is_dead);
         let disks = alive.flat_map(|agent| agent.reserved.values());
         let disks = disks.flat_map(|held| held.volumes.values());
+        let disks = disks.chain(self.hidden.unmounted.values().map(|(_, disk)| disk));
         let logs = disks.flat_map(|disk| disk.wal.iter().chain(&disk.kept));
-        logs.filter(move |wal| wal.identity.cluster_id == cluster)
+        logs.filter(move |wal| wal.identity.cluster_id == cluster && !wal.is_damaged)
+    }
+
+    /// How many writes the newest scheduled backup of a cluster has.
+    pub(super) fn backed_up(&self, cluster: ClusterId) -> u64 {
+        self.shut_out
+            .backups
+            .get(&cluster)
+            .map_or(0, |end| end.index)
     }
 
     /// What clients were promised is in the new cluster, in a backup, or on no disk any more.
@@ -97,7 +106,8 @@ impl World {
         else {
             return Ok(());
         };
-        let is_begun = matches!(self.stored.cluster, Cluster::Abandoning { .. });
+        let is_begun = matches!(self.stored.cluster, Cluster::Abandoning { .. })
+            || self.restores.stopped_at == self.tick;
         let Some(replaced) = replaces.filter(|it| is_begun && *it != ClusterId(0)) else {
             return Ok(());
         };
@@ -110,7 +120,7 @@ impl World {
                 false => Ok(()),
             };
         }
-        let backup = self.shut_out.backups.get(&replaced).copied();
+        let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
         let kept = match from {
             RestoreSource::Backup { .. } => backup.unwrap_or_default(),
             RestoreSource::Member { identity, .. } => {
@@ -171,15 +181,21 @@ impl World {
             && self.reaches_the_cluster()
             && let Some(cluster) = self.etcd.clusters.get(&id)
         {
-            self.shut_out.backups.insert(id, cluster.committed);
+            self.shut_out.backups.insert(
+                id,
+                LogPosition {
+                    term: cluster.term,
+                    index: cluster.committed,
+                },
+            );
         }
         let newest =
             self.shut_out
                 .backups
                 .get(&id)
-                .map_or(NewestBackup::None, |&index| NewestBackup::Read {
+                .map_or(NewestBackup::None, |&position| NewestBackup::Read {
                     id: "1".into(),
-                    position: LogPosition { term: 1, index },
+                    position,
                 });
         self.model.observed.newest_backup = newest;
     }

@@ -1,0 +1,151 @@
+//! Who reaches whom, elections and replication.
+
+use etcd_launch::{LogPosition, MemberId};
+
+use super::{Cluster, Member, Wal};
+
+/// A leader has so many entries in flight. They make its WAL longer than those of the next term.
+const UNCOMMITTED: u64 = 20;
+
+/// A firewall rule against connections to peer ports. `None` matches all.
+#[derive(Clone, Debug)]
+pub(crate) struct Block {
+    /// Addresses in the form of [`Member::listens_at`].
+    pub(crate) from: Option<String>,
+    pub(crate) to: Option<String>,
+    pub(crate) scheme: Option<&'static str>,
+}
+
+impl Block {
+    pub(crate) fn covers(&self, from: &str, to: &str) -> bool {
+        self.from.as_ref().is_none_or(|own| own == from)
+            && self.to.as_ref().is_none_or(|own| own == to)
+    }
+}
+
+impl Wal {
+    /// What an executor reads there.
+    pub(crate) fn end(&self) -> LogPosition {
+        LogPosition {
+            term: self.term,
+            index: self.log + self.uncommitted,
+        }
+    }
+}
+
+impl Member {
+    pub(crate) fn can_dial(&self, other: &Member, blocks: &[Block]) -> bool {
+        let applies = |block: &Block| {
+            block.covers(&self.listens_at, &other.listens_at)
+                && block
+                    .scheme
+                    .is_none_or(|scheme| scheme == other.tls.stage.peer_scheme())
+        };
+        other.running.is_some()
+            && !other.hangs
+            && other.is_found()
+            && !blocks.iter().any(applies)
+    }
+
+    /// One direction is enough: the side that dials posts its messages, and reads a stream of the others.
+    fn talks_to(&self, other: &Member, blocks: &[Block]) -> bool {
+        std::ptr::eq(self, other)
+            || self.can_dial(other, blocks)
+            || other.can_dial(self, blocks)
+    }
+}
+
+impl Cluster {
+    fn active_voters(&self, tick: u64) -> Vec<(MemberId, &Member)> {
+        let voters = self
+            .members
+            .iter()
+            .filter(|(_, member)| !member.is_learner && member.takes_part(tick));
+        voters.map(|(id, member)| (*id, member)).collect()
+    }
+
+    /// The leader that these voters keep or elect.
+    fn winner(
+        &self,
+        voters: &[(MemberId, &Member)],
+        blocks: &[Block],
+    ) -> Option<MemberId> {
+        let all = self
+            .members
+            .values()
+            .filter(|member| !member.is_learner)
+            .count();
+        let wins = |(_, candidate): &&(MemberId, &Member)| {
+            let votes = voters.iter().filter(|(_, voter)| {
+                voter.running <= candidate.running && voter.talks_to(candidate, blocks)
+            });
+            votes.count() > all / 2
+        };
+        let incumbent = voters
+            .iter()
+            .find(|(id, _)| Some(*id) == self.leader)
+            .filter(wins);
+        let winner = incumbent.or_else(|| {
+            voters
+                .iter()
+                .filter(wins)
+                .max_by_key(|(id, member)| (member.running, *id))
+        });
+        winner.map(|(id, _)| *id)
+    }
+
+    /// Whether there is a leader after any so many voters have failed.
+    pub(crate) fn tolerates(&self, failures: u32, blocks: &[Block], tick: u64) -> bool {
+        let voters = self.active_voters(tick);
+        let mut choices =
+            (0..1_u32 << voters.len()).filter(|failed| failed.count_ones() <= failures);
+        choices.all(|failed| {
+            let left = voters
+                .iter()
+                .enumerate()
+                .filter(|(bit, _)| failed & (1 << bit) == 0);
+            let left: Vec<_> = left.map(|(_, voter)| *voter).collect();
+            self.winner(&left, blocks).is_some()
+        })
+    }
+
+    /// An election if one is needed, and one client write if there is a leader.
+    pub(super) fn replicate(
+        &mut self,
+        blocks: &[Block],
+        tick: u64,
+    ) -> Result<(), String> {
+        let winner = self.winner(&self.active_voters(tick), blocks);
+        let former = std::mem::replace(&mut self.leader, winner);
+        let Some(leader) = winner.map(|id| &self.members[&id]) else {
+            return Ok(());
+        };
+        let log = leader.running.unwrap_or_default();
+        if log < self.committed {
+            return Err(format!(
+                "elected a leader with {log} of {} acknowledged writes",
+                self.committed
+            ));
+        }
+        let reached: Vec<bool> = self
+            .members
+            .values()
+            .map(|member| member.talks_to(leader, blocks))
+            .collect();
+        if former != winner {
+            // Term 1 is that of the bootstrap.
+            self.term = self.term.max(1) + 1;
+        }
+        self.committed = log + 1;
+        for ((id, member), is_reached) in self.members.iter_mut().zip(reached) {
+            member.is_cut_off = !is_reached;
+            if is_reached && member.takes_part(tick) {
+                (member.running, member.term, member.serving) =
+                    (Some(log + 1), self.term, true);
+                member.uncommitted = if Some(*id) == winner { UNCOMMITTED } else { 0 };
+            }
+        }
+        self.agree(tick);
+        Ok(())
+    }
+}

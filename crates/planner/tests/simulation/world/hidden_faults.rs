@@ -1,0 +1,372 @@
+//! Faults that neither Mesos nor a member's client port shows, and what executors report of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
+use etcd_launch::{FORMAT, MemberId, Phase, TlsStage};
+use etcd_planner::Event;
+use etcd_planner::event::TaskStatus;
+use etcd_planner::offer::{ReservationId, TaskId, VolumeId};
+use etcd_planner::record::{Cluster, VolumeFault};
+
+use super::{TaskPhase, World};
+use crate::etcd::{Block, Disk, Member};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum HiddenFault {
+    /// The volume is an empty mount point, or is missing in the agent's offers.
+    Unmounted,
+    Damaged,
+    /// The database is deleted under a running member.
+    Deleted,
+    ReadOnly,
+    BlockedLink,
+    Hang,
+    AddedByHand,
+    RemovedByHand,
+}
+
+use HiddenFault::{
+    AddedByHand, BlockedLink, Damaged, Deleted, Hang, ReadOnly, RemovedByHand, Unmounted,
+};
+
+impl HiddenFault {
+    pub(crate) const OF_VOLUMES: [Self; 4] = [Unmounted, Damaged, Deleted, ReadOnly];
+    pub(crate) const OF_MEMBERS: [Self; 4] =
+        [BlockedLink, Hang, AddedByHand, RemovedByHand];
+    pub(crate) const ALL: [Self; 8] = [
+        Unmounted,
+        Damaged,
+        Deleted,
+        ReadOnly,
+        BlockedLink,
+        Hang,
+        AddedByHand,
+        RemovedByHand,
+    ];
+}
+
+#[derive(Default)]
+pub(super) struct HiddenFaults {
+    pub(super) unmounted: BTreeMap<ReservationId, (VolumeId, Disk)>,
+    /// Volumes of which the scheduler was told that they are read-only.
+    pub(super) known_read_only: BTreeSet<ReservationId>,
+    stalled_until: u64,
+    reported: BTreeMap<TaskId, PeerLinks>,
+}
+
+impl World {
+    pub(super) fn is_stalled(&self) -> bool {
+        self.tick < self.hidden.stalled_until
+    }
+
+    pub(super) fn inject_hidden_faults(&mut self) {
+        // A mount point with a new member has replaced the disk.
+        let alive = self.agents.iter().filter(|agent| !agent.is_dead);
+        self.hidden.unmounted.retain(|id, _| {
+            let held = alive.clone().find_map(|agent| agent.reserved.get(id));
+            held.is_some_and(|held| {
+                held.volumes.values().all(|disk| disk.guard.is_none())
+            })
+        });
+        if !self.faulty() {
+            return;
+        }
+        self.stall_at_times();
+        if self.faults.blocked_schemes {
+            self.switch_tls_against_a_firewall();
+        }
+        // Before that, a new cluster has one copy of its data, or none.
+        let is_settled = self.stored.cluster.is_formed()
+            && !self
+                .stored
+                .restore
+                .as_ref()
+                .is_some_and(|restore| restore.is_under_way());
+        if self.faults.hidden == 0
+            || !is_settled
+            || !self.chance.once_in(self.faults.hidden)
+        {
+            return;
+        }
+        let fault = self.faults.kinds[self.pick(self.faults.kinds.len() as u64)];
+        let running = self
+            .tasks
+            .iter()
+            .filter(|(_, task)| matches!(task.phase, TaskPhase::Up { .. }));
+        let mut running: Vec<TaskId> = running.map(|(id, _)| id.clone()).collect();
+        for _ in 0..[1, 1, 2, 5][self.pick(4)].min(running.len()) {
+            let task = running.swap_remove(self.pick(running.len() as u64));
+            self.note(|| format!("{fault:?}: {task}"));
+            self.inject(fault, &task);
+        }
+    }
+
+    /// More often while restored members start. The operator loses patience meanwhile.
+    fn stall_at_times(&mut self) {
+        if self.faults.stalls == 0 || self.is_stalled() {
+            return;
+        }
+        let is_restoring = self.faults.restores > 0
+            && matches!(self.stored.cluster, Cluster::Forming(_));
+        if self
+            .chance
+            .once_in(if is_restoring { 4 } else { self.faults.stalls })
+        {
+            let until = self.tick + 5 + self.chance.below(60);
+            self.note(|| format!("the scheduler stalls until {until}"));
+            self.hidden.stalled_until = until;
+            if is_restoring {
+                self.restore_a_backup();
+            }
+        }
+    }
+
+    fn switch_tls_against_a_firewall(&mut self) {
+        let cluster = self.formed.first().map(|id| &self.etcd.clusters[id]);
+        if cluster.is_some_and(|cluster| cluster.leader.is_none()) {
+            self.broken = Some("the switch of TLS has cost the quorum".into());
+        }
+        if !self.is_well() || !self.chance.once_in(10) {
+            return;
+        }
+        let scheme = Some(if self.model.target.tls == TlsStage::On {
+            "http"
+        } else {
+            "https"
+        });
+        let agent = self.pick(self.agents.len() as u64);
+        let to = self.chance.once_in(3).then(|| self.url_part(agent));
+        self.etcd.blocks = Vec::from_iter(self.chance.once_in(2).then_some(Block {
+            from: None,
+            to,
+            scheme,
+        }));
+        self.set_tls();
+    }
+
+    pub(super) fn url_part(&self, agent: usize) -> String {
+        format!("//{}:", self.agents[agent].address)
+    }
+
+    fn inject(&mut self, fault: HiddenFault, id: &TaskId) {
+        let task = &self.tasks[id];
+        let (agent, identity, place) = (
+            task.agent,
+            task.spec.identity.clone(),
+            task.placement.clone(),
+        );
+        // A removed member is about to exit.
+        if !self.etcd.clusters[&identity.cluster_id]
+            .members
+            .contains_key(&identity.member_id)
+        {
+            return;
+        }
+        match fault {
+            Unmounted => {
+                let volumes = &mut self.agents[agent]
+                    .reserved
+                    .get_mut(&place.reservation_id)
+                    .unwrap()
+                    .volumes;
+                let disk = volumes.remove(&place.volume_id).unwrap();
+                if !self.chance.once_in(4) {
+                    volumes.insert(place.volume_id.clone(), Disk::default());
+                }
+                // Some never return.
+                if !self.chance.once_in(4) {
+                    self.hidden
+                        .unmounted
+                        .insert(place.reservation_id, (place.volume_id, disk));
+                }
+            }
+            Damaged | Deleted => self
+                .disk_of(id)
+                .unwrap()
+                .wal
+                .iter_mut()
+                .for_each(|wal| wal.is_damaged = true),
+            ReadOnly => self.disk_of(id).unwrap().is_read_only = true,
+            BlockedLink => {
+                let other = self.pick(self.agents.len() as u64);
+                let (from, to) = (
+                    self.chance.once_in(2).then(|| self.url_part(other)),
+                    Some(self.url_part(agent)),
+                );
+                if self.chance.once_in(2) {
+                    self.etcd.blocks.push(Block {
+                        from: to.clone(),
+                        to: from.clone(),
+                        scheme: None,
+                    });
+                }
+                self.etcd.blocks.push(Block {
+                    from,
+                    to,
+                    scheme: None,
+                });
+            }
+            Hang => {
+                let cluster = self.etcd.clusters.get_mut(&identity.cluster_id).unwrap();
+                cluster
+                    .members
+                    .entry(identity.member_id)
+                    .and_modify(|member| member.hangs = true);
+            }
+            AddedByHand => self.add_by_hand(),
+            RemovedByHand => drop(self.remove_by_hand(identity.member_id)),
+        }
+        if matches!(fault, Unmounted | Damaged | ReadOnly) {
+            self.etcd.stop(&identity);
+            self.crash_again(id).unwrap();
+        }
+    }
+
+    /// `etcdctl member add`, after which nothing is started. etcd accepts it if all members are connected.
+    fn add_by_hand(&mut self) {
+        let (id, is_learner) = (MemberId(self.chance.next()), self.chance.once_in(4));
+        let _ = self.with_quorum(|cluster| {
+            if cluster
+                .members
+                .values()
+                .all(|member| member.serving && !member.hangs && !member.is_cut_off)
+            {
+                cluster
+                    .members
+                    .insert(id, Member::new("http://10.9.9.9:2380", "", is_learner));
+            }
+            Ok(())
+        });
+    }
+
+    /// Mounts or repairs the volumes of an agent, as far as they still exist.
+    pub(super) fn repair_volumes(&mut self, agent: usize) {
+        for (id, held) in &mut self.agents[agent].reserved {
+            held.volumes.extend(self.hidden.unmounted.remove(id));
+            held.volumes
+                .values_mut()
+                .for_each(|disk| disk.is_read_only = false);
+            self.hidden.known_read_only.remove(id);
+        }
+    }
+
+    pub(super) fn note_read_only(&mut self, status: &TaskStatus) {
+        if let Some(Phase::Refused(refusal)) =
+            status.report.as_ref().map(|report| &report.phase)
+            && refusal.is_volume_unwritable()
+        {
+            let mut seats = self.model.record.seats.values();
+            let seat = seats.find(|seat| {
+                seat.running()
+                    .is_some_and(|launch| launch.task_id == status.task_id)
+            });
+            self.hidden.known_read_only.extend(
+                seat.and_then(|seat| {
+                    Some(seat.placement.as_ref()?.reservation_id.clone())
+                }),
+            );
+        }
+    }
+
+    /// Whether the cluster is worse off than its client ports show.
+    pub(super) fn has_hidden_fault(&self) -> bool {
+        let Some(cluster) = self
+            .formed
+            .first()
+            .and_then(|id| self.etcd.clusters.get(id))
+            .filter(|_| self.follows_status())
+        else {
+            return false;
+        };
+        let members = || cluster.members.iter();
+        let is_reached = |(id, to)| {
+            members()
+                .all(|(other, from)| other == id || from.can_dial(to, &self.etcd.blocks))
+        };
+        let mut reserved = self
+            .agents
+            .iter()
+            .filter(|agent| !agent.is_dead)
+            .flat_map(|agent| agent.reserved.keys());
+        let needs_operator = |id| {
+            self.stored.volume_faults.get(id) == Some(&VolumeFault::Unwritable)
+                || self.stored.unread_volumes.contains(id)
+        };
+        !members().all(is_reached)
+            || reserved.any(needs_operator)
+            || self.tasks.keys().any(|id| self.runs_on_deleted_data(id))
+    }
+
+    fn runs_on_deleted_data(&self, id: &TaskId) -> bool {
+        let task = &self.tasks[id];
+        let held = self.agents[task.agent]
+            .reserved
+            .get(&task.placement.reservation_id);
+        let wal = held
+            .and_then(|held| held.volumes.get(&task.placement.volume_id)?.wal.as_ref());
+        wal.map_or_else(
+            || self.links_of(id).is_some(),
+            |wal| wal.is_damaged && matches!(task.phase, TaskPhase::Up { .. }),
+        )
+    }
+
+    /// What an executor has read in etcd's log. A process that hangs logs nothing.
+    fn links_of(&self, id: &TaskId) -> Option<PeerLinks> {
+        let identity = &self.tasks[id].spec.identity;
+        let members = &self.etcd.clusters.get(&identity.cluster_id)?.members;
+        let own = members
+            .get(&identity.member_id)
+            .filter(|own| own.running.is_some())?;
+        if own.hangs {
+            return self.hidden.reported.get(id).cloned();
+        }
+        let others = members
+            .iter()
+            .filter(|(other, _)| **other != identity.member_id);
+        let outgoing = others.map(|(id, other)| {
+            (
+                *id,
+                if own.can_dial(other, &self.etcd.blocks) {
+                    LinkState::Up
+                } else {
+                    LinkState::Down("i/o timeout".into())
+                },
+            )
+        });
+        Some(PeerLinks {
+            outgoing: outgoing.collect(),
+            rejected: None,
+        })
+    }
+
+    /// Real executors always report. Here only those do whose reports can matter, which keeps seeds quick.
+    pub(super) fn report_health(&mut self) {
+        for (id, task) in &self.tasks {
+            if !self.obeys && !task.spec.tls.has_certificates() {
+                continue;
+            }
+            let links = self.links_of(id).unwrap_or_default();
+            if self.hidden.reported.get(id) == Some(&links)
+                && !self.tick.is_multiple_of(REPORT_INTERVAL.as_secs())
+            {
+                continue;
+            }
+            self.hidden.reported.insert(id.clone(), links.clone());
+            if self.connected
+                && self.agents[task.agent].down_until <= self.tick
+                && !self.is_deaf()
+            {
+                let (pod, generation) = (task.spec.pod, task.spec.generation);
+                let is_data_deleted = self.runs_on_deleted_data(id);
+                self.inbox.push(Event::HealthReported(HealthReport {
+                    format: FORMAT,
+                    pod,
+                    generation,
+                    links,
+                    is_data_deleted,
+                }));
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! No decision drops a restart, pause or update that has not been carried out.
+
+use etcd_planner::record::{Seat, StopCause};
+use etcd_planner::{Model, Record};
+
+pub(super) fn check(model: &Model, next: &Record) -> Result<(), String> {
+    for (pod, before) in model.record.seats.iter() {
+        if let Some(wish) = next
+            .seats
+            .get(pod)
+            .and_then(|after| dropped(model, before, after))
+        {
+            return Err(format!("{pod} has lost its {wish}"));
+        }
+    }
+    Ok(())
+}
+
+fn dropped(model: &Model, before: &Seat, after: &Seat) -> Option<&'static str> {
+    let (old, new) = (&before.wish, &after.wish);
+    let same_task = after
+        .running()
+        .filter(|_| before.generation == after.generation);
+    let is_rolled =
+        same_task.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll));
+    let is_operators = old.paused.as_ref().is_some_and(|pause| pause.by == "alice");
+    let has_failed = old
+        .kept_back
+        .as_ref()
+        .is_some_and(|failure| failure.target == model.target_id);
+    let losses = [
+        (
+            "restart",
+            old.restart_asked && !new.restart_asked && same_task.is_some(),
+        ),
+        ("pause", is_operators && new.paused.is_none()),
+        ("failed target", has_failed && new.kept_back.is_none()),
+        (
+            "update",
+            old.updating.as_ref().is_some_and(|update| {
+                !update.moves && update.generation == before.generation
+            }) && new.updating.is_none()
+                && is_rolled,
+        ),
+    ];
+    losses
+        .into_iter()
+        .find_map(|(wish, is_lost)| is_lost.then_some(wish))
+}
