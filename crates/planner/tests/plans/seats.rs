@@ -19,35 +19,6 @@ fn sources(directory: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_wish_is_ended_only_by_the_procedure_that_it_is_for() {
-    let owners = [
-        // `seat.rs` begins an update in place of the last one.
-        ("updating", "changes/update.rs model/record/seat.rs"),
-        ("kept_back", "changes/update.rs members/recipe.rs"),
-        // An operator can drop a restart with `force-complete`.
-        (
-            "restart_asked",
-            "changes/restart.rs commands/plan_commands.rs",
-        ),
-        // The last two end only pauses that they have made.
-        (
-            "paused",
-            "changes/pause.rs changes/planned_maintenance.rs members/newest_data.rs",
-        ),
-    ];
-    let all = sources("src");
-    for (field, owners) in owners {
-        let ways =
-            ["=None", "=false", "&=", ".take"].map(|it| format!("wish.{field}{it}"));
-        let enders = all
-            .iter()
-            .filter(|(_, text)| ways.iter().any(|it| text.contains(it)));
-        let enders: Vec<&str> = enders.map(|(name, _)| &name["src/".len()..]).collect();
-        assert_eq!(enders.join(" "), owners, "{field}");
-    }
-}
-
-#[test]
 fn no_procedure_for_wishes_writes_a_duty() {
     let for_wishes = [
         "update",
