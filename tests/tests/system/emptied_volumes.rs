@@ -5,13 +5,14 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use etcd_api::backups::BackupState;
-use etcd_api::status::{PodStatus, Role, ServiceStatus};
-use etcd_tests::service::{is_healthy, pod, task_ids};
+use etcd_api::status::{PodStatus, ServiceStatus};
+use etcd_tests::service::{is_healthy, task_ids};
 use etcd_tests::under_clients::has_another_member;
 use etcd_tests::{Service, UnderClients, etcd};
 use rustix::process::Signal;
 
 use crate::backups::wait_for_backup;
+use crate::hidden_faults::wait_for_advice;
 
 const WRITES: u32 = 200;
 
@@ -112,16 +113,14 @@ async fn without_any_data_nothing_is_called_healthy() {
     for agent in 0..3 {
         empty(&service, agent);
     }
-    let lost = |status: &ServiceStatus| {
-        let is_lost = |pod: &PodStatus| pod.role == Role::Lost && !pod.healthy;
-        status.pods.iter().all(is_lost)
-    };
-    let status = service
-        .wait_for("all members are lost", lost)
-        .await
-        .unwrap();
-    let why = &pod(&status, "etcd-0").unwrap().waiting;
-    assert!(why.is_some(), "{status:?}");
+    let status = wait_for_advice(&mut service, "Restore the newest backup").await;
+    assert!(
+        status
+            .pods
+            .iter()
+            .all(|pod| !pod.healthy && pod.waiting.is_some()),
+        "{status:?}"
+    );
     operator.succeed("restore latest --yes").await.unwrap();
     let after = service.wait_until_healthy().await.unwrap();
     let value = etcd::get(&after, "kept").await.unwrap();

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod a_while;
+mod addresses;
 mod adoption;
 mod aged;
 mod applications;
@@ -22,6 +23,7 @@ mod emptied_volumes;
 mod faults;
 mod fencing;
 mod forming;
+mod hidden_faults;
 mod hostile_clients;
 mod keys;
 mod load_balancer;

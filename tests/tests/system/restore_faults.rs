@@ -365,3 +365,42 @@ async fn staging_and_saving_stay_within_the_limits_of_a_member() {
     .await;
     assert_eq!(value.trim(), acknowledged.to_string());
 }
+
+#[tokio::test]
+async fn kept_data_is_discarded_only_with_consent() {
+    let (mut service, before, writer, id) =
+        with_imported_backup(Service::on_agents(3).await.unwrap()).await;
+    writer.finish().await;
+    block_store(&service, &before);
+    run(&service, &format!("restore {id} --yes --wait")).await;
+    let shell = Shell::for_service(&service, "");
+    shell.run("! dcos-etcd backup discard-kept-data");
+    assert!(keeps_data(&service.status().await.unwrap()));
+    assert_eq!(on_volumes(&service, "aside-"), 3);
+    shell.run("dcos-etcd backup discard-kept-data --yes");
+    shell.wait_for("true", |_| on_volumes(&service, "aside-") == 0);
+    assert!(!keeps_data(&service.wait_until_healthy().await.unwrap()));
+}
+
+#[tokio::test]
+async fn an_overtaken_restore_reports_no_success() {
+    let (service, _, writer, id) =
+        with_imported_backup(Service::on_agents(3).await.unwrap()).await;
+    writer.finish().await;
+    // The frozen executor keeps the first restore staging until its command is frozen too.
+    let executor = service
+        .process_on("etcd-executor", 0)
+        .unwrap()
+        .as_raw_nonzero();
+    let output = Shell::for_service(&service, "").run(&format!(
+        "kill -STOP {executor}; dcos-etcd restore {id} --yes --wait >first.log 2>&1 & first=$!
+        until grep -q staging first.log; do sleep 0.2; done; kill -STOP $first
+        dcos-etcd plan stop restore; kill -CONT {executor}
+        dcos-etcd restore {id} --yes --wait; kill -CONT $first
+        wait $first || cat first.log"
+    ));
+    assert!(
+        output.contains("a later restore has replaced this one"),
+        "{output}"
+    );
+}

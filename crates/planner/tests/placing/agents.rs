@@ -99,6 +99,7 @@ pub(crate) fn offer(line: &str) -> Offer {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         match name {
             "host" => offer.hostname = Hostname(value.into()),
+            "address" => offer.address = value.into(),
             "region" => region = Some(value.to_owned()),
             "zone" => zone = Some(value.to_owned()),
             "cpus" => offer.free.cpus = MilliCpus(value.parse().unwrap()),

@@ -547,3 +547,19 @@ fn an_old_place_that_never_shows_is_forgotten() {
         let _ = model.absorb(decision, seconds(at));
     }
 }
+
+#[test]
+fn an_unusable_address_is_refused_with_its_cause() {
+    check(
+        "",
+        &[
+            "a address=nat",
+            "b address=nat",
+            "c etcd_address=fe80::1",
+            "d etcd_address=fd00::1",
+        ],
+        "0@a 1@d 2: no offer is suitable: just taken for another pod (2 agents refused); another \
+         member's agent advertises the same address (1 agent refused); attribute etcd_address is not \
+         a routable IP address (1 agent refused)",
+    );
+}

@@ -12,6 +12,7 @@ mod disk_room;
 mod emptied_hosts;
 mod failures;
 mod founding;
+mod hidden_faults;
 mod learners;
 mod lent_memory;
 mod lost_hosts;

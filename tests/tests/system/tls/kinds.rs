@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::{assert_no_secrets, etcdctl};
 use crate::etcd_versions::all_run;
+use crate::hidden_faults::wait_for_advice;
 
 #[tokio::test]
 async fn the_scheduler_signs() {
@@ -242,6 +243,20 @@ async fn operators_bring_certificates() {
     watched.unwrap();
     are_refused(&strangers, &url).await;
     uses(&service, &status, &["get", "a"]).await;
+
+    // The certificate is renewed by a CA that the scheduler does not know yet.
+    let (new_root, new_issuer) = authority("new", None);
+    let file = |option: &str| service.root().join(option);
+    let key = KeyPair::from_pem(&fs::read_to_string(file("tls_key")).unwrap()).unwrap();
+    let (renewed, trusted) = (
+        member.signed_by(&key, &new_issuer).unwrap(),
+        file("tls_ca_certificate"),
+    );
+    fs::write(file("tls_certificate"), renewed.pem()).unwrap();
+    // It is given only while the executors see their members serve.
+    wait_for_advice(&mut service, "add their CA to etcd.tls_ca_certificate").await;
+    fs::write(trusted, format!("{team}{root}{new_root}")).unwrap();
+    service.wait_until_healthy().await.unwrap();
 }
 
 async fn lives(service: &mut Service) -> ServiceStatus {

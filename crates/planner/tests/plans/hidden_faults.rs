@@ -1,0 +1,140 @@
+//! What the simulation cannot show of faults that healthy client ports hide.
+
+use etcd_launch::health::{HealthReport, LinkState, PeerLinks};
+use etcd_launch::{FORMAT, PodGeneration};
+use etcd_planner::health::tolerance::tolerated_failures;
+use etcd_planner::quorum;
+use etcd_planner::record::VolumeFault;
+
+use super::resizing::Run;
+use super::*;
+
+fn report_link(run: &mut Run, from: u16, to: u16, state: LinkState) {
+    let links = PeerLinks {
+        outgoing: [(member_id(to), state)].into(),
+        rejected: Some("10.0.0.99: bad certificate".into()),
+    };
+    let report = HealthReport {
+        format: FORMAT,
+        pod: PodIndex(from),
+        generation: PodGeneration::default(),
+        links,
+        is_data_deleted: false,
+    };
+    run.model.apply(Event::HealthReported(report), run.now);
+}
+
+#[test]
+fn the_member_between_two_that_do_not_meet_is_not_stopped() {
+    let mut run = Run::new(|_| {});
+    run.wait(10);
+    let may_stop = |run: &Run| {
+        [0, 1, 2].map(|pod| {
+            quorum::may_stop(&run.model, &run.model.record, PodIndex(pod)).is_ok()
+        })
+    };
+    report_link(&mut run, 1, 2, LinkState::Down("EOF".into()));
+    assert_eq!(
+        run.decides().service_waiting.unwrap().to_string(),
+        "etcd-1 cannot connect to etcd-2 at http://10.0.0.2:2380 (EOF). Allow connections from agent \
+         10.0.0.1 to port 2380 of agent 10.0.0.2"
+    );
+    assert_eq!(
+        (tolerated_failures(&run.model), may_stop(&run)),
+        (1, [true; 3])
+    );
+    report_link(&mut run, 2, 1, LinkState::Down("EOF".into()));
+    assert_eq!(
+        (tolerated_failures(&run.model), may_stop(&run)),
+        (0, [false, true, true])
+    );
+    let reason = run.decides().service_waiting.unwrap().to_string();
+    assert!(
+        reason.contains("etcd-2 last rejected 10.0.0.99: bad certificate"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
+    let mut run = Run::new(|_| {});
+    for probe in run.model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().members.push(member_seen(7));
+    }
+    let _ = run.decides();
+    for pod in 0..3 {
+        assert_eq!(
+            run.decides().service_waiting.unwrap().code(),
+            "unmanaged_member"
+        );
+        assert!(quorum::may_stop(&run.model, &run.model.record, PodIndex(0)).is_err());
+        report_link(&mut run, pod, 7, LinkState::Up);
+    }
+    assert_eq!(
+        (
+            run.decides().service_waiting,
+            tolerated_failures(&run.model)
+        ),
+        (None, 1)
+    );
+}
+
+#[test]
+fn a_learner_is_promoted_by_its_own_index() {
+    for (behind, is_promoted) in [(1_000_000, false), (10, true)] {
+        let mut run = Run::new(|_| {});
+        let seat = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
+        seat.membership =
+            Membership::Learner(seat.membership.enrolled().unwrap().clone());
+        for probe in run.model.observed.probes_mut() {
+            let answer = probe.answer.as_mut().unwrap();
+            (answer.members[2].is_learner, answer.is_learner) =
+                (true, answer.member_id == member_id(2));
+            answer.raft_index = 1 << 40;
+            answer.raft_applied_index =
+                answer.raft_index - behind * u64::from(answer.is_learner);
+        }
+        assert_eq!(
+            run.decides().to_string().contains("promote etcd-2"),
+            is_promoted
+        );
+    }
+}
+
+#[test]
+fn an_update_waits_until_a_new_voter_is_healthy() {
+    let mut run = Run::new(|_| {});
+    run.model
+        .record
+        .seats
+        .get_mut(PodIndex(2))
+        .unwrap()
+        .deployed = false;
+    let is_active = |run: &Run| {
+        plans(&run.model, &BTreeMap::new())
+            .iter()
+            .any(|plan| plan.name == "update" && plan.is_active())
+    };
+    assert!(is_active(&run));
+    let _ = run.decides();
+    assert!(!is_active(&run));
+}
+
+#[test]
+fn an_uninstall_leaves_an_unwritable_volume() {
+    let mut run = Run::new(|_| {});
+    run.ends(1);
+    run.model
+        .record
+        .volume_faults
+        .insert(ReservationId("r-1".into()), VolumeFault::Unwritable);
+    run.model.apply(
+        Event::UninstallAsked {
+            by: "alice".into(),
+            skip_lost_agents: false,
+        },
+        run.now,
+    );
+    let left = run.decides().record.uninstall.unwrap().left_behind;
+    assert_eq!(Vec::from_iter(left), [Hostname("10.0.0.1".into())]);
+}
