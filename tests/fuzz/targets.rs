@@ -9,6 +9,8 @@ use std::sync::LazyLock;
 
 use etcd_backup::unpacking::Unpacked;
 use etcd_config::PlacementConstraints;
+use etcd_keys::changes::{Batch, ChangeLog};
+use etcd_keys::rewriting::{Leases, compact};
 use etcd_keys::{Database, Scratch, Wanted, looks, usage};
 use mesos_v1::recordio::RecordDecoder;
 
@@ -17,6 +19,8 @@ static TARGET: LazyLock<fn(&[u8])> =
         || match std::env::var("ETCD_FUZZ_TARGET").unwrap().as_str() {
             "bbolt" => bbolt,
             "wal" => wal,
+            "rewrite" => rewrite,
+            "segment" => segment,
             "recordio" => recordio,
             "archive" => archive,
             "constraints" => constraints,
@@ -32,14 +36,42 @@ fn bbolt(mut data: &[u8]) {
         is_checked: true,
         ..Wanted::default()
     };
-    let scratch = Scratch {
-        directory: std::env::temp_dir(),
-        stays_free: 0,
-    };
+    let scratch = scratch();
     if let Ok(database) = Database::read(&mut data, &wanted, &scratch) {
         looks::keys(&database, u64::MAX, &mut |_| Ok(())).unwrap();
         usage::of(&database, b"", usage::DEPTH).unwrap();
     }
+}
+
+fn scratch() -> Scratch {
+    Scratch {
+        directory: std::env::temp_dir(),
+        stays_free: 0,
+    }
+}
+
+/// The reader and writer of pages behind compacted copies and recovery points.
+fn rewrite(data: &[u8]) {
+    let path = std::env::temp_dir().join("fuzzed.db");
+    std::fs::write(&path, data).unwrap();
+    let _ = compact(
+        &std::fs::File::open(path).unwrap(),
+        Leases::Keep,
+        &scratch(),
+    );
+}
+
+/// A segment of the continuous backup that begins at revision 1.
+fn segment(data: &[u8]) {
+    let Some(batch) = (1..=4).find_map(|last| Batch::read(data, 1, last).ok()) else {
+        return;
+    };
+    let _ = batch.revision_at(1);
+    for change in &batch.changes {
+        change.leases().for_each(drop);
+        change.of_keys(&Wanted::default()).for_each(drop);
+    }
+    let _ = ChangeLog::new(4, &scratch()).unwrap().add(batch);
 }
 
 fn wal(data: &[u8]) {
