@@ -10,7 +10,7 @@ use crate::executor::{Executor, wait_until};
 use crate::sandbox::{Sandbox, three_members};
 
 /// The kernel kills etcd at once; the rest is a busy machine.
-const DIES_WITH_EXECUTOR: Duration = Duration::from_secs(60);
+const DIES_WITH_EXECUTOR: Duration = Duration::from_secs(5);
 
 /// etcd is started again after 1 s, and waits 7 s for a peer that listens and does not
 /// serve. A member that serves within this time has not waited for a peer.

@@ -158,7 +158,17 @@ async fn what_cannot_be_deleted_can_still_be_restored() {
     std::fs::remove_file(&archive).unwrap();
     std::fs::create_dir(&archive).unwrap();
     assert!(store.delete(&written).await.is_err());
-    assert_eq!(store.list().await.unwrap()[0].id, written.id);
+    let mut listed = store.list().await.unwrap();
+    let fault = listed[0]
+        .verified
+        .take()
+        .and_then(|verified| verified.error);
+    assert_eq!(
+        fault.as_deref(),
+        Some("its archive is missing from the store")
+    );
+    assert!(std::mem::take(&mut listed[0].is_archive_incomplete));
+    assert_eq!(listed, std::slice::from_ref(&written));
     std::fs::remove_dir(&archive).unwrap();
     store.delete(&written).await.unwrap();
     assert_eq!(store.list().await.unwrap(), []);

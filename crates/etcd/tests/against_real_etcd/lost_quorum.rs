@@ -66,8 +66,8 @@ const SHORT: CallLimits = CallLimits {
     hash: Duration::from_millis(1200),
 };
 
-/// What a call may take beyond its limit on a busy machine.
-const SLACK: Duration = Duration::from_secs(30);
+/// What a call may take beyond its limit while nothing else runs. Both together are below the default limits.
+const SLACK: Duration = Duration::from_secs(2);
 
 async fn check_bounded(endpoint: &str, is_expected: fn(&EtcdError) -> bool) {
     let client = MemberClient::connect_with(endpoint, None, SHORT)

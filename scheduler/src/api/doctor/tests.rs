@@ -112,8 +112,26 @@ fn each_command_is_accepted_and_removes_its_finding() {
         options = changed;
         fixed.push(finding);
     }
-    let codes: std::collections::BTreeSet<_> = fixed.iter().map(|it| &it.code).collect();
-    assert_eq!(codes.len(), 16, "{codes:?}");
+    let codes: std::collections::BTreeSet<_> =
+        fixed.iter().map(|it| it.code.as_str()).collect();
+    expect_test::expect![[r#"
+        database_exceeds_memory
+        etcd_bugs
+        local_backups
+        no_api_tls
+        no_auth
+        no_backup_schedule
+        no_client_certificates
+        no_compaction
+        no_continuous_backup
+        no_tls
+        one_member
+        open_api
+        open_state
+        runs_as_root
+        self_signed
+        state_on_one_disk"#]]
+    .assert_eq(&Vec::from_iter(codes).join("\n"));
 }
 
 #[test]

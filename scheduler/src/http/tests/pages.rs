@@ -123,7 +123,11 @@ async fn livez_is_open_and_sees_a_loop_that_hangs() {
         .ask("GET", "/v1/livez", None)
         .await;
     assert_eq!(answer.status, 503);
-    assert!(answer.body.contains("stopped 36"), "{}", answer.body);
+    let seconds = answer
+        .body
+        .split(' ')
+        .find_map(|word| word.parse::<u64>().ok());
+    assert!(matches!(seconds, Some(3600..3660)), "{}", answer.body);
 }
 
 #[tokio::test]
