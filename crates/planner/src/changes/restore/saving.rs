@@ -13,7 +13,7 @@ use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
 use super::jobs;
 use crate::health::serving::{self, Serving};
-use crate::health::{alarms, quorum};
+use crate::health::{alarms, links, quorum};
 use crate::model::Model;
 use crate::model::offer::ReservationId;
 use crate::model::record::{
@@ -68,6 +68,7 @@ pub(super) fn of_current_cluster(
             // A damaged copy never counts as complete, wherever its WAL ends.
             let reached = match record.volume_fault(pod) {
                 Some(VolumeFault::Damaged) => u64::MAX,
+                _ if links::is_data_deleted(model, pod) => u64::MAX,
                 _ => seat.reached().map_or(0, |it| it.index),
             };
             Some(DataCopy {
