@@ -79,7 +79,9 @@ fn is_down_by_us(model: &Model, index: PodIndex, seat: &Seat) -> bool {
         .task(index)
         .is_some_and(|it| it.state.is_out_of_reach());
     let stops = seat.launch.as_ref().is_some_and(|launch| {
-        let returns = launch.follows_stop && seat.failures.in_a_row == 0;
+        let returns = launch.follows_stop
+            && seat.failures.in_a_row == 0
+            && !seat.is_to_be_replaced();
         let is_healthy = quorum::is_healthy_voter_seen(model, index);
         launch.stop_asked.is_some() || returns && !is_healthy
     });
