@@ -78,6 +78,10 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
         }
     };
     for ((index, founder), member_id) in pods.into_iter().zip(founders).zip(member_ids) {
+        // The cluster may form before this member is launched, and must not give it its former scheme.
+        if let Some(recipe) = &mut draft.seat_mut(index).wish.recipe {
+            recipe.tls = recipe.tls.at_peer_url(&founder.peer_url);
+        }
         draft.seat_mut(index).membership = Membership::Founder(Enrolled {
             member_id,
             peer_url: founder.peer_url,
