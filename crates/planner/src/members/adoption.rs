@@ -291,6 +291,18 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
             strays.insert(launch.task_id.clone(), launch.agent_id.clone());
         }
     }
+    // What those tasks still report must not count for a later launch of their pod.
+    for (pod, seat) in old.seats.iter() {
+        if model.target.wants(pod) && !pod.is_leaving() && !learned.seats.has(pod) {
+            learned.seats.insert(
+                pod,
+                Seat {
+                    generation: seat.generation,
+                    ..Seat::default()
+                },
+            );
+        }
+    }
     model.record = learned;
 }
 
