@@ -109,6 +109,11 @@ pub(crate) fn understand(call: &Call) -> Result<(Common, Given), clap::Error> {
     for argument in typed_for(given.ask) {
         let values = typed.get_raw(argument.name).into_iter().flatten();
         given.set(argument.name, values.map(OsStr::to_owned).collect());
+        if argument.kind == Kind::Time
+            && let Some(warning) = given.get(argument.name).and_then(utc::months_warning)
+        {
+            eprintln!("warning: {warning}");
+        }
     }
     let given = moment::in_id(given, implied.is_some())
         .map_err(|why| clap::Error::raw(ErrorKind::ArgumentConflict, why))?;
