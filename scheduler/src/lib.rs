@@ -12,7 +12,7 @@ pub mod told;
 mod web_ui;
 
 pub use adapters::{artifacts, members, mesos, store};
-pub use controllers::{backups, certificates, options};
+pub use controllers::{certificates, options, workers as backups};
 
 #[cfg(test)]
 #[path = "../tests/fixtures/samples.rs"]

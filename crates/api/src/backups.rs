@@ -24,6 +24,9 @@ pub struct BackupList {
     /// What the continuous backup covers, the oldest range first.
     #[serde(default)]
     pub recoverable: Vec<RecoveryRange>,
+    /// Why this list may be incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// The oldest one comes first. The newest one can be in progress or have failed.
     pub backups: Vec<Backup>,
 }
@@ -43,6 +46,9 @@ pub struct RecoveryRange {
     pub until_ms: u64,
     /// What is missing after it, in words.
     pub gap: Option<String>,
+    /// Whether another installation recorded it, so that it is used only with one of its backups' IDs.
+    #[serde(default)]
+    pub is_foreign: bool,
 }
 
 /// A moment of the continuous backup was built, and compared with the cluster.
@@ -91,6 +97,32 @@ pub struct Backup {
     /// The URL of the store that has it, if `backup.store` was changed since.
     #[serde(default)]
     pub earlier_store: Option<String>,
+    /// Whether it is a snapshot from elsewhere, whose age is unknown.
+    #[serde(default)]
+    pub is_import: bool,
+    /// Why it cannot be restored now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unrestorable: Option<String>,
+    /// The recovery points that deleting it would cost. Not set in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_cost: Option<String>,
+    /// For `latest`, a time or a revision: what was skipped, is newer, or is unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// Whether `latest` has skipped newer data that may be recoverable. A restore then needs the ID.
+    #[serde(default)]
+    pub skips_recoverable_data: bool,
+}
+
+/// `POST /v1/backups/check`: the data that a restore would accept.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RestoreCheck {
+    /// The etcd version that wrote it. Empty if unknown.
+    pub etcd_version: String,
+    /// The size of the database.
+    pub database_bytes: u64,
+    /// Only for an uploaded snapshot.
+    pub contents: Option<crate::keys::KeyCounts>,
 }
 
 /// A backup was restored into a temporary etcd.

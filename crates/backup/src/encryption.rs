@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use age::stream::StreamWriter;
 pub(crate) use age::x25519::Identity as Key;
 use age::{DecryptError, Decryptor, Encryptor};
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{AsyncReadExt, StreamExt, TryStreamExt};
 
 use crate::BackupError;
+use crate::catalog::KeyId;
 
 /// The setting with the secret key, as `age-keygen` prints it.
 pub(crate) const SETTING: &str = "AGE_SECRET_KEY";
@@ -20,17 +22,30 @@ pub(crate) const KEY_BEGINS_WITH: &str = "AGE-SECRET-KEY-";
 /// The chunk size of the format.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The key of the settings, if there is one.
-pub(crate) fn key(settings: &[(String, String)]) -> Result<Option<Key>, BackupError> {
-    let found = settings.iter().rfind(|(name, _)| name == SETTING);
-    let key = found.map(|(_, key)| {
+/// The keys of the settings. All of them decrypt, and the last one encrypts.
+pub(crate) fn keys(settings: &[(String, String)]) -> Result<Vec<Key>, BackupError> {
+    let found = settings.iter().filter(|(name, _)| name == SETTING);
+    let keys = found.flat_map(|(_, keys)| keys.split(',')).map(|key| {
         key.trim().to_ascii_uppercase().parse().map_err(|_| {
             let expected =
                 format!("the line {KEY_BEGINS_WITH}1... that age-keygen prints");
             BackupError::Key(format!("{SETTING} is wrong. It has to be {expected}"))
         })
     });
-    key.transpose()
+    let mut keys: Vec<Result<Key, _>> = keys.collect();
+    // Earlier releases ignored all lines but the last.
+    let last = keys.pop().transpose()?;
+    Ok(keys.into_iter().flatten().chain(last).collect())
+}
+
+pub(crate) fn key_id(key: &Key) -> KeyId {
+    let hash = digest(&SHA256, key.to_public().to_string().as_bytes());
+    KeyId(
+        hash.as_ref()
+            .first_chunk()
+            .copied()
+            .map_or(0, u32::from_be_bytes),
+    )
 }
 
 /// Ciphertext that has not been uploaded yet. It is shared because `StreamWriter` gives no access to its output.
@@ -61,6 +76,7 @@ impl Write for Ciphertext {
 pub(crate) struct Encrypting {
     writer: StreamWriter<Ciphertext>,
     output: Ciphertext,
+    pub(crate) key_id: KeyId,
 }
 
 impl Encrypting {
@@ -69,7 +85,11 @@ impl Encrypting {
         let encryptor = encryptor.map_err(io::Error::other)?;
         let output = Ciphertext::default();
         let writer = encryptor.wrap_output(output.clone())?;
-        Ok(Encrypting { writer, output })
+        Ok(Encrypting {
+            writer,
+            output,
+            key_id: key_id(key),
+        })
     }
 
     pub(crate) fn encrypt(&mut self, data: &[u8]) -> io::Result<Vec<u8>> {
@@ -85,11 +105,12 @@ impl Encrypting {
 /// Decrypts an archive.
 pub(crate) async fn decrypted(
     archive: BoxStream<'static, Result<Bytes, BackupError>>,
-    key: &Key,
+    keys: &[Key],
 ) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, BackupError> {
     let archive = archive.map_err(io::Error::other).into_async_read();
     let decryptor = Decryptor::new_async_buffered(archive).await;
-    let reader = decryptor.and_then(|it| it.decrypt_async(iter::once(key as _)));
+    let reader =
+        decryptor.and_then(|it| it.decrypt_async(keys.iter().map(|key| key as _)));
     let reader = reader.map_err(|why| match why {
         DecryptError::NoMatchingKeys => {
             let why = format!("the backup is encrypted for another key than {SETTING}");

@@ -2,6 +2,7 @@
 //!
 //! | question | file |
 //! |---|---|
+//! | what can be restored, advised and deleted? | `catalog.rs` |
 //! | what is in an archive? | `archive.rs` |
 //! | how is a snapshot unpacked, also one of other tools? | `unpacking.rs` |
 //! | what is known of a backup? | `manifest.rs` |
@@ -21,6 +22,7 @@
 //! This crate knows neither Mesos nor etcd.
 
 pub mod archive;
+pub mod catalog;
 mod connecting;
 pub mod doubt;
 mod encryption;

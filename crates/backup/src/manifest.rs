@@ -4,6 +4,7 @@ pub use etcd_launch::verification::Content;
 use serde::{Deserialize, Serialize};
 
 use crate::Doubt;
+use crate::catalog::{BackupKind, KeyId, TimelineInfo};
 
 /// The present form of manifests. Readers ignore what they do not know.
 pub const FORMAT: u32 = 1;
@@ -52,6 +53,18 @@ pub struct Manifest {
     /// The state of users and roles before the snapshot, if a continuous backup was on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
+    /// `None` before release 1.2.0, as are the next three.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<BackupKind>,
+    /// The key that encrypted the archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_id: Option<KeyId>,
+    /// The ancestry of its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<TimelineInfo>,
+    /// The last revision before the deletions that caused `doubt`, if the segments showed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub intact_revision: Option<i64>,
     /// The URL of the earlier store that has it. `None` if the present one has it.
     #[serde(skip)]
     pub earlier_store: Option<String>,
@@ -61,6 +74,14 @@ pub struct Manifest {
     /// Of a snapshot that was built from segments: how many keys have a lease whose TTL was not recorded.
     #[serde(skip)]
     pub keys_with_unknown_ttl: u64,
+}
+
+impl Manifest {
+    /// Why the newest verification failed, if it did.
+    #[must_use]
+    pub fn verification_error(&self) -> Option<&str> {
+        self.verified.as_ref()?.error.as_deref()
+    }
 }
 
 /// Changes whenever users, roles or passwords do.

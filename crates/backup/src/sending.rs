@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
+use md5::{Digest, Md5};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpService, ReqwestConnector,
@@ -82,7 +84,11 @@ struct Service {
 
 #[async_trait]
 impl HttpService for Service {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if request.method() == Method::PUT && request.headers().contains_key("x-amz-date")
+        {
+            add_checksum(&mut request).await?;
+        }
         let length = request.body().content_length();
         if request.method() != Method::PUT || length <= PIECE_BYTES {
             return self.usual.execute(request).await;
@@ -123,6 +129,22 @@ impl HttpService for Service {
             }
         }
     }
+}
+
+/// S3 Object Lock rejects uploads without a checksum. Unlike `x-amz-checksum-*`, this one is known to
+/// older S3 servers, and need not be signed.
+async fn add_checksum(request: &mut HttpRequest) -> Result<(), HttpError> {
+    let mut pieces = request.body().clone().into_data_stream();
+    let mut sum = Md5::new();
+    while let Some(piece) = pieces.try_next().await? {
+        sum.update(&piece);
+    }
+    let value = BASE64_STANDARD
+        .encode(sum.finalize())
+        .parse()
+        .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+    request.headers_mut().insert("content-md5", value);
+    Ok(())
 }
 
 /// The store tries again, as a part can be sent twice.
@@ -177,6 +199,38 @@ mod tests {
         serving.abort();
         let answer = answer.map(|it| it.status().as_u16());
         answer.map_err(|why| why.kind())
+    }
+
+    #[tokio::test]
+    async fn an_upload_to_s3_has_a_checksum() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let settings = [
+            ("AWS_ENDPOINT", &*endpoint),
+            ("AWS_REGION", "r"),
+            ("AWS_ACCESS_KEY_ID", "a"),
+            ("AWS_SECRET_ACCESS_KEY", "b"),
+        ];
+        let store = crate::Store::open(
+            "s3://locked",
+            settings.map(|(name, value)| (name.to_owned(), value.to_owned())),
+            "etcd",
+        )
+        .unwrap();
+        tokio::spawn(async move { store.try_writing().await });
+        let (mut client, _) = timeout(10 * SILENT_FOR, listener.accept())
+            .await
+            .unwrap()
+            .unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(client.read_u8().await.unwrap().into());
+        }
+        // Of the text "test".
+        assert!(
+            head.contains("content-md5: CY9rzUYh03PK3k6DJie09g=="),
+            "{head}"
+        );
     }
 
     #[tokio::test]

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use tokio_util::io::ReaderStream;
 
 use crate::archive::Packer;
+use crate::catalog::KeyId;
 use crate::encryption::{self, Encrypting, Key};
 use crate::manifest::Manifest;
 use crate::place::Place;
@@ -86,7 +87,7 @@ pub struct Store {
     /// The directory of the service, if the store is on a disk.
     directory: Option<PathBuf>,
     service: Path,
-    key: Option<Key>,
+    keys: Vec<Key>,
     known: Arc<Known>,
     /// Where the backups were before. Nothing new is written there.
     earlier: Vec<Store>,
@@ -111,7 +112,7 @@ impl Store {
         service: &str,
     ) -> Result<Self, BackupError> {
         let settings: Settings = settings.into_iter().collect();
-        let key = encryption::key(&settings)?;
+        let keys = encryption::keys(&settings)?;
         let place = Arc::new(Place::new(url, &settings));
         let (store, directory) = connecting::connect(url, settings)?;
         let service = service.trim_matches('/').replace('/', "__");
@@ -120,7 +121,7 @@ impl Store {
             place,
             directory: directory.map(|it| it.join(&service)),
             service: Path::from(service),
-            key,
+            keys,
             known: Arc::default(),
             earlier: Vec::new(),
             cache: None,
@@ -284,7 +285,7 @@ impl Store {
             Arc::clone(&self.place),
             folder,
             Packer::new(length, begun_at_ms / 1000)?,
-            self.key.as_ref().map(Encrypting::new).transpose()?,
+            self.keys.last().map(Encrypting::new).transpose()?,
         ))
     }
 
@@ -319,7 +320,7 @@ impl Store {
         };
         let mut pieces = pieces(found, Arc::clone(place))?;
         if manifest.is_encrypted {
-            pieces = encryption::decrypted(pieces, self.required_key()?).await?;
+            pieces = encryption::decrypted(pieces, self.required_keys()?).await?;
         }
         let rest = pieces.map_ok(move |mut piece| {
             let limit = usize::try_from(left_out).unwrap_or(usize::MAX);
@@ -330,10 +331,16 @@ impl Store {
         Ok(rest.boxed())
     }
 
-    fn required_key(&self) -> Result<&Key, BackupError> {
+    /// The keys that decrypt. The last one also encrypts.
+    #[must_use]
+    pub fn key_ids(&self) -> Vec<KeyId> {
+        self.keys.iter().map(encryption::key_id).collect()
+    }
+
+    fn required_keys(&self) -> Result<&[Key], BackupError> {
         let missing = "the backup is encrypted, and AGE_SECRET_KEY is not set";
-        let key = self.key.as_ref();
-        key.ok_or_else(|| BackupError::Key(missing.to_owned()))
+        let keys = Some(&self.keys[..]).filter(|keys| !keys.is_empty());
+        keys.ok_or_else(|| BackupError::Key(missing.to_owned()))
     }
 
     /// Writes down what is newly known of a backup.

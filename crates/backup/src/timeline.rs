@@ -50,6 +50,10 @@ pub enum Due {
     AuthChanged,
     /// The newest one is a day old.
     Old,
+    /// The newest one has another encryption key than new segments.
+    KeyChanged,
+    /// Another installation has restored a backup, and would look like this one's successor.
+    Forked,
 }
 
 /// What the retention keeps.
@@ -216,14 +220,14 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// A range's last full backup before a time, and the later ones with changed users or roles. Also one
+    /// A range's last full backup before a time, and the later ones with changed users or key. Also one
     /// a day: without a successor for the first, no segment could ever expire.
     fn needed_bases(&self, range: &Range, since_ms: u64) -> Vec<&'a Manifest> {
         let mut bases = self.bases.clone();
         bases.retain(|it| (range.first..=range.last).contains(&it.revision));
         let before = bases.iter().rposition(|it| it.begun_at_ms <= since_ms);
         bases.drain(..before.unwrap_or_default());
-        bases.dedup_by_key(|it| (it.auth, it.begun_at_ms / FULL_EVERY_MS));
+        bases.dedup_by_key(|it| (it.auth, it.key_id, it.begun_at_ms / FULL_EVERY_MS));
         bases
     }
 }

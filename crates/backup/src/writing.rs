@@ -102,6 +102,7 @@ impl Writing {
         self.write(end).await?;
         let encrypting = self.encrypting.take();
         let is_encrypted = encrypting.is_some();
+        let key_id = encrypting.as_ref().map(|encrypting| encrypting.key_id);
         if let Some(encrypting) = encrypting {
             self.put_archive(encrypting.finish()?).await?;
         }
@@ -109,6 +110,7 @@ impl Writing {
         ended.map_err(|why| self.place.explain_writing(why))?;
         let manifest = Manifest {
             is_encrypted,
+            key_id,
             archive_bytes: self.written,
             archive_sha256: hex::encode(self.sum.clone().finish()),
             ..manifest

@@ -103,6 +103,7 @@ pub(crate) async fn carry_out(
         "backup download" | "backup save" => {
             backup::save(&client()?, given, output).await
         }
+        "backup delete" => backup::delete(&client()?, given, output).await,
         "restore" => restore::restore(&client()?, given, waiting, output).await,
         restore::DISCARD => restore::discard(&client()?, given, output).await,
         "backup keys" | "backup get" | "backup diff" => {

@@ -39,6 +39,8 @@ pub struct Change {
 struct Numbers {
     #[prost(int64, tag = 3)]
     revision: i64,
+    #[prost(int64, tag = 4)]
+    version: i64,
     #[prost(int64, tag = 6)]
     lease: i64,
 }
@@ -49,6 +51,17 @@ pub fn revision_of(record: &[u8]) -> Option<i64> {
 }
 
 impl Change {
+    /// The keys that it creates, minus those that it deletes.
+    pub fn key_delta(&self) -> i64 {
+        let records = self
+            .records
+            .iter()
+            .filter_map(|record| Numbers::decode(&record[..]).ok());
+        records
+            .map(|record| i64::from(record.version == 1) - i64::from(record.version == 0))
+            .sum()
+    }
+
     /// The leases that it attaches keys to.
     pub fn leases(&self) -> impl Iterator<Item = i64> {
         let records = self.records.iter();

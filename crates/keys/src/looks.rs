@@ -21,12 +21,12 @@ fn shown(database: &Database, name: &[u8], it: &Version) -> io::Result<ShownKey>
     })
 }
 
-/// Counts all keys, and tells the first `limit` of them.
+/// Counts keys, leases and users.
 ///
 /// # Errors
 ///
-/// Those of `tell`, and if a temporary file cannot be read.
-pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<()> {
+/// If a temporary file cannot be read.
+pub fn counts(database: &Database) -> io::Result<KeyCounts> {
     let (mut keys, mut leased_keys, mut first_leased) = (0, 0, Vec::new());
     database.keys(0, &mut |name, key| {
         if key.now.is_some_and(|it| it.lease != 0) {
@@ -36,14 +36,23 @@ pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<(
         keys += u64::from(key.now.is_some());
         Ok(())
     })?;
-    tell(KeyLine::Contents(KeyCounts {
+    Ok(KeyCounts {
         revision: database.revision,
         keys,
         leased_keys,
         first_leased,
         leases: database.leases.len(),
         users: database.users.clone(),
-    }))?;
+    })
+}
+
+/// Counts all keys, and tells the first `limit` of them.
+///
+/// # Errors
+///
+/// Those of `tell`, and if a temporary file cannot be read.
+pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<()> {
+    tell(KeyLine::Contents(counts(database)?))?;
     database.keys(0, &mut |name, key| match key.now {
         Some(version) if limit > 0 => {
             limit -= 1;

@@ -18,7 +18,7 @@ use super::ApiState;
 use super::backups::{Snapshot, unpacked};
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
-use crate::controllers::backups::Upload;
+use crate::controllers::workers::Upload;
 
 /// The backup that is being restored, if its snapshot is at this path. The path is valid until all
 /// members that begin with it have started.
@@ -59,7 +59,7 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
         }
         None => (
             state.backups.served_at(&path)?,
-            vec![state.backups.verifying_task()?],
+            vec![state.backups.verifier.verifying_task()?],
         ),
     };
     let key = request.as_ref().map(SnapshotRequest::recipient);
@@ -152,7 +152,7 @@ pub(crate) async fn receive(
     let request = state.artifacts.key.read(&path, &file);
     let expected = request
         .as_ref()
-        .and_then(|it| state.backups.expected_upload(&it.path));
+        .and_then(|it| state.backups.full.expected_upload(&it.path));
     let Some((request, expected)) = request.zip(expected) else {
         return Refusal::NoSuchProgram.into_response();
     };
@@ -161,7 +161,7 @@ pub(crate) async fn receive(
         data: stream::poll_fn(move |context| receiver.poll_recv(context)).boxed(),
         length: None,
     };
-    let saving = tokio::spawn(Arc::clone(&state.backups).receive(expected, upload));
+    let saving = tokio::spawn(Arc::clone(&state.backups.full).receive(expected, upload));
     let (mut body, mut opening) = (
         body.into_data_stream(),
         state.artifacts.key.open_upload(&request),

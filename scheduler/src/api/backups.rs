@@ -7,6 +7,8 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
+use etcd_api::asks;
+use etcd_api::backups::RestoreCheck;
 use etcd_backup::BackupError;
 use etcd_backup::unpacking::Unpacker;
 use futures_util::stream::BoxStream;
@@ -14,14 +16,16 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use tracing::info;
 
-use super::refusal::{Answer, Refusal};
+use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer};
-use crate::controllers::backups::Upload;
+use super::{ApiState, answer, asking, orders};
+use crate::controllers::workers::Upload;
 use crate::state::commands::Actor;
 
 /// Takes as long as the client needs.
 pub(crate) const IMPORT: &str = "/v1/backups/import";
+
+pub(crate) const CHECK: &str = "/v1/backups/check";
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -30,6 +34,8 @@ pub(crate) fn routes() -> Routes {
         .get("/v1/backups/{id}", show)
         .delete("/v1/backups/{id}", delete)
         .post(IMPORT, import)
+        .post(CHECK, check)
+        .post("/v1/backups/{id}/accept", accept)
         .post("/v1/backups/{id}/verify", verify)
         .get("/v1/backups/{id}/archive", archive)
 }
@@ -64,6 +70,58 @@ async fn delete(
 async fn verify(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
     let backup = state.backups.begin_verification(&id).await?;
     Ok(answer::json(StatusCode::ACCEPTED, &backup))
+}
+
+async fn accept(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(id): Path<String>,
+) -> Answer {
+    let backup = state.backups.repository.accept(&id).await?;
+    info!(%by, id = backup.id, "accepted a backup");
+    Ok(answer::ok(&backup))
+}
+
+/// The checks of a restore, with its parameters. Without `backup`, the body is the snapshot.
+async fn check(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Query(query): Query<Vec<(String, String)>>,
+    body: Body,
+) -> Answer {
+    let mut given = asks::Given::to(asks::named("restore"));
+    for (name, value) in &query {
+        if let Some(argument) = given.ask.argument(&name.replace('_', "-")) {
+            given
+                .receive(argument, value)
+                .map_err(Refused::bad_request)?;
+        }
+    }
+    let checker = &state.backups.restore;
+    let checked = if let Some(id) = given.get("backup") {
+        let (manifest, _) = checker.check_stored(id).await?;
+        RestoreCheck {
+            etcd_version: manifest.etcd_version,
+            database_bytes: manifest.database_bytes,
+            contents: None,
+        }
+    } else {
+        let data = body
+            .into_data_stream()
+            .map_err(|error| error.to_string())
+            .boxed();
+        checker.check_upload(Upload { data, length: None }).await?
+    };
+    asking::preview(
+        &state,
+        by,
+        orders::command(&given).map_err(Refused::bad_request)?,
+    )
+    .await?;
+    if given.is("delete-old-data") {
+        checker.check_can_save().await?;
+    }
+    Ok(answer::ok(&checked))
 }
 
 /// What is known of a snapshot.

@@ -18,7 +18,7 @@ use super::{ApiState, answer, certificates, status};
 use crate::adapters::members::metrics_page;
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::tls::for_url;
-use crate::controllers::backups::LATEST;
+use crate::controllers::workers::LATEST;
 use crate::state::clock;
 use crate::state::published::Published;
 

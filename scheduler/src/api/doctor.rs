@@ -23,7 +23,7 @@ pub(crate) async fn show(State(state): State<ApiState>) -> Response {
 pub(crate) fn report(state: &ApiState) -> DoctorReport {
     let (published, backups) = (state.published(), &state.backups);
     let mut options = etcd_config::Options::clone(&state.options);
-    options.backup = backups.options();
+    options.backup = backups.repository.config().options.clone();
     checks::run(&Facts {
         published: &published,
         options: &options,
@@ -33,8 +33,13 @@ pub(crate) fn report(state: &ApiState) -> DoctorReport {
         unsaved_for: backups
             .newest()
             .map(|at| Duration::from_millis(published.at.0.saturating_sub(at))),
-        backup_failure: backups.failure(),
-        last_verification: backups.last_verification(),
+        backup_failure: backups
+            .monitor
+            .warnings()
+            .iter()
+            .find(|warning| warning.is_failure())
+            .map(ToString::to_string),
+        last_verification: backups.repository.catalog().last_verification(),
         ca_expiry: state.certificates.warning(&published.record.authority),
         api_expiry: state.tls.as_ref().and_then(|tls| tls.warning()),
         scheduler: SchedulerFacts {

@@ -24,7 +24,7 @@ use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::snapshot::NO_BUFFERING;
 use super::{ApiState, answer};
-use crate::controllers::backups::{Doing, NoBackup, NoKeys, aside};
+use crate::controllers::workers::{Doing, NoBackup, NoKeys, aside};
 use crate::state::commands::Actor;
 
 const WAITING_EVERY: Duration = Duration::from_secs(1);
@@ -168,7 +168,7 @@ async fn look(
         let first = backups.keys_of(&id, &wanted, doing).await?;
         let second = match other.as_deref() {
             None => None,
-            Some(NOW) => Some(backups.keys_now(&wanted, doing).await?.0),
+            Some(NOW) => Some(backups.keys.keys_now(&wanted, doing).await?.0),
             Some(id) => Some(backups.keys_of(id, &wanted, doing).await?),
         };
         let told = lines.send_all(move |tell| match second {
@@ -197,9 +197,11 @@ async fn history(
     info!(%by, with_values = wanted.values, "showing the history of keys");
     Ok(in_lines(async move |lines| {
         let (sender, mut found) = mpsc::channel(1);
-        let read = state
-            .backups
-            .history(&wanted, since_ms, &lines.doing, sender);
+        let read =
+            state
+                .backups
+                .snapshots
+                .history(&wanted, since_ms, &lines.doing, sender);
         let send = async {
             while left > 0
                 && let Some(line) = found.recv().await

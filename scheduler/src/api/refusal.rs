@@ -10,8 +10,8 @@ use etcd_api::agents::MAY_PASS;
 
 use super::answer;
 use crate::adapters::mesos::logs::NoLog;
-use crate::controllers::backups::{NoBackup, NoKeys};
 use crate::controllers::certificates::CertificateError;
+use crate::controllers::workers::{NoBackup, NoKeys};
 use crate::state::commands::CommandRefusal;
 
 /// Bytes of a refusal. It can have a reason for each option.

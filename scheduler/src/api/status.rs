@@ -53,12 +53,14 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     status.warnings.extend(state.access.warning());
     status.warnings.extend(state.backups.warnings());
     status.warnings.extend(state.backups.usage_warning());
-    status.warnings.extend(state.backups.comparison_warning());
+    status
+        .warnings
+        .extend(state.backups.comparison.comparison_warning());
     status
         .warnings
         .extend(state.backups.partial_restore_warning());
     status.newest_backup_at_ms = state.backups.newest();
-    status.recovery_point_ms = state.backups.recovery_point_ms();
+    status.recovery_point_ms = state.backups.repository.catalog().recovery_point_ms();
     status
 }
 

@@ -1,5 +1,11 @@
 //! Work that runs beside the event loop and is decided outside the planner.
 
-pub mod backups;
+mod backoff;
+mod backups;
 pub mod certificates;
+mod context;
+mod errors;
+mod keyspace;
 pub mod options;
+mod prefix_restore;
+pub mod workers;

@@ -26,8 +26,8 @@ use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 use crate::adapters::secrets;
-use crate::controllers::backups::Backups;
 use crate::controllers::certificates;
+use crate::controllers::workers::Backups;
 use crate::cycle::failpoint::{self, Stage};
 use crate::told::metrics::Metrics;
 

@@ -26,8 +26,8 @@ use crate::adapters::mesos::translate::offers::Claims;
 use crate::adapters::mesos::translate::operations::Feedback;
 use crate::adapters::mesos::translate::tasks::LaunchFrame;
 use crate::adapters::store::{Store, StoreError};
-use crate::controllers::backups::Backups;
 use crate::controllers::certificates::{Certificates, Refusals};
+use crate::controllers::workers::Backups;
 use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
 use crate::state::clock;
 use crate::state::commands::Order;
@@ -346,7 +346,7 @@ impl EventLoop {
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             if matches!(effect, Effect::Compact { .. }) {
-                backups.flush_changes(COMPACTION_WAITS_FOR).await;
+                backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
             }
             if let Err(error) = fence.check() {
                 let outcome = Outcome::Failed {

@@ -117,7 +117,7 @@ async fn bound_and_count(
     let method = request.method().clone();
     // A client may take its time to send all data. If it stops, the connection ends.
     let path = request.uri().path();
-    let is_upload = path == backups::IMPORT
+    let is_upload = [backups::IMPORT, backups::CHECK].contains(&path)
         || method == Method::POST && path.starts_with(ARTIFACT_PATH);
     let limit = match is_upload {
         true => UPLOADED_WITHIN,

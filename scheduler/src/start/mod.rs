@@ -30,12 +30,12 @@ use crate::adapters::mesos::framework;
 use crate::adapters::secrets;
 use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
 use crate::adapters::store::Store;
-use crate::controllers::backups::Backups;
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
 use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::options_in_use::{self, Beginning, Started};
+use crate::controllers::workers::{Backups, Context};
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, RESULTS_AT_MOST, Wiring};
 use crate::http::ApiState;
@@ -97,7 +97,7 @@ async fn run_active(
     tokio::spawn(Arc::clone(&api.backups).keep_schedule());
     tokio::spawn(Arc::clone(&api.backups).record_changes());
     tokio::spawn(Arc::clone(&api.backups).keep_continuous());
-    tokio::spawn(Arc::clone(&api.backups).backfill_gaps());
+    tokio::spawn(Arc::clone(&api.backups.recorder).backfill_gaps());
     tokio::spawn(Arc::clone(&api.backups).watch_usage());
     tokio::spawn(Arc::clone(&api.backups).watch_newest());
     tokio::spawn(Arc::clone(&api.backups).follow_options(Arc::clone(&api.store)));
@@ -179,15 +179,15 @@ async fn prepare(
     }
     let metrics = Arc::new(Metrics::default());
     let readers = Readers::new(Breaker::open(&store, published.clone())?);
-    let backups = Backups::new(
+    let context = Context::new(
         options,
         published.clone(),
         readers.clone(),
         results.clone(),
         Arc::clone(&events),
         Arc::clone(&metrics),
-    )
-    .with_state_store(&store)?;
+    );
+    let backups = Backups::open(options, context, &store)?;
     let api = ApiState {
         published,
         commands,

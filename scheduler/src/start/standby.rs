@@ -16,11 +16,11 @@ use super::doors::{self, Doors};
 use super::{StartError, access, masters, plan_update, sources};
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::store::{Store, StoreError, ZooKeeperPlace};
-use crate::controllers::backups;
 use crate::controllers::certificates;
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
 use crate::controllers::options::options_in_use::{self, NotProposed, Started};
+use crate::controllers::workers;
 use crate::http::standby::{self, LockState};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -201,7 +201,7 @@ impl Reporter {
             {
                 problems.push(format!("it cannot use the CAs: {error}"));
             }
-            if let Err(error) = backups::validate_store(options, &self.manifests).await {
+            if let Err(error) = workers::validate_store(options, &self.manifests).await {
                 problems.push(format!("it cannot read the backups: {error}"));
             }
             problems.extend(

@@ -47,6 +47,7 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
                 None => "None is scheduled.",
             }
         }
+        @for note in &list.notes { p.faint { (note) } }
         @if !list.recoverable.is_empty() {
             section.panel.ranges {
                 h2 { "Point-in-time recovery" }
@@ -56,6 +57,7 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
                         (moment(range.from_ms, now)) " to " (moment(range.until_ms, now))
                         ", revisions " (range.first_revision) " to " (range.last_revision)
                         " of cluster " code { (range.cluster_id) }
+                        @if range.is_foreign { " (another installation)" }
                     }
                 }
                 p.faint { "Restore a moment with " code { "dcos-etcd restore --at TIME" } "." }
@@ -72,14 +74,17 @@ fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
     let (tone, word) = match (backup.state, &backup.verified) {
         (BackupState::Running, _) => ("busy", "in progress"),
         (BackupState::Failed, _) => ("bad", "failed"),
+        (BackupState::Complete, _) if backup.unrestorable.is_some() => {
+            ("bad", "cannot be restored")
+        }
         (BackupState::Complete, None) => ("idle", "complete"),
-        (BackupState::Complete, Some(verified)) => match &verified.error {
-            None => ("good", "verified"),
-            Some(_) => ("bad", "cannot be restored"),
-        },
+        (BackupState::Complete, Some(_)) => ("good", "verified"),
     };
-    let verified = backup.verified.as_ref().and_then(|it| it.error.as_ref());
-    let why = backup.error.as_ref().or(verified).or(backup.doubt.as_ref());
+    let why = backup
+        .error
+        .as_ref()
+        .or(backup.unrestorable.as_ref())
+        .or(backup.doubt.as_ref());
     html! {
         li.panel {
             div {

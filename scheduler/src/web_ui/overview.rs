@@ -17,7 +17,7 @@ use super::document::Frame;
 use super::quantities::{moment, since, with_code};
 use super::{clients, events, findings, members, next_step, plans, plots};
 use crate::api::{ApiState, doctor, status};
-use crate::controllers::backups::Backups;
+use crate::controllers::workers::Backups;
 use crate::state::published::Published;
 
 /// The event loop looks at everything every five seconds.

@@ -7,7 +7,7 @@ use super::Sent::{List, ValueOf, Variable};
 use super::argument::{flag, option, parameter, word};
 use super::{Argument, Ask, Typed, api, ask};
 use crate::agents::Agent;
-use crate::backups::{Backup, BackupList};
+use crate::backups::{Backup, BackupList, RestoreCheck};
 use crate::configurations::{ConfigurationDiff, ConfigurationOptions};
 use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
 use crate::diagnostic::Diagnostic;
@@ -60,6 +60,8 @@ pub static ASKS: &[Ask] = {
     const AT: Argument = option("at", "TIME", "Use the continuous backup's data of this time: RFC 3339, or an age \
         such as 10m. The backup can then be left out.").of(Time).local();
     const REVISION: Argument = option("revision", "REVISION", "The same for a revision.").of(Count).local().excludes("at");
+    const AT_REVISION: Argument = option("at-revision", "REVISION", "The same for a revision.").of(Count).local()
+        .excludes("at");
     const PART: &[Argument] = &[PLAN.typed(Typed::Never), PHASE.typed(Typed::Never), STEP.typed(Typed::Never)];
     const REPLACED: &str = "The data of the old member is deleted once the new member votes.";
 &[
@@ -252,7 +254,18 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/backups/{id}/verify", Operators).with(&[ID])
         .answers(&[gives::<Backup>("202", "The backup, whose verification has begun."),
             refuses("409", "Another backup is being verified."), NO_BACKUP, NO_STORE]),
-    ask("backup delete", "Delete a backup.").at(Delete, "/v1/backups/{id}", Writers).answers(BACKUP).with(&[ID]),
+    ask("backup accept", "Confirm that a backup has less data than an older one on purpose.\n\n\
+            The warning \"may lack data\" ends, and retention treats both backups as usual.")
+        .at(Post, "/v1/backups/{id}/accept", Writers).answers(BACKUP).with(&[ID]),
+    ask("backup delete", "Delete a backup.\n\nOn a terminal, the command line asks first if recovery points depend on it.")
+        .at(Delete, "/v1/backups/{id}", Writers).answers(BACKUP).with(&[ID, YES]),
+    api("Make the checks of a restore, and restore nothing.").at(Post, "/v1/backups/check", Writers).takes(BYTES[0])
+        .with(&[parameter("backup", Text, "A backup in the store. Without it, the body is a snapshot."),
+            parameter("delete-old-data", Switch, "As for `restore`."),
+            parameter("without-saving-present-data", Switch, "As for `restore`."),
+            parameter("fenced", Text, "As for `restore`.")])
+        .answers(&[gives::<RestoreCheck>("200", "The restore would start."), BAD_QUERY, NO_BACKUP,
+            refuses("409", "It would be refused."), NO_STORE]),
     ask("backup discard-kept-data", "Delete the data from before a restore, which could not be saved as a backup.\n\n\
             `status` names such data, and why it is not saved.")
         .at(Delete, "/v1/kept-data", Writers).with(&[YES])
@@ -273,8 +286,8 @@ pub static ASKS: &[Ask] = {
                 cannot be saved. That data may be lost.").sent(Variable).excludes("delete-old-data"),
             flag("drop-leased-keys", "Leave out the backup's leases and their keys, so that no lock returns to a \
                 former owner.").sent(Variable),
-            AT, option("revision", "REVISION", "The same for a revision. With --prefix and a backup or --at, it is \
-                the revision of a dry run instead: keys that have changed after it are left alone.").of(Count).local(),
+            AT, AT_REVISION, option("revision", "REVISION", "The same as --at-revision. But with --prefix and a backup \
+                or --at, the same as --unchanged-since.").of(Count).local().excludes("at-revision"),
             FENCED, DRY_RUN.local().excludes("wait"), YES, WAIT])
         .risk("All current data is replaced by that of the backup. Later writes are lost.")
         .follows("restore").button("restore", "Restore backup {backup}"),
@@ -297,7 +310,9 @@ pub static ASKS: &[Ask] = {
             option("revision", "REVISION", "The revision of a dry run. Keys that have changed after it are left \
                 alone. The API needs it for the start.").of(Count),
             parameter("cluster-id", Text, "The cluster of that dry run."),
-            AT, DRY_RUN, YES])
+            option("unchanged-since", "REVISION", "Leave alone the keys that have changed after this revision, which \
+                a dry run prints.").of(Count).local().excludes("revision"),
+            AT, AT_REVISION, DRY_RUN, YES])
         .answers(&[KEY_LINES, gives::<PartialRestore>("202", "Without `dry_run`: the restore that has begun."),
             BAD_QUERY, NO_BACKUP, refuses("409", "Another restore is in progress, or this is another cluster."),
             NO_STORE]),

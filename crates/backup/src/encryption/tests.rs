@@ -26,7 +26,9 @@ const DATA: &str = "RLRAkwuPvInk0RqfwwsNe0j0eZgVDMXfMy3Djh+AFDdr/G0ZSu4e8tRb7Buc
 
 fn read_key(text: &str) -> Result<Key, String> {
     let settings = [(SETTING.to_owned(), text.to_owned())];
-    let key = key(&settings).map_err(|why| why.to_string());
+    let key = keys(&settings)
+        .map(|mut keys| keys.pop())
+        .map_err(|why| why.to_string());
     key.map(Option::unwrap)
 }
 
@@ -34,7 +36,7 @@ fn read_key(text: &str) -> Result<Key, String> {
 async fn decrypt(file: &[u8], pieces: usize, key: &str) -> Result<Vec<u8>, String> {
     let pieces: Vec<_> = file.chunks(pieces).map(Bytes::copy_from_slice).collect();
     let archive = stream::iter(pieces).map(Ok).boxed();
-    let data = decrypted(archive, &read_key(key).unwrap()).await;
+    let data = decrypted(archive, &[read_key(key).unwrap()]).await;
     let data = data.map_err(|why| why.to_string())?;
     let data: Result<Vec<Bytes>, _> = data.try_collect().await;
     data.map(|data| data.concat())

@@ -17,6 +17,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt, PutPayload};
 
 use super::{BackupError, ENCRYPTED, PIECE_BYTES, SILENT_FOR, Store, not_read, pieces};
+use crate::catalog::KeyId;
 use crate::encryption::{self, Encrypting};
 
 /// No service name has this character.
@@ -41,6 +42,8 @@ pub struct Segment {
     pub bytes: u64,
     /// Whether it is encrypted.
     pub is_encrypted: bool,
+    /// With which key. `None` before release 1.2.0.
+    pub key_id: Option<KeyId>,
     /// Whether the file has another size, or could not be decoded.
     pub is_damaged: bool,
 }
@@ -64,12 +67,15 @@ impl Segment {
     #[must_use]
     pub fn name(&self) -> String {
         format!(
-            "{:019}-{}-{}-{}-{}.gz{}",
+            "{:019}-{}-{}-{}-{}{}.gz{}",
             self.first,
             self.last,
             self.from_ms,
             self.until_ms,
             self.bytes,
+            self.key_id
+                .map(|key| format!("-{}", key.0))
+                .unwrap_or_default(),
             if self.is_encrypted { ENCRYPTED } else { "" }
         )
     }
@@ -83,6 +89,7 @@ impl Segment {
             from_ms: numbers.next()?.parse().ok()?,
             until_ms: numbers.next()?.parse().ok()?,
             bytes: numbers.next()?.parse().ok()?,
+            key_id: numbers.next().and_then(|key| key.parse().ok()).map(KeyId),
             is_encrypted: name.ends_with(ENCRYPTED),
             is_damaged: false,
         };
@@ -138,7 +145,7 @@ impl Store {
         content: &[&[u8]],
     ) -> Result<PackedSegment, BackupError> {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
-        let mut age = self.key.as_ref().map(Encrypting::new).transpose()?;
+        let mut age = self.keys.last().map(Encrypting::new).transpose()?;
         let mut file = Segment::buffer();
         let mut seal = |packed: Vec<u8>| {
             file.extend(match &mut age {
@@ -158,7 +165,8 @@ impl Store {
         }
         let segment = Segment {
             bytes: file.len() as u64,
-            is_encrypted: self.key.is_some(),
+            is_encrypted: !self.keys.is_empty(),
+            key_id: self.keys.last().map(encryption::key_id),
             ..segment
         };
         Ok(PackedSegment {
@@ -220,7 +228,7 @@ impl Store {
             let found = found.map_err(|why| not_read(&self.place, why))?;
             let mut pieces = pieces(found, Arc::clone(&self.place))?;
             if segment.is_encrypted {
-                pieces = encryption::decrypted(pieces, self.required_key()?).await?;
+                pieces = encryption::decrypted(pieces, self.required_keys()?).await?;
             }
             pieces.map_ok(Vec::from).try_concat().await
         };

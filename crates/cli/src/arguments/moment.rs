@@ -23,7 +23,9 @@ pub(super) fn with_backup(
         (last_word, typed) = below;
     }
     let value = |name: &str| typed.try_get_raw(name).ok()??.next()?.to_str();
-    value("at").or_else(|| value("revision"))?;
+    ["at", "at-revision", "revision"]
+        .into_iter()
+        .find_map(value)?;
     // The only word of `restore` is its backup, which may be a file.
     if value("id").is_some_and(is_id) || value("backup").is_some() {
         return None;
@@ -41,19 +43,34 @@ pub(super) fn in_id(mut given: Given, is_implied: bool) -> Result<Given, String>
     };
     // There, `--revision` otherwise names a dry run.
     let is_partial = given.ask.words == "restore --prefix";
-    let point = match (given.get("at"), given.get("revision")) {
+    let preview = given.get("unchanged-since").map(str::to_owned);
+    let is_explicit = given.get("at-revision").is_some();
+    let point = match (
+        given.get("at"),
+        given.get("at-revision").or(given.get("revision")),
+    ) {
         (Some(_), Some(_)) if !is_partial => {
             return Err("--at cannot be used with --revision".to_owned());
         }
-        (Some(at), _) => Point::Time(utc::parse(at)?),
-        (None, Some(revision)) if is_implied || !is_partial => {
+        (Some(at), _) => Some(Point::Time(utc::parse(at)?)),
+        (None, Some(revision)) if is_explicit || is_implied || !is_partial => {
             let revision = (revision.parse())
                 .map_err(|_| format!("--revision {revision} is no revision"))?;
             given.set("revision", Vec::new());
-            Point::Revision(revision)
+            Some(Point::Revision(revision))
         }
-        _ => return Ok(given),
+        (None, Some(revision)) if !backup_id::is_moment(given.text(name)) => {
+            eprintln!(
+                "warning: here --revision means --unchanged-since, and the full backup is restored. For the data of revision {revision}, use --at-revision"
+            );
+            None
+        }
+        _ => None,
     };
+    if let Some(revision) = preview {
+        given = given.with("revision", revision);
+    }
+    let Some(point) = point else { return Ok(given) };
     match given.text(name).to_owned() {
         id if is_id(&id) && backup_id::split(&id).1.is_empty() => {
             Ok(given.with(name, point.id(&id)))

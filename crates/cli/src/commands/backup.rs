@@ -15,7 +15,7 @@ use crate::commands::snapshot::{Part, Sums};
 use crate::failure::Failure;
 use crate::foreign;
 use crate::output::table::{self, Cell};
-use crate::output::terminal::progress;
+use crate::output::terminal::{can_ask, confirm, progress};
 use crate::output::utc;
 use crate::output::{Output, Paint, Tone};
 
@@ -59,6 +59,60 @@ pub(crate) async fn save(
     let (backup, file) = (download(client, &id, given).await?, given.file("file"));
     output.data(&backup, |it| {
         format!("Backup {} is in {}.", it.id, file.display())
+    })
+}
+
+/// Asks first if recovery points depend on the backup. Scripts only get a warning.
+pub(crate) async fn delete(
+    client: &Client,
+    given: &Given,
+    output: &Output,
+) -> Result<(), Failure> {
+    if can_ask() && !given.is("yes") {
+        let backup: Backup = client.read(&Request::get(&path(given.text("id")))).await?;
+        if let Some(cost) = backup.deletion_cost {
+            confirm(
+                &format!("These will no longer be restorable: {cost}."),
+                &format!("Delete backup {}?", backup.id),
+            )?;
+        }
+    }
+    let answer = client.ask(&Request::of(given)).await?;
+    output.answer(&answer, |backup: Backup| {
+        if let Some(cost) = backup.deletion_cost {
+            eprintln!("warning: no longer restorable: {cost}");
+        }
+        format!("Backup {} was deleted.", backup.id)
+    })
+}
+
+/// What an ID means. The scheduler's notes on that choice go to stderr.
+pub(crate) async fn resolve(client: &Client, id: &str) -> Result<Backup, Failure> {
+    let backup: Backup = client.read(&Request::get(&path(id))).await?;
+    backup
+        .notes
+        .iter()
+        .for_each(|note| eprintln!("note: {note}"));
+    Ok(backup)
+}
+
+/// The same for a restore, which must not take older data while newer data may be recoverable.
+pub(crate) async fn resolve_for_restore(
+    client: &Client,
+    id: &str,
+) -> Result<Backup, Failure> {
+    let backup: Backup = client.read(&Request::get(&path(id))).await?;
+    if !backup.skips_recoverable_data {
+        return Ok(backup);
+    }
+    let why = format!(
+        "was not restored: {} The newest good backup is {1}. To restore it, type `restore {1}`",
+        backup.notes.join(" "),
+        backup.id
+    );
+    Err(Failure::NoBackup {
+        id: id.to_owned(),
+        why,
     })
 }
 
@@ -129,13 +183,12 @@ fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 
-/// Sends a file, or what is at a URL, to the store.
-pub(crate) async fn import(
-    client: &Client,
+/// A file, or what is at a URL, and its length.
+pub(crate) async fn open(
     from: &str,
     is_plain_copy: bool,
-) -> Result<Backup, Failure> {
-    let (data, length) = if is_url(from) {
+) -> Result<(reqwest::Body, Option<u64>), Failure> {
+    Ok(if is_url(from) {
         let not_reached = |why: reqwest::Error| Failure::NotReached {
             url: etcd_config::hide_url_passwords(from),
             why: why.without_url().to_string(),
@@ -154,7 +207,16 @@ pub(crate) async fn import(
         let file = tokio::fs::File::open(from).await.map_err(cannot)?;
         let length = file.metadata().await.map_err(cannot)?.len();
         (reqwest::Body::from(file), Some(length))
-    };
+    })
+}
+
+/// Sends a file, or what is at a URL, to the store.
+pub(crate) async fn import(
+    client: &Client,
+    from: &str,
+    is_plain_copy: bool,
+) -> Result<Backup, Failure> {
+    let (data, length) = open(from, is_plain_copy).await?;
     let request = Request::post(&["v1", "backups", "import"]);
     let request = request.with("bytes", length);
     let request = request.with("plain_copy", is_plain_copy.then_some("true"));
@@ -196,7 +258,7 @@ async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
 /// Downloads an archive, or the snapshot in it if the file is to end with `.db` or `.db.zst`.
 async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failure> {
     let mut part = Part::of(to)?;
-    let mut backup: Backup = client.read(&Request::get(&path(id))).await?;
+    let mut backup = resolve(client, id).await?;
     if !is_built(&backup) {
         // That route builds it, and says meanwhile what it waits for.
         let keys =
@@ -267,11 +329,16 @@ fn is_built(backup: &Backup) -> bool {
 }
 
 pub(crate) fn drawn(backup: &Backup) -> String {
+    let notes: String = backup
+        .notes
+        .iter()
+        .map(|note| format!("\nnote: {note}"))
+        .collect();
     if let Some(content) = backup.content.as_ref().filter(|_| is_moment(&backup.id)) {
         let (id, at) = (&backup.id, utc::text(backup.begun_at_ms));
         let (revision, cluster) = (content.revision, &content.cluster_id);
         return format!(
-            "backup: {id}\nrevision: {revision}, of {at}\ncluster: {cluster}"
+            "backup: {id}\nrevision: {revision}, of {at}\ncluster: {cluster}{notes}"
         );
     }
     let mut text = format!("backup: {}\nstate: {}\n", backup.id, word(backup.state));
@@ -309,12 +376,19 @@ pub(crate) fn drawn(backup: &Backup) -> String {
             .unwrap_or(format!("equals the cluster at revision {revision}"));
         text += &format!("continuous backup: {result}\n");
     }
-    text.trim_end().to_owned()
+    if let Some(cost) = &backup.deletion_cost {
+        text += &format!("needed for: {cost}\n");
+    }
+    text.trim_end().to_owned() + &notes
 }
 
 fn verified(backup: &Backup) -> String {
     match &backup.verified {
         _ if backup.is_being_verified => "in progress".to_owned(),
+        _ if backup.unrestorable.is_some() => format!(
+            "cannot be restored: {}",
+            backup.unrestorable.as_deref().unwrap_or_default()
+        ),
         None => "never".to_owned(),
         Some(verified) => match &verified.error {
             None => utc::text(verified.at_ms),
@@ -353,6 +427,7 @@ pub(crate) fn listed(list: &BackupList, paint: Paint) -> String {
             list.deleted_next.join(", ")
         );
     }
+    text.extend(list.notes.iter().map(|note| format!("{note}\n")));
     if list.backups.is_empty() {
         return text + "There are no backups yet.";
     }
@@ -376,7 +451,7 @@ fn ranges(ranges: &[RecoveryRange], paint: Paint) -> String {
             utc::text(it.from_ms),
             utc::text(it.until_ms),
             revisions,
-            it.cluster_id.clone(),
+            it.cluster_id.clone() + if it.is_foreign { " (foreign)" } else { "" },
         ]
         .map(Cell::plain)
     });
@@ -397,7 +472,11 @@ fn remarks(backups: &[Backup]) -> String {
         let doubt = doubt.map(|why| format!("{} may lack data: {why}.\n", it.id));
         let store = it.earlier_store.as_ref();
         let store = store.map(|url| format!("{} is in {url}.\n", it.id));
-        doubt.into_iter().chain(store)
+        let defect = it
+            .unrestorable
+            .as_ref()
+            .map(|why| format!("{} cannot be restored: {why}.\n", it.id));
+        doubt.into_iter().chain(store).chain(defect)
     };
     let remarks: String = backups.iter().flat_map(of).collect();
     match remarks.is_empty() {
@@ -421,7 +500,9 @@ fn row(backup: &Backup) -> [Cell; 7] {
             None => "no",
         }),
     };
-    let revision = content.map(|it| it.revision.to_string());
+    let revision = content
+        .filter(|it| it.revision > 0)
+        .map(|it| it.revision.to_string());
     [
         Cell::plain(&backup.id),
         state,

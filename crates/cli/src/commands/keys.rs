@@ -10,6 +10,7 @@ use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Scratch, Wanted, looks, text};
 use tokio::runtime::Handle;
 
+use super::backup::resolve;
 use crate::client::request::Request;
 use crate::client::{Client, Download};
 use crate::commands::backup::is_elsewhere;
@@ -27,7 +28,17 @@ pub(crate) async fn look(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let given = &without_other(given);
+    let mut given = without_other(given);
+    for name in ["id", "other"] {
+        if let Some(id) = given
+            .get(name)
+            .filter(|id| id.starts_with("latest") && !is_file(id))
+        {
+            let id = resolve(&client()?, id).await?.id;
+            given = given.with(name, id);
+        }
+    }
+    let given = &given;
     let (mut out, mut is_found) = (BufWriter::new(io::stdout()), false);
     let mut show = |line: KeyLine| match (given.get("key"), line) {
         (Some(_), KeyLine::Key(key)) => {

@@ -4,13 +4,13 @@ use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use etcd_api::asks::{self, Given};
-use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{
     KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
     PrefixPreview, Tally,
 };
 
+use super::backup::resolve_for_restore;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::commands::backup::{import, is_elsewhere};
@@ -45,6 +45,12 @@ pub(crate) async fn run(
         }
         given = given.with("backup", import(client, &wanted, false).await?.id);
     }
+    let mut notes = Vec::new();
+    if wanted.starts_with("latest") && !is_elsewhere(&wanted) {
+        let backup = resolve_for_restore(client, &wanted).await?;
+        notes = backup.notes;
+        given = given.with("backup", backup.id);
+    }
     let pick = |line| match line {
         KeyLine::Preview(preview) => Some(preview),
         _ => None,
@@ -61,6 +67,7 @@ pub(crate) async fn run(
         return Err(Failure::NotDone(why.to_owned()));
     }
     let mut said = previewed(&preview);
+    said.extend(notes.into_iter().map(|note| note + "\n"));
     if wanted == "latest" {
         let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
         let chosen = |it: &&Backup| it.id == order.backup;
@@ -73,15 +80,11 @@ pub(crate) async fn run(
     }
     if given.is("dry-run") {
         let revision = order.revision;
-        // Without a backup, `--revision` would name a moment.
-        let backup = match is_moment(&order.backup) {
-            true => format!(" {}", order.backup),
-            false => String::new(),
-        };
+        let backup = &order.backup;
         return output.data(&preview, |_| {
             format!(
                 "{said}Dry run: nothing was changed. To leave alone what clients change from now on, \
-                 restore{backup} with --revision {revision}."
+                 restore {backup} with --unchanged-since {revision}."
             )
         });
     }

@@ -65,8 +65,8 @@ fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Fail
         "tls status" => tls::drawn(&answer.parse()?, utc::now(), paint),
         "backup list" => backup::listed(&answer.parse()?, paint),
         "backup show" => backup::drawn(&answer.parse()?),
-        "backup delete" => {
-            format!("Backup {} was deleted.", answer.parse::<Backup>()?.id)
+        "backup accept" => {
+            format!("Backup {} is accepted.", answer.parse::<Backup>()?.id)
         }
         "config diff" => match &answer.parse::<ConfigurationDiff>()?.changes[..] {
             [] => "The two configurations are the same.".to_owned(),

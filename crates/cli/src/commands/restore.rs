@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use etcd_api::asks::Given;
 use etcd_api::backup_id::is_moment;
-use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT};
+use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck};
 use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
-use etcd_api::keys::KeyLine;
+use etcd_api::keys::{KeyCounts, KeyLine};
 use etcd_api::{Message, PlanInfo, ServiceStatus};
 use etcd_keys::rewriting::UNKNOWN_TTL_SECONDS;
 
+use super::backup::{open, resolve_for_restore};
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::client::request::status_request;
@@ -52,21 +53,31 @@ pub(crate) async fn restore(
     };
     let (id, from, notes) = if is_elsewhere {
         let shown = etcd_config::hide_url_passwords(wanted);
-        let left: Option<Diagnostic> = match is_shown {
-            true => Some(client.read(&diagnostic).await?),
-            false => None,
-        };
-        (
-            shown.clone(),
-            shown,
-            format!(
-                "{}Leased keys {}.\n",
-                left.map(|it| outage(&it, None)).unwrap_or_default(),
-                lease_impact(given.is("drop-leased-keys"))
-            ),
-        )
+        let mut notes = String::new();
+        if is_shown {
+            let left: Diagnostic = client.read(&diagnostic).await?;
+            let checked = check(client, given, None).await?;
+            let counts = checked
+                .as_ref()
+                .and_then(|checked| checked.contents.as_ref());
+            notes.extend(counts.map(describe_contents));
+            notes.extend(
+                checked
+                    .iter()
+                    .filter(|checked| !checked.etcd_version.is_empty())
+                    .map(|checked| {
+                        format!("It is from etcd {}.\n", checked.etcd_version)
+                    }),
+            );
+            notes += &outage(
+                &left,
+                checked.as_ref().map(|checked| checked.database_bytes),
+            );
+            notes += &leased_keys(counts, given.is("drop-leased-keys"));
+        }
+        (shown.clone(), shown, notes)
     } else {
-        let backup: Backup = client.read(&Request::get(&path(wanted))).await?;
+        let backup = resolve_for_restore(client, wanted).await?;
         let left: Diagnostic = client.read(&diagnostic).await?;
         let mut notes =
             preview(&backup, &left) + &outage(&left, Some(backup.database_bytes));
@@ -74,16 +85,35 @@ pub(crate) async fn restore(
             let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
             notes += &left_out(&list, &backup);
         }
+        notes.extend(backup.notes.iter().map(|note| format!("{note}\n")));
         if is_shown {
-            notes += &leased_keys(client, &backup.id, given.is("drop-leased-keys")).await;
+            let counts = count_keys(client, &backup.id).await;
+            check(client, given, Some(&backup.id)).await?;
+            notes.extend(
+                counts
+                    .iter()
+                    .filter(|counts| backup.is_import || counts.keys == 0)
+                    .map(describe_contents),
+            );
+            notes += &leased_keys(counts.as_ref(), given.is("drop-leased-keys"));
             if is_moment(&backup.id) && !given.is("drop-leased-keys") {
                 // Reading its keys has built it.
                 notes +=
                     &unknown_ttls(&client.read(&Request::get(&path(&backup.id))).await?)
                         .unwrap_or_default();
             }
+        } else {
+            backup
+                .notes
+                .iter()
+                .for_each(|note| eprintln!("note: {note}"));
         }
-        (backup.id, utc::text(backup.begun_at_ms), notes)
+        let from = if backup.is_import {
+            format!("the import {}", backup.id)
+        } else {
+            utc::text(backup.begun_at_ms)
+        };
+        (backup.id, from, notes)
     };
     let loses = format!(
         "{notes}All members stop, and the cluster is restored to its data from {from}.\n\
@@ -154,22 +184,65 @@ fn unknown_ttls(moment: &Backup) -> Option<String> {
     ))
 }
 
-/// Names the leased keys of a backup. One that cannot be read is refused later, with a better reason.
-async fn leased_keys(client: &Client, id: &str, drops: bool) -> String {
+/// Has the scheduler make the checks of the real run, on a stored backup or else on the given file.
+async fn check(
+    client: &Client,
+    given: &Given,
+    id: Option<&str>,
+) -> Result<Option<RestoreCheck>, Failure> {
+    let mut request = Request::post(&["v1", "backups", "check"]).with("backup", id);
+    for name in ["delete-old-data", "without-saving-present-data", "fenced"] {
+        request = request.with(&name.replace('-', "_"), given.get(name));
+    }
+    let body = match id {
+        Some(_) => reqwest::Body::default(),
+        None => open(given.text("backup"), false).await?.0,
+    };
+    progress("checking the data");
+    let checked = client.upload(&request, body).await;
+    progress("");
+    match checked {
+        Err(Failure::Refused(refusal)) if matches!(refusal.status, 401 | 403 | 405) => {
+            eprintln!(
+                "warning: the data was not checked, which needs a write token and a scheduler of release 1.2.0"
+            );
+            Ok(None)
+        }
+        checked => checked.map(Some),
+    }
+}
+
+fn describe_contents(counts: &KeyCounts) -> String {
+    match counts.keys {
+        0 => "THE SNAPSHOT HAS NO KEYS. Keys of the v2 API are never in a snapshot.\n"
+            .to_owned(),
+        keys => format!(
+            "The snapshot ends at revision {} and has {keys} keys.\n",
+            counts.revision
+        ),
+    }
+}
+
+/// A backup that cannot be read is refused later, with a better reason.
+async fn count_keys(client: &Client, id: &str) -> Option<KeyCounts> {
     let request = Request::get(&["v1", "backups", id, "keys"]).with("limit", Some(0));
     let counts = key_lines::one(client, &request, |line| match line {
         KeyLine::Contents(counts) => Some(counts),
         _ => None,
     });
+    counts.await.ok()
+}
+
+fn leased_keys(counts: Option<&KeyCounts>, drops: bool) -> String {
     let impact = lease_impact(drops);
-    match counts.await {
-        Ok(counts) if counts.leased_keys == 0 => String::new(),
-        Ok(counts) => format!(
+    match counts {
+        Some(counts) if counts.leased_keys == 0 => String::new(),
+        Some(counts) => format!(
             "Leased keys ({}) {impact}: {}.\n",
             counts.leased_keys,
             counts.first_leased.join(", ")
         ),
-        Err(_) => format!("Leased keys {impact}.\n"),
+        None => format!("Leased keys {impact}.\n"),
     }
 }
 
@@ -271,11 +344,15 @@ fn preview(backup: &Backup, left: &Diagnostic) -> String {
     let tested = backup.verified.as_ref().and_then(|it| it.error.as_ref());
     let tested =
         tested.map(|why| format!("A TEST COULD NOT RESTORE THIS BACKUP: {why}\n"));
-    let content = backup.content.iter().map(|it| {
-        let keys = it.keys.map(|keys| format!(" and has {keys} keys"));
-        let keys = keys.unwrap_or_default();
-        format!("The backup ends at revision {}{keys}.\n", it.revision)
-    });
+    let content = backup
+        .content
+        .iter()
+        .filter(|_| !backup.is_import)
+        .map(|it| {
+            let keys = it.keys.map(|keys| format!(" and has {keys} keys"));
+            let keys = keys.unwrap_or_default();
+            format!("The backup ends at revision {}{keys}.\n", it.revision)
+        });
     let now = left.status.iter().map(|it| it.status.header.revision).max();
     let now = now.map(|now| format!("The service is at revision {now}.\n"));
     tested.into_iter().chain(content).chain(now).collect()

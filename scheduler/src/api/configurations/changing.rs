@@ -144,10 +144,19 @@ pub(crate) async fn change(
         change.client_impact =
             client_impact::of(&proposal.changes, change.restarts_members, &published)
                 .await;
+        let (options, version) =
+            (proposal.options()?, proposal.wanted.target.program.version);
+        change.warnings.extend(
+            state
+                .backups
+                .repository
+                .change_cost(&options.backup, version)
+                .await,
+        );
         if dry_run {
             return Ok(change);
         }
-        state.backups.check_options(&proposal.options()?)?;
+        state.backups.check_options(&options)?;
         match take(state, by, &published, &proposal).await? {
             None => return Ok(change),
             Some(present) if headers.contains_key(header::IF_MATCH) => {

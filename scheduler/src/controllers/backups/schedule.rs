@@ -1,12 +1,22 @@
 //! Takes backups when they are due, and again when they have failed.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use etcd_planner::record::{Cluster, RestoreStage};
+use etcd_api::What;
+use etcd_backup::catalog::Catalog;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::{Backups, caught, newest_usual};
+use super::full::FullBackups;
+use super::recorder::Recorder;
+use super::repository::Repository;
+use super::snapshots::Snapshots;
+use super::verification::Verifier;
+use crate::adapters::members::snapshots::{Donors, can_be_taken};
+use crate::controllers::backoff::Backoff;
+use crate::controllers::context::Context;
+use crate::controllers::errors::{NoBackup, caught};
 use crate::state::clock;
 
 /// Each look at a store on the network is some requests.
@@ -14,8 +24,27 @@ const LOOK_EVERY: Duration = Duration::from_secs(600);
 const LOOK_AT_DISK_EVERY: Duration = Duration::from_secs(50);
 /// While a store does not answer or no backup can be taken.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Each try reads all data of a member, so the pauses grow, up to an hour.
-const LONGEST_PAUSE: u32 = 60;
+
+/// Each full backup reads all data of a member.
+const SCHEDULE_BACKOFF: Backoff = Backoff::from_secs(60, 3600);
+const CONTINUOUS_BACKOFF: Backoff = Backoff::from_secs(10, 600);
+
+const CONTINUOUS_TICK: Duration = Duration::from_secs(1);
+
+pub(crate) fn next_scheduled_ms(
+    repository: &Repository,
+    catalog: &Catalog,
+) -> Option<u64> {
+    let is_formed = repository
+        .context
+        .published
+        .borrow()
+        .record
+        .cluster
+        .is_formed();
+    let schedule = repository.config().schedule.clone().filter(|_| is_formed)?;
+    catalog.next_scheduled_ms(|after_ms| schedule.next_after(after_ms))
+}
 
 /// What is known when the schedule looks at the clock.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +66,7 @@ impl Moment {
         let Some(due_ms) = self.due_ms.filter(|_| !self.prepares_restore) else {
             return TRY_AGAIN_AFTER;
         };
-        let after_failures = TRY_AGAIN_AFTER * self.failures.min(LONGEST_PAUSE);
+        let after_failures = SCHEDULE_BACKOFF.delay(self.failures);
         let since_last = self.since_last.unwrap_or(after_failures);
         let until_due = Duration::from_millis(due_ms.saturating_sub(self.now_ms));
         until_due
@@ -46,91 +75,136 @@ impl Moment {
     }
 }
 
-impl Backups {
-    /// When the next backup is due.
-    pub(super) fn due(&self, newest: Option<u64>) -> Option<u64> {
-        let schedule = self.config().schedule.clone()?;
-        let Cluster::Formed(cluster) = &self.published.borrow().record.cluster else {
-            return None;
-        };
-        schedule.next_after(newest.unwrap_or(cluster.since.0))
+pub(crate) struct BackupSchedule {
+    context: Arc<Context>,
+    repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    snapshots: Arc<Snapshots>,
+    verifier: Arc<Verifier>,
+    full: Arc<FullBackups>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// How many scheduled backups have failed in a row.
+    failures: u32,
+    last_ended: Option<Instant>,
+}
+
+impl BackupSchedule {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        snapshots: Arc<Snapshots>,
+        verifier: Arc<Verifier>,
+        full: Arc<FullBackups>,
+    ) -> Self {
+        BackupSchedule {
+            context: Arc::clone(&repository.context),
+            repository,
+            recorder,
+            snapshots,
+            verifier,
+            full,
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes backups when they are due, for as long as the scheduler runs.
-    pub async fn keep_schedule(self: Arc<Self>) {
-        let mut config = self.config.subscribe();
+    pub(crate) async fn keep_schedule(&self) {
+        let mut config = self.repository.watch_config();
         loop {
-            self.fence.wait().await;
+            self.context.fence.wait().await;
             let pause = Box::pin(caught(async { Ok(self.take_if_due().await) })).await;
-            self.tell_troubles();
-            self.expire_derived().await;
-            self.list_segments_again().await;
-            let _ =
-                tokio::time::timeout(pause.unwrap_or(TRY_AGAIN_AFTER), config.changed())
-                    .await;
-        }
-    }
-
-    /// Whether it is time to look into the store again. Its disk may have been unmounted.
-    fn must_look(&self) -> bool {
-        let is_on_disk = self.config().url.starts_with("file:");
-        let every = match is_on_disk {
-            true => LOOK_AT_DISK_EVERY,
-            false => LOOK_EVERY,
-        };
-        let state = self.state();
-        !state.is_read || state.looked_at.is_none_or(|(_, at)| at.elapsed() >= every)
-    }
-
-    /// What the stores have. A verification that this scheduler finds unfinished goes on.
-    async fn look_again(self: &Arc<Self>) {
-        let was_known = self.state().is_read;
-        match self.look().await {
-            Ok(_) if !was_known => {
-                if let Some(newest) = newest_usual(&self.lineage()) {
-                    self.resume_verification(newest);
-                }
+            self.snapshots.expire_derived().await;
+            if timeout(pause.unwrap_or(TRY_AGAIN_AFTER), config.changed())
+                .await
+                .is_ok()
+            {
+                self.state().failures = 0;
             }
-            Ok(_) => {}
-            Err(why) => warn!(%why, "cannot list the backups"),
         }
+    }
+
+    /// Takes the full backups that the recorder needs. Runs as long as the event loop.
+    pub(crate) async fn keep_continuous(&self) {
+        let mut in_a_row = 0;
+        while !self.context.results.is_closed() {
+            sleep(CONTINUOUS_TICK).await;
+            let Some((code, reason)) = self.recorder.full_backup_due() else {
+                in_a_row = 0;
+                continue;
+            };
+            let has_source =
+                can_be_taken(&self.context.published.borrow(), Donors::Healthy);
+            if has_source
+                && !self.context.prepares_restore()
+                && self.full.start("the continuous backup").is_ok()
+            {
+                self.context.announce(
+                    What::BackupDue {
+                        code: code.to_owned(),
+                    },
+                    reason,
+                );
+                in_a_row += 1;
+                sleep(CONTINUOUS_BACKOFF.delay(in_a_row)).await;
+            }
+        }
+    }
+
+    /// Notices changed keys, an unmounted disk and lost files.
+    async fn refresh(&self) -> Result<(), NoBackup> {
+        let repository = &self.repository;
+        let interval = if repository.config().url.starts_with("file:") {
+            LOOK_AT_DISK_EVERY
+        } else {
+            LOOK_EVERY
+        };
+        let age = repository.listing_age();
+        if age.is_none_or(|age| age >= interval) || repository.store().await.is_err() {
+            repository.look().await?;
+        }
+        if age.is_none()
+            && let Some(newest) = repository.catalog().newest_backup()
+        {
+            self.verifier.resume_verification(newest);
+        }
+        repository.know_segments().await
     }
 
     fn moment(&self) -> Moment {
-        let newest = self.newest();
-        let (is_read, failures, ended) = {
-            let state = self.state();
-            (state.is_read, state.failures, state.last_ended)
-        };
+        let State {
+            failures,
+            last_ended,
+        } = *self.state();
         Moment {
             now_ms: clock::now().0,
-            due_ms: self.due(newest).filter(|_| is_read),
+            due_ms: next_scheduled_ms(&self.repository, &self.repository.catalog()),
             failures,
-            since_last: ended.map(|ended| ended.elapsed()),
-            prepares_restore: self.prepares_restore(),
+            since_last: last_ended.map(|ended| ended.elapsed()),
+            prepares_restore: self.context.prepares_restore(),
         }
     }
 
-    pub(super) fn prepares_restore(&self) -> bool {
-        let record = &self.published.borrow().record;
-        let restore = record.restore.as_ref();
-        record.staging.is_some()
-            || restore.is_some_and(|it| it.stage == RestoreStage::Preparing)
-    }
-
     /// How long nothing has to be done.
-    pub(super) async fn take_if_due(self: &Arc<Self>) -> Duration {
-        if self.must_look() {
-            self.look_again().await;
+    pub(crate) async fn take_if_due(&self) -> Duration {
+        if let Err(error) = self.refresh().await {
+            warn!(%error, "cannot list the backups");
         }
         let pause = self.moment().pause();
         if !pause.is_zero() {
             return pause;
         }
-        let Ok(begun) = self.enter("the schedule") else {
+        let Ok(begun) = self.full.enter("the schedule") else {
             return TRY_AGAIN_AFTER;
         };
-        let has_failed = self.take_and_verify(&begun).await.is_err();
+        let has_failed = self.full.take_and_verify(&begun).await.is_err();
         let mut state = self.state();
         state.failures = if has_failed { state.failures + 1 } else { 0 };
         state.last_ended = Some(Instant::now());

@@ -2,8 +2,6 @@
 //! store stay visible.
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,7 +12,7 @@ use etcd_launch::write_private;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{Backups, NoBackup, is_bad, settings};
+use super::settings;
 
 /// In the state directory.
 const FILE: &str = "backup-stores.json";
@@ -33,14 +31,14 @@ struct Stored {
 }
 
 /// The stores that had backups.
-pub(super) struct Stores {
+pub(crate) struct Stores {
     file: PathBuf,
-    pub(super) known: BTreeMap<String, u64>,
+    pub(crate) known: BTreeMap<String, u64>,
 }
 
 /// What a look into a store has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(crate) enum Found {
     Backups,
     Nothing,
     /// It cannot be read.
@@ -48,7 +46,7 @@ pub(super) enum Found {
 }
 
 impl Stores {
-    pub(super) fn read(state: &Path) -> Self {
+    pub(crate) fn read(state: &Path) -> Self {
         let file = state.join(FILE);
         let text = std::fs::read(&file).unwrap_or_default();
         let stored = serde_json::from_slice::<Stored>(&text).ok();
@@ -58,18 +56,18 @@ impl Stores {
         }
     }
 
-    pub(super) fn has(&self, url: &str) -> bool {
+    pub(crate) fn has(&self, url: &str) -> bool {
         self.known.contains_key(url)
     }
 
     /// All but the present one.
-    pub(super) fn earlier(&self, present: &str) -> Vec<String> {
+    pub(crate) fn earlier(&self, present: &str) -> Vec<String> {
         let urls = self.known.keys().filter(|url| *url != present);
         urls.cloned().collect()
     }
 
     /// Notes what a look has found.
-    pub(super) fn note(&mut self, url: &str, found: Found, now_ms: u64) {
+    pub(crate) fn note(&mut self, url: &str, found: Found, now_ms: u64) {
         let seen = self.known.get(url).copied();
         let is_older = |than: u64| seen.is_none_or(|at| at.saturating_add(than) < now_ms);
         match found {
@@ -113,73 +111,16 @@ pub(crate) async fn validate_store(
     .knowing(known);
     store.look_for_directory(false, SILENT_FOR).await?;
     let manifests = store.list().await?;
-    let Some(newest) = manifests.iter().rfind(|manifest| !is_bad(manifest)) else {
+    let Some(newest) = manifests
+        .iter()
+        .rfind(|manifest| manifest.verification_error().is_none())
+    else {
         return Ok(());
     };
     let opened = tokio::time::timeout(SILENT_FOR, store.read(newest, 0)).await;
     opened
         .map_err(|_| BackupError::Silent(url.clone(), SILENT_FOR))?
         .map(drop)
-}
-
-impl Backups {
-    /// Opened for each use, so that changed credentials need no restart.
-    pub(super) async fn store(&self) -> Result<Store, NoBackup> {
-        let wrong = |why| NoBackup::Settings {
-            from: self.source_of_settings(),
-            why,
-        };
-        let settings = settings::read(self.config().credentials.as_deref()).await;
-        let settings = settings.map_err(wrong)?;
-        let open = |url: &str| {
-            let fence = self.fence.clone();
-            let store = Store::open(url, settings.clone(), &self.service)?;
-            Ok(store.fenced(move || {
-                fence
-                    .check()
-                    .map_err(|error| BackupError::Store(error.to_string()))
-            }))
-        };
-        let mut store = open(&self.config().url).map_err(|why| match why {
-            BackupError::Setting(why) => wrong(why),
-            why => why.into(),
-        })?;
-        store = store.knowing(&self.read.0);
-        let (has_backups, earlier) = {
-            let stores = self.stores();
-            (
-                stores.has(&self.config().url),
-                stores.earlier(&self.config().url),
-            )
-        };
-        if let Some(directory) = store.directory().filter(|_| self.config().is_own_disk) {
-            let made = DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(directory);
-            made.map_err(|source| NoBackup::Disk {
-                directory: directory.to_owned(),
-                source,
-            })?;
-        }
-        store.look_for_directory(has_backups, SILENT_FOR).await?;
-        for url in earlier {
-            store = store.beside(&url, open(&url));
-        }
-        // Its directory exists only while a snapshot is in it.
-        Ok(Store::open(&self.cache_url(), settings, &self.service)
-            .into_iter()
-            .fold(store, Store::with_cache))
-    }
-
-    /// A URL may have a password, so it is not repeated.
-    fn source_of_settings(&self) -> String {
-        match self.config().credentials.as_deref() {
-            Some(url) if url.contains("://") => "backup.credentials".to_owned(),
-            Some(place) => format!("backup.credentials ({place})"),
-            None => "the variables of the scheduler's environment".to_owned(),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -2,8 +2,10 @@ use std::fs;
 use std::io::Write;
 use std::time::Duration;
 
+use etcd_admin::pages::Pages;
 use etcd_admin::pages::sample::{PAGE, database};
 use etcd_launch::TlsStage;
+use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::Membership;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -11,8 +13,8 @@ use futures_util::{StreamExt, stream};
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
-use super::super::Upload;
 use super::*;
+use crate::controllers::workers::Backups;
 use crate::samples;
 use crate::state::published::Published;
 
@@ -22,11 +24,11 @@ async fn a_restore_waits_for_the_end_of_another_backup() {
     let state = tempfile::tempdir().unwrap();
     let published = samples::published(&samples::healthy_model());
     let backups = samples::backups(state.path(), published);
-    backups.enter("the schedule").unwrap();
-    let mut next = std::pin::pin!(enter_next(&backups, "a restore"));
+    let running = backups.full.enter("the schedule").unwrap();
+    let mut next = std::pin::pin!(backups.full.enter_next("a restore"));
     let early = timeout(Duration::from_millis(50), &mut next).await;
     assert!(early.is_err(), "{early:?}");
-    backups.attempt.send_replace(Default::default());
+    backups.full.forget(&running.id);
     assert_eq!(next.await.unwrap().by, "a restore");
 }
 
@@ -45,8 +47,8 @@ async fn damaged_and_strange_archives_are_refused() {
         .import(Upload { data, length }, "alice", false)
         .await;
     let id = imported.unwrap().id;
-    let store = backups.store().await.unwrap();
-    let manifest = backups.find(&store, &id).await.unwrap();
+    let store = backups.repository.store().await.unwrap();
+    let manifest = backups.snapshots.find(&id).await.unwrap();
     let file = store.location(&manifest);
     let archive = fs::read(&file).unwrap();
     let check = async |archive: &[u8], expected: &str| {
@@ -125,8 +127,7 @@ fn data_that_the_service_cannot_use() {
         ..without_tool.program
     };
     let judged = |target: &Target| {
-        judge_programs(&Manifest::default(), &target.program)
-            .map_err(|why| why.contains("etcdutl"))
+        validate_programs(&target.program).map_err(|why| why.contains("etcdutl"))
     };
     assert_eq!(judged(&without_tool), Err(true));
     without_tool.program.version = EtcdVersion::parse("3.4.23");
@@ -152,7 +153,7 @@ fn without_data() -> Published {
 
 /// The oldest one comes first.
 async fn write_good_backups(backups: &Arc<Backups>, count: u64) -> Vec<Manifest> {
-    let store = backups.store().await.unwrap();
+    let store = backups.repository.store().await.unwrap();
     let mut snapshot = database(9, 0, false);
     snapshot.extend(Sha256::digest(&snapshot));
     for second in 0..count {
@@ -168,7 +169,7 @@ async fn write_good_backups(backups: &Arc<Backups>, count: u64) -> Vec<Manifest>
         };
         writing.finish(manifest).await.unwrap();
     }
-    backups.look().await.unwrap()
+    backups.repository.manifests().await
 }
 
 /// Encrypted or not, each damaged backup is marked. Only `latest` then means the one before.
@@ -178,12 +179,12 @@ async fn damaged_ones_give_way(credentials: &str) {
     if !credentials.is_empty() {
         let file = state.path().join("credentials");
         fs::write(&file, credentials).unwrap();
-        backups.edit_config(|settings| {
+        backups.repository.edit_config(|settings| {
             settings.credentials = Some(file.display().to_string())
         });
     }
     let all = write_good_backups(&backups, 4).await;
-    let store = backups.store().await.unwrap();
+    let store = backups.repository.store().await.unwrap();
     let file = |damaged: &Manifest| store.location(damaged);
     fs::remove_file(file(&all[1])).unwrap();
     for damaged in &all[2..] {
@@ -198,7 +199,7 @@ async fn damaged_ones_give_way(credentials: &str) {
     assert!(refused.ends_with(&next), "{refused}");
     let begins = format!("the members are being restored from backup {}", all[0].id);
     let is_told = || {
-        let told = backups.events.after(None, 20).events;
+        let told = backups.context.events.after(None, 20).events;
         told.iter().any(|it| it.text == begins)
     };
     assert!(!is_told());
@@ -209,12 +210,14 @@ async fn damaged_ones_give_way(credentials: &str) {
     // Operators see it.
     let warnings = backups.warnings().join("; ");
     assert!(warnings.contains("cannot be restored"), "{warnings}");
-    let marked = backups.look().await.unwrap();
-    let marked = marked.iter().map(super::super::is_bad);
+    let marked = backups.repository.manifests().await;
+    let marked = marked
+        .iter()
+        .map(|backup| backup.verification_error().is_some());
     assert_eq!(marked.collect::<Vec<_>>(), [false, true, true, true]);
     // A task that verifies a backup sees only that the data breaks off.
-    assert!(!backups.is_damaged(&all[0]).await);
-    assert!(backups.is_damaged(&all[3]).await);
+    assert!(!backups.repository.is_damaged(&all[0]).await);
+    assert!(backups.repository.is_damaged(&all[3]).await);
 }
 
 #[tokio::test]
@@ -239,7 +242,7 @@ async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_d
         .prepare_restore(&all[0].id, true, false)
         .await
         .unwrap();
-    let store = backups.store().await.unwrap();
+    let store = backups.repository.store().await.unwrap();
     // Not even root can write a file where a directory is.
     fs::create_dir_all(store.directory().unwrap().join("write-test/in-the-way")).unwrap();
     backups

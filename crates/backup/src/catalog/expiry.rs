@@ -1,0 +1,219 @@
+//! What retention may delete. A file stays if either [`View`] needs it, so a key that is missing for a while
+//! neither expires its files nor lets them displace restorable ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{BackupId, Catalog, Entry, Location, TimelineId, View};
+use crate::Manifest;
+use crate::order::is_ahead;
+
+const VIEWS: [View; 2] = [View::Restorable, View::Stored];
+
+impl Catalog {
+    /// Whether retention applies to all files in the folder of a timeline, or of imports.
+    #[must_use]
+    pub fn manages(&self, folder: &str) -> bool {
+        self.policy.is_own_disk
+            || self.is_current(folder)
+            || self.policy.taken_over.iter().any(|id| id == folder)
+    }
+
+    /// This installation's earlier timelines without files of an earlier release, once the current one has
+    /// a backup of its own.
+    fn superseded(&self) -> BTreeSet<&str> {
+        let is_backed_up = self.current().is_some_and(|info| {
+            self.timeline(&info.id, View::Restorable)
+                .bases
+                .iter()
+                .any(|base| base.doubt.is_none())
+        });
+        let recorded = self
+            .timelines
+            .values()
+            .filter_map(|span| span.info.as_ref());
+        recorded
+            .filter(|info| {
+                let mut segments =
+                    self.listing.segments.get(&info.id).into_iter().flatten();
+                is_backed_up
+                    && self.is_own(&info.id)
+                    && !self.is_current(&info.id)
+                    && self
+                        .backups_of(&info.id)
+                        .all(|entry| entry.manifest.timeline.is_some())
+                    && segments.all(|segment| segment.until_ms >= info.recorded_ms)
+            })
+            .map(|info| &*info.id)
+            .collect()
+    }
+
+    fn ended_before_window(&self, id: &str) -> bool {
+        let timeline = self.timeline(id, View::Stored);
+        let mut ends = timeline
+            .ranges()
+            .into_iter()
+            .map(|range| range.until_ms)
+            .chain(timeline.segments.iter().map(|segment| segment.until_ms));
+        ends.all(|until_ms| until_ms < self.window_start_ms())
+    }
+
+    fn is_complete(&self) -> bool {
+        // Without the continuous backup, a store need not allow listing segments.
+        self.listing.has_backups_listed
+            && (self.listing.has_segments_listed || !self.policy.is_continuous)
+    }
+
+    /// The full backups to delete. None while the listing is incomplete.
+    #[must_use]
+    pub fn expired_backups(&self) -> Vec<&Entry> {
+        if !self.is_complete() {
+            return Vec::new();
+        }
+        let superseded = self.superseded();
+        let mut managed: Vec<_> = self
+            .listing
+            .backups
+            .iter()
+            .filter(|entry| {
+                let folder = &*entry.manifest.cluster_id;
+                entry.location == Location::Current
+                    && (self.manages(folder) || superseded.contains(folder))
+            })
+            .collect();
+        let mut kept = self.kept_by_count(managed.iter().copied());
+        kept.extend(
+            self.kept_by_count(
+                managed
+                    .iter()
+                    .copied()
+                    .filter(|entry| self.includes(View::Restorable, entry)),
+            ),
+        );
+        // Deleting it would clear the doubt.
+        let last = self
+            .lineage_backups()
+            .into_iter()
+            .rfind(|entry| entry.is_intact());
+        kept.extend(last.and_then(|entry| Some(&*entry.manifest.doubt.as_ref()?.better)));
+        for id in self.timelines.keys().filter(|id| self.is_continuous(id)) {
+            if !superseded.contains(&**id) || !self.ended_before_window(id) {
+                kept.extend(VIEWS.iter().flat_map(|view| {
+                    self.timeline(id, *view)
+                        .needed(self.window_start_ms())
+                        .backups
+                }));
+            }
+        }
+        managed.retain(|Entry { id, manifest, .. }| {
+            !kept.contains(&**id)
+                && (self.manages(&manifest.cluster_id)
+                    || manifest.begun_at_ms < self.window_start_ms())
+        });
+        managed
+    }
+
+    /// Only backups of the same owner, kind and quality displace each other.
+    fn kept_by_count<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> BTreeSet<&'a str> {
+        let mut groups: BTreeMap<_, Vec<&Manifest>> = BTreeMap::new();
+        for entry in entries {
+            let manifest = &entry.manifest;
+            let is_taken_over = !self.policy.is_own_disk
+                && self.policy.taken_over.contains(&manifest.cluster_id);
+            let quality = (
+                entry.is_intact(),
+                manifest.doubt.is_some(),
+                is_ahead(manifest.begun_at_ms, self.now_ms),
+            );
+            groups
+                .entry((
+                    is_taken_over.then_some(&manifest.cluster_id),
+                    entry.kind,
+                    quality,
+                ))
+                .or_default()
+                .push(manifest);
+        }
+        let kept = groups.into_values().flat_map(|mut group| {
+            let expired = self
+                .policy
+                .keep
+                .not_needed(&group.iter().map(|backup| backup.begun_at_ms).collect());
+            group.retain(|backup| !expired.contains(&backup.begun_at_ms));
+            group
+        });
+        kept.map(|backup| backup.id.as_str()).collect()
+    }
+
+    /// For each timeline, the revision up to which its segments are to be deleted.
+    #[must_use]
+    pub fn expired_segments(&self) -> Vec<(&TimelineId, i64)> {
+        let superseded = self.superseded();
+        let timelines = self.listing.segments.keys().filter(|_| self.is_complete());
+        timelines
+            .filter_map(|id| {
+                let is_superseded = superseded.contains(&**id);
+                if is_superseded && self.ended_before_window(id) {
+                    return Some((id, i64::MAX));
+                }
+                let until = VIEWS
+                    .iter()
+                    .map(|view| {
+                        self.timeline(id, *view)
+                            .needed(self.window_start_ms())
+                            .after
+                    })
+                    .min()?;
+                (is_superseded || self.manages(id)).then_some((id, until))
+            })
+            .collect()
+    }
+
+    /// The catalog after retention has run.
+    pub(super) fn pruned(&self) -> Catalog {
+        let expired: BTreeSet<_> = self
+            .expired_backups()
+            .into_iter()
+            .map(|entry| &entry.id)
+            .collect();
+        self.with(|listing, _, _| {
+            Arc::make_mut(&mut listing.backups)
+                .retain(|entry| !expired.contains(&entry.id));
+            for (id, until) in self.expired_segments() {
+                listing.remove_segments(id, until);
+            }
+        })
+    }
+
+    /// The backups that expire once a good one is taken at a time, or now.
+    #[must_use]
+    pub fn expiring_next(&self, at_ms: Option<u64>) -> Vec<BackupId> {
+        let next = Manifest {
+            cluster_id: self
+                .current()
+                .map(|info| info.id.to_string())
+                .unwrap_or_default(),
+            begun_at_ms: at_ms.unwrap_or_default().max(self.now_ms),
+            revision: self
+                .current()
+                .and_then(|info| self.newest_point(&info.id))
+                .map_or(0, |point| point.revision),
+            ..Manifest::default()
+        };
+        let later = Catalog {
+            now_ms: next.begun_at_ms,
+            ..self.with(|listing, _, _| {
+                Arc::make_mut(&mut listing.backups).push(next.into())
+            })
+        };
+        later
+            .expired_backups()
+            .into_iter()
+            .map(|entry| entry.id.clone())
+            .filter(|id| !id.is_empty())
+            .collect()
+    }
+}

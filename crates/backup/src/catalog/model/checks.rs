@@ -1,0 +1,274 @@
+//! The invariants. The expected answers come from brute force, not from the catalog.
+
+use etcd_api::backup_id::Point;
+
+use super::*;
+
+impl World {
+    fn count(&mut self, check: &'static str) {
+        *self.checked.entry(check).or_default() += 1;
+    }
+
+    fn decrypts(&self, key: Option<KeyId>) -> bool {
+        key.is_none_or(|key| self.service.keys.contains(&key))
+    }
+
+    fn opens(&self, backup: &Manifest) -> bool {
+        backup.verified.is_none()
+            && self.decrypts(backup.key_id)
+            && backup.etcd_version <= self.service.etcd_version
+    }
+
+    fn has_change(&self, timeline: &str, revision: i64) -> bool {
+        let mut segments = self.listing.segments.get(timeline).into_iter().flatten();
+        segments.any(|segment| {
+            segment.last == revision
+                && !segment.is_damaged
+                && self.decrypts(segment.key_id)
+        })
+    }
+
+    /// What a restore of these files gives.
+    pub(super) fn build(&self, point: &RecoveryPoint) -> Option<Data> {
+        let timeline = &*point.base.cluster_id;
+        let mut needed = point.base.revision + 1..=point.revision;
+        let is_whole = self.opens(&point.base)
+            && point
+                .segments
+                .iter()
+                .map(|segment| segment.last)
+                .eq(needed.clone())
+            && needed.all(|revision| self.has_change(timeline, revision));
+        is_whole.then(|| self.runs[timeline].data[&point.revision])
+    }
+
+    fn reachable(
+        &self,
+        timeline: &str,
+        is_base: impl Fn(&Entry) -> bool,
+    ) -> BTreeSet<i64> {
+        let bases = self.listing.backups.iter().filter(|entry| {
+            entry.manifest.cluster_id == timeline
+                && is_base(entry)
+                && self.opens(&entry.manifest)
+        });
+        bases
+            .flat_map(|entry| {
+                std::iter::successors(Some(entry.manifest.revision), |revision| {
+                    self.has_change(timeline, revision + 1)
+                        .then_some(revision + 1)
+                })
+            })
+            .collect()
+    }
+
+    pub(super) fn restorable(&self, timeline: &str) -> BTreeSet<i64> {
+        self.reachable(timeline, Entry::is_base)
+    }
+
+    /// Each reported point gives its timeline's data, and a time means this installation's.
+    pub(super) fn check_coverage(&mut self) {
+        let catalog = self.catalog();
+        for range in catalog.ranges() {
+            let id = &*range.cluster_id;
+            let run = &self.runs[id];
+            let named = catalog.timeline(id, View::Restorable).bases[0];
+            for revision in range.first_revision..=range.last_revision {
+                let located = catalog
+                    .locate(Some(named), Point::Revision(revision))
+                    .unwrap();
+                assert_eq!(
+                    self.build(&located.recovery_point(revision).unwrap()),
+                    Some(run.data[&revision]),
+                    "{range:?}"
+                );
+            }
+            let at_ms = self.rng.u64(range.from_ms..=range.until_ms);
+            let ranges = catalog.ranges();
+            let Some(own) = ranges.iter().find(|range| {
+                self.runs[&*range.cluster_id].installation == self.installation
+                    && (range.from_ms..=range.until_ms).contains(&at_ms)
+            }) else {
+                continue;
+            };
+            let located = catalog.locate(None, Point::Time(at_ms)).unwrap();
+            let revision = located
+                .segment_at(at_ms)
+                .map_or(located.range.last, |segment| segment.first - 1);
+            let expected = self.runs[&*own.cluster_id]
+                .data
+                .values()
+                .rfind(|data| data.written_ms <= at_ms);
+            assert_eq!(
+                self.build(&located.recovery_point(revision).unwrap())
+                    .as_ref(),
+                expected,
+                "{at_ms} in {own:?}"
+            );
+            self.count("own time");
+        }
+        if let Some(until_ms) = catalog.recovery_point_ms() {
+            let (revision, _) = self.runs[&self.current()]
+                .data
+                .iter()
+                .rfind(|(_, data)| data.written_ms <= until_ms)
+                .unwrap();
+            assert!(
+                self.restorable(&self.current()).contains(revision),
+                "the RPO is not true"
+            );
+        }
+    }
+
+    /// After a quorum loss, the advice has the newest intact data.
+    pub(super) fn check_newest(&self) {
+        if let Some(newest) = self.reachable(&self.current(), |_| true).last() {
+            let lost = self
+                .catalog()
+                .with(|_, service, _| service.is_serving = false);
+            for latest in [lost.latest().unwrap(), lost.newest_of_current().unwrap()] {
+                assert_eq!(
+                    self.build(&latest.point),
+                    Some(self.runs[&self.current()].data[newest])
+                );
+            }
+        }
+    }
+
+    /// `latest` and the warning name the lost cluster's last write.
+    pub(super) fn check_rebuild(&mut self, lost: &TimelineId) -> RecoveryPoint {
+        let point = self.catalog().latest().unwrap().point;
+        assert_eq!(point.base.cluster_id, **lost);
+        assert_eq!(
+            self.build(&point).as_ref(),
+            self.runs[lost].data.values().last()
+        );
+        assert!(
+            [point.to_string(), "latest".to_owned()].contains(&self.advice().unwrap())
+        );
+        self.count("rebuild");
+        point
+    }
+
+    fn advice(&self) -> Option<String> {
+        self.catalog().warnings(None, None).into_iter().find_map(
+            |warning| match warning {
+                Warning::Worse { restore, .. } => Some(restore),
+                _ => None,
+            },
+        )
+    }
+
+    /// The advice has the last write before the deletion. The operator follows it, or accepts the loss.
+    pub(super) fn delete_most_keys(&mut self) {
+        self.write(self.tip().1.keys + 100);
+        self.back_up(BackupKind::Regular);
+        self.accept();
+        self.write(self.tip().1.keys + 1);
+        let (revision, before) = self.tip();
+        self.write(0);
+        self.write(1);
+        self.back_up(BackupKind::Regular);
+        let point = self
+            .catalog()
+            .newest_point_until(&self.current(), revision)
+            .unwrap();
+        assert_eq!(
+            (self.advice(), self.build(&point)),
+            (Some(point.to_string()), Some(before))
+        );
+        if self.rng.bool() {
+            self.restore(&point);
+        } else {
+            self.accept();
+        }
+        assert_eq!(self.advice(), None);
+        self.count("mass deletion");
+    }
+
+    fn accept(&mut self) {
+        let current = Some(self.current());
+        for entry in Arc::make_mut(&mut self.listing.backups) {
+            entry.manifest.doubt.take_if(|_| entry.timeline == current);
+        }
+    }
+
+    /// The cost names all revisions that depend on the backup, and no others.
+    pub(super) fn delete_backup(&mut self) {
+        let backup = self
+            .rng
+            .choice(self.listing.backups.iter())
+            .unwrap()
+            .manifest
+            .clone();
+        let cost = self.catalog().deletion_cost(&backup.id).unwrap_or_default();
+        let before = self.restorable(&backup.cluster_id);
+        self.listing.remove(&backup.id);
+        let mut lost = &before - &self.restorable(&backup.cluster_id);
+        let mut named: BTreeSet<_> = cost
+            .ranges
+            .iter()
+            .flat_map(|(_, range)| range.first..=range.last)
+            .collect();
+        lost.remove(&backup.revision);
+        named.remove(&backup.revision);
+        assert_eq!(named, lost);
+        if !lost.is_empty() {
+            self.count("deletion cost");
+        }
+    }
+
+    pub(super) fn run_retention(&mut self) {
+        let before = self.catalog();
+        self.listing = before.pruned().listing;
+        let window_start_ms = self.now_ms - self.policy.window_ms;
+        for range in before.ranges().iter().filter(|range| {
+            range.until_ms > range.from_ms && range.until_ms >= window_start_ms
+        }) {
+            let left = self.restorable(&range.cluster_id);
+            for revision in range.first_revision..=range.last_revision {
+                let next = self.runs[&*range.cluster_id].data.get(&(revision + 1));
+                let is_expired =
+                    next.is_some_and(|next| next.written_ms <= window_start_ms);
+                assert!(
+                    is_expired || left.contains(&revision),
+                    "revision {revision} of {range:?} was deleted"
+                );
+            }
+        }
+        let is_foreign =
+            |id: &TimelineId| self.runs[id].installation != self.installation;
+        for (id, segments) in before
+            .listing
+            .segments
+            .iter()
+            .filter(|(id, _)| is_foreign(id))
+        {
+            assert_eq!(&self.listing.segments[id], segments);
+        }
+        let deleted: Vec<_> = before
+            .listing
+            .backups
+            .iter()
+            .filter(|entry| !self.listing.backups.contains(entry))
+            .collect();
+        let safety = before.listing.backups.iter().rfind(|entry| {
+            entry.kind == BackupKind::Safety
+                && self.opens(&entry.manifest)
+                && !entry.timeline.iter().any(is_foreign)
+        });
+        for entry in &deleted {
+            assert!(
+                Some(*entry) != safety && !entry.timeline.iter().any(is_foreign),
+                "{entry:?} was deleted"
+            );
+        }
+        if !self.policy.is_own_disk
+            && deleted
+                .iter()
+                .any(|entry| entry.timeline != Some(self.current()))
+        {
+            self.count("earlier timeline expired");
+        }
+    }
+}

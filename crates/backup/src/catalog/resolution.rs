@@ -1,0 +1,435 @@
+//! From `latest`, a time or a revision to the files that have its data.
+
+use etcd_api::backup_id::Point;
+
+use super::ancestry::Relation;
+use super::{Catalog, Defect, Entry, RecoveryPoint, TimelineId, View, utc};
+use crate::Manifest;
+use crate::store::Segment;
+use crate::timeline::{Range, Timeline};
+
+/// Why a target has no data.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResolveError {
+    /// No backup qualifies as `latest`.
+    #[error("there is no complete backup")]
+    Empty,
+    /// No range has the point.
+    #[error("the continuous backup does not cover {}. {hint}", describe(*.point))]
+    NotCovered {
+        /// What was asked for.
+        point: Point,
+        /// The cause, and the nearest alternative.
+        hint: String,
+    },
+    /// Each candidate's timeline, and the ID that selects it.
+    #[error("several clusters qualify, and one of them may be a recovery drill. Name one: {}", choices(.0))]
+    Ambiguous(Vec<(TimelineId, String)>),
+}
+
+fn describe(point: Point) -> String {
+    match point {
+        Point::Revision(revision) => format!("revision {revision}"),
+        Point::Time(at_ms) => utc(at_ms),
+    }
+}
+
+fn choices(candidates: &[(TimelineId, String)]) -> String {
+    let choices = candidates
+        .iter()
+        .map(|(timeline, id)| format!("{id} (cluster {timeline})"));
+    choices.collect::<Vec<_>>().join(", ")
+}
+
+/// What `latest` means.
+#[derive(Clone, Debug)]
+pub struct Latest {
+    /// It has a defect only if all candidates have one.
+    pub point: RecoveryPoint,
+    /// Newer data that cannot be restored now.
+    pub skipped: Vec<(RecoveryPoint, Defect)>,
+    /// Sentences for a preview.
+    pub notes: Vec<String>,
+}
+
+/// The range that covers a time or revision.
+pub struct Located<'a> {
+    /// Its timeline.
+    pub id: &'a str,
+    /// The range.
+    pub range: Range,
+    /// Sentences for a preview.
+    pub notes: Vec<String>,
+    timeline: Timeline<'a>,
+    point: Point,
+    named: Option<&'a Manifest>,
+}
+
+impl Located<'_> {
+    /// The segment that tells the revision of a time. `None` if it is the last one of the range.
+    #[must_use]
+    pub fn segment_at(&self, at_ms: u64) -> Option<Segment> {
+        self.timeline.segment_after(&self.range, at_ms)
+    }
+
+    /// The files for the point, once its revision is known.
+    ///
+    /// # Errors
+    ///
+    /// If no full backup leads to it.
+    pub fn recovery_point(&self, revision: i64) -> Result<RecoveryPoint, ResolveError> {
+        let at_ms = match self.point {
+            Point::Time(at_ms) => Some(at_ms),
+            Point::Revision(_) => None,
+        };
+        let mut bases = self
+            .named
+            .into_iter()
+            .chain(self.timeline.base_for(revision, at_ms));
+        let found = bases.find_map(|base| build(&self.timeline, base, revision));
+        found.ok_or_else(|| ResolveError::NotCovered {
+            point: self.point,
+            hint: SEE_LIST.to_owned(),
+        })
+    }
+}
+
+const SEE_LIST: &str = "`backup list` shows the covered ranges";
+
+fn build(
+    timeline: &Timeline<'_>,
+    base: &Manifest,
+    revision: i64,
+) -> Option<RecoveryPoint> {
+    Some(RecoveryPoint {
+        segments: timeline.chain(base.revision, revision)?,
+        base: base.clone(),
+        revision,
+    })
+}
+
+fn starts_by(range: &Range, point: Point) -> bool {
+    match point {
+        Point::Revision(revision) => range.first <= revision,
+        Point::Time(at_ms) => range.from_ms <= at_ms,
+    }
+}
+
+fn ends_before(range: &Range, point: Point) -> bool {
+    match point {
+        Point::Revision(revision) => range.last < revision,
+        Point::Time(at_ms) => range.until_ms < at_ms,
+    }
+}
+
+impl Catalog {
+    /// The newest full backup of a serving cluster, or the newest recovery point of a lost one.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, or it is unclear which cluster was lost.
+    pub fn latest(&self) -> Result<Latest, ResolveError> {
+        let own = self.lineage_backups();
+        if (self.is_new() || own.is_empty())
+            && let Some(latest) = self.latest_of_predecessor()?
+        {
+            return Ok(latest);
+        }
+        let newest = |accepts: &dyn Fn(&Entry) -> bool| {
+            own.iter()
+                .enumerate()
+                .filter(|(_, entry)| accepts(entry))
+                .max_by_key(|(_, entry)| entry.manifest.doubt.is_none())
+        };
+        let (position, best) =
+            newest(&|entry| self.may_be_intact(entry)).ok_or(ResolveError::Empty)?;
+        if !self.service.is_serving {
+            let current = self
+                .current()
+                .and_then(|info| self.latest_of_lost(&info.id));
+            if let Some(latest) =
+                current.or_else(|| self.latest_of_lost(&best.manifest.cluster_id))
+            {
+                return Ok(latest);
+            }
+        }
+        let is_as_good = |entry: &Entry| {
+            entry.manifest.doubt.is_some() == best.manifest.doubt.is_some()
+        };
+        let restorable =
+            newest(&|entry| is_as_good(entry) && self.includes(View::Restorable, entry));
+        let (position, chosen) = restorable.unwrap_or((position, best));
+        let point = RecoveryPoint::from(chosen.manifest.clone());
+        let newer = self
+            .newest_point(&point.base.cluster_id)
+            .filter(|newer| newer.revision > point.revision);
+        Ok(Latest {
+            skipped: self.with_defects(own[position + 1..].iter().copied()),
+            notes: Vec::from_iter(newer.map(|newer| {
+                format!("The recovery point {newer} is newer than this full backup.")
+            })),
+            point,
+        })
+    }
+
+    fn may_be_intact(&self, entry: &Entry) -> bool {
+        self.defect(&entry.manifest)
+            .is_none_or(|defect| defect.is_repairable())
+    }
+
+    fn with_defects<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Vec<(RecoveryPoint, Defect)> {
+        entries
+            .filter_map(|entry| {
+                self.defect(&entry.manifest)
+                    .map(|defect| (entry.manifest.clone().into(), defect))
+            })
+            .collect()
+    }
+
+    fn latest_of_predecessor(&self) -> Result<Option<Latest>, ResolveError> {
+        let Some(lost) = self.predecessor() else {
+            return Ok(None);
+        };
+        let choice = |id: &TimelineId| {
+            Some((id.clone(), self.latest_of_lost(id)?.point.to_string()))
+        };
+        let mut others: Vec<_> = lost
+            .concurrent
+            .iter()
+            .filter_map(|span| choice(&span.id))
+            .collect();
+        if lost.is_ambiguous() {
+            others.extend(choice(&lost.span.id));
+            return Err(ResolveError::Ambiguous(others));
+        }
+        let mut latest = self
+            .latest_of_lost(&lost.span.id)
+            .ok_or(ResolveError::Empty)?;
+        if !others.is_empty() {
+            latest.notes.push(format!(
+                "Other installations ran at the same time: {}.",
+                choices(&others)
+            ));
+        }
+        Ok(Some(latest))
+    }
+
+    pub(super) fn latest_of_lost(&self, id: &str) -> Option<Latest> {
+        // The safety backup of an ended timeline has data that an operator wanted to replace.
+        let counts = |entry: &Entry| self.is_current(id) || entry.continues_data();
+        let stored = self.furthest(id, View::Stored, i64::MAX, &|entry| {
+            counts(entry) && self.may_be_intact(entry)
+        })?;
+        let restorable = self.furthest(id, View::Restorable, i64::MAX, &|entry| {
+            counts(entry) && self.includes(View::Restorable, entry)
+        });
+        let point = restorable.unwrap_or_else(|| stored.clone());
+        let mut skipped = self.with_defects(self.backups_of(id).filter(|entry| {
+            entry.manifest.revision > point.revision && !self.may_be_intact(entry)
+        }));
+        if stored.revision > point.revision {
+            let defect = self.defect(&stored.base).unwrap_or(Defect::MissingKey);
+            skipped.push((stored, defect));
+        }
+        let mut notes = vec![format!(
+            "{point} is the newest recovery point of cluster {id}."
+        )];
+        let timeline = self.timeline(id, View::Restorable);
+        let last = timeline
+            .ranges()
+            .pop()
+            .filter(|range| range.last == point.revision);
+        notes.extend(last.and_then(|range| Some(self.describe_gap(id, &range)? + ".")));
+        notes.extend(
+            point
+                .base
+                .doubt
+                .as_ref()
+                .map(|doubt| format!("It may lack data: {}.", doubt.why)),
+        );
+        Some(Latest {
+            point,
+            skipped,
+            notes,
+        })
+    }
+
+    /// The newest data of a timeline that can be restored now, from any kind of backup.
+    #[must_use]
+    pub fn newest_point(&self, timeline: &str) -> Option<RecoveryPoint> {
+        self.newest_point_until(timeline, i64::MAX)
+    }
+
+    pub(super) fn newest_point_until(
+        &self,
+        timeline: &str,
+        revision: i64,
+    ) -> Option<RecoveryPoint> {
+        self.furthest(timeline, View::Restorable, revision, &|entry| {
+            self.includes(View::Restorable, entry)
+        })
+    }
+
+    /// What to rank with the members' volumes after a quorum loss.
+    #[must_use]
+    pub fn newest_of_current(&self) -> Option<Latest> {
+        self.latest_of_lost(&self.current()?.id)
+    }
+
+    fn furthest(
+        &self,
+        id: &str,
+        view: View,
+        limit: i64,
+        accepts: &dyn Fn(&Entry) -> bool,
+    ) -> Option<RecoveryPoint> {
+        let bases = self
+            .backups_of(id)
+            .filter(|entry| entry.manifest.revision <= limit && accepts(entry));
+        // No older backup leads further: its segments would also continue this one.
+        let base = &bases.max_by_key(|entry| entry.manifest.revision)?.manifest;
+        let timeline = Timeline {
+            bases: vec![base],
+            ..self.timeline(id, view)
+        };
+        build(&timeline, base, timeline.ranges().pop()?.last.min(limit))
+    }
+
+    /// Whether a point may be among the changes that the recorder has not stored yet.
+    #[must_use]
+    pub fn is_after_stored(&self, point: Point) -> bool {
+        let last = self
+            .current()
+            .and_then(|info| self.timeline(&info.id, View::Stored).ranges().pop());
+        last.is_some_and(|range| ends_before(&range, point))
+    }
+
+    /// Finds a point on the timeline of a named backup, or else in this installation's past. Files that need
+    /// another key or etcd are the last resort, so that using them names the cause.
+    ///
+    /// # Errors
+    ///
+    /// If no timeline covers it, or several whose ancestry does not decide.
+    pub fn locate<'a>(
+        &'a self,
+        named: Option<&'a Manifest>,
+        point: Point,
+    ) -> Result<Located<'a>, ResolveError> {
+        let candidates: Vec<(&str, Relation)> = match named {
+            Some(named) => vec![(&named.cluster_id, Relation::Recorded)],
+            None => self.lineage().iter().filter(|ancestor| {
+                let is_past = !matches!(point, Point::Time(at_ms) if at_ms >= ancestor.until_ms);
+                self.is_continuous(&ancestor.span.id) && (is_past || ancestor.relation == Relation::Predecessor)
+            }).map(|ancestor| (&*ancestor.span.id, ancestor.relation)).collect(),
+        };
+        let mut found = candidates.iter().filter_map(|(id, relation)| {
+            let mut views = [View::Restorable, View::Stored].into_iter();
+            Some((
+                views.find_map(|view| self.locate_in(id, view, named, point))?,
+                *relation,
+            ))
+        });
+        let (mut best, relation) = found
+            .next()
+            .ok_or_else(|| self.not_covered(&candidates, point))?;
+        let mut rivals: Vec<_> = found
+            .filter(|(_, other)| {
+                *other == Relation::Predecessor || relation == Relation::Unknown
+            })
+            .map(|(rival, _)| rival)
+            .collect();
+        if !rivals.is_empty() {
+            rivals.push(best);
+            let choices = rivals.iter().filter_map(|rival| {
+                Some((
+                    TimelineId::new(rival.id),
+                    point.id(&rival.timeline.bases.last()?.id),
+                ))
+            });
+            return Err(ResolveError::Ambiguous(choices.collect()));
+        }
+        if relation == Relation::Unknown {
+            best.notes.push(format!(
+                "It is not recorded whether this installation ran cluster {}.",
+                best.id
+            ));
+        }
+        if self.is_new()
+            && self.is_current(best.id)
+            && let Ok(Some(lost)) = self.latest_of_predecessor()
+        {
+            best.notes.push(format!(
+                "This cluster started empty. The earlier cluster's newest data is {}.",
+                lost.point
+            ));
+        }
+        Ok(best)
+    }
+
+    fn locate_in<'a>(
+        &'a self,
+        id: &'a str,
+        view: View,
+        named: Option<&'a Manifest>,
+        point: Point,
+    ) -> Option<Located<'a>> {
+        let named = named.filter(|named| self.defect(named).is_none());
+        let mut timeline = self.timeline(id, view);
+        // A safety backup, or one in an earlier store, is a base only by name.
+        if let Some(named) = named
+            && matches!(point, Point::Revision(_))
+        {
+            let position = timeline
+                .bases
+                .partition_point(|base| base.revision <= named.revision);
+            timeline.bases.insert(position, named);
+        }
+        let range = timeline
+            .ranges()
+            .into_iter()
+            .rfind(|range| starts_by(range, point) && !ends_before(range, point))?;
+        Some(Located {
+            id,
+            range,
+            notes: Vec::new(),
+            timeline,
+            point,
+            named,
+        })
+    }
+
+    fn not_covered(&self, candidates: &[(&str, Relation)], point: Point) -> ResolveError {
+        let nearest = candidates.iter().find_map(|(id, _)| {
+            let range = self
+                .timeline(id, View::Restorable)
+                .ranges()
+                .into_iter()
+                .rfind(|range| starts_by(range, point))?;
+            let gap = self
+                .describe_gap(id, &range)
+                .map(|gap| gap + ". ")
+                .unwrap_or_default();
+            let target = if self.is_current(id) {
+                format!("--revision {}", range.last)
+            } else {
+                self.newest_point_until(id, range.last)?.to_string()
+            };
+            Some(format!(
+                "{gap}The last recovery point before it is `{target}`, current at {}",
+                utc(range.until_ms)
+            ))
+        });
+        let fallback = if candidates.is_empty() && self.listing.segments.is_empty() {
+            "The store has no segments. Set backup.continuous to record changes"
+        } else {
+            SEE_LIST
+        };
+        ResolveError::NotCovered {
+            point,
+            hint: nearest.unwrap_or_else(|| fallback.to_owned()),
+        }
+    }
+}

@@ -1,0 +1,397 @@
+//! What is wrong with the stored backups, what to do about it, and what the catalog does not know.
+
+use std::collections::BTreeMap;
+
+use etcd_api::backup_id::LATEST;
+
+use super::{BackupId, BackupKind, Catalog, Defect, Entry, Location, View};
+use crate::order::is_ahead;
+use crate::store::Segment;
+use crate::{Doubt, Manifest, doubt};
+
+const LATE_AFTER_MS: u64 = 10 * 60 * 1000;
+const STORE_CHANGE_SHOWN_FOR_MS: u64 = 30 * 24 * 3600 * 1000;
+
+/// The revision of an etcd without writes.
+const EMPTY_REVISION: i64 = 1;
+
+/// A warning for `status`, the metrics and the events.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum Warning {
+    #[error("The last backup failed: {0}")]
+    Failed(String),
+    #[error("The scheduler cannot read the backups: {0}")]
+    Unreadable(String),
+    #[error("{0}")]
+    NotVerified(String),
+    #[error("A backup was due {0} minutes ago, and there is none since")]
+    Late(u64),
+    #[error(
+        "Backup {id} cannot be restored now: {defect}. Correct that, or run `backup create`"
+    )]
+    Unrestorable { id: BackupId, defect: Defect },
+    #[error(
+        "Backup {id} is from the future: a clock was ahead. Another backup has its data, too. If the \
+         clock of the scheduler's host is right now, type `backup delete {id}`"
+    )]
+    Ahead { id: BackupId, count: usize },
+    #[error("Old backups cannot be deleted ({count}): {why}")]
+    NotDeleted { count: usize, why: String },
+    #[error(
+        "Backup {id} may lack data: {why}. Older backups are kept. If data was lost, type `restore \
+         {restore}`{hint}. If not, type `backup accept {id}`"
+    )]
+    Worse {
+        id: BackupId,
+        why: String,
+        restore: String,
+        hint: &'static str,
+    },
+    #[error(
+        "backup.store was changed. Older backups ({count}) are still in {url}. `backup list` shows them"
+    )]
+    StoreChanged { url: String, count: usize },
+    #[error("backup.store was changed. The backups in {url} cannot be read: {why}")]
+    EarlierUnreadable { url: String, why: String },
+    #[error("The continuous backup lacks the last {seconds} s of writes: {why}")]
+    Behind { seconds: u64, why: String },
+    #[error("The continuous backup failed its verification: {0}")]
+    ContinuousNotVerified(String),
+    #[error("{0}")]
+    RequestsSuspended(String),
+}
+
+impl Warning {
+    /// The label in the metrics.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        match self {
+            Warning::Failed(_) => "failed",
+            Warning::Unreadable(_) => "unreadable",
+            Warning::NotVerified(_) => "not_verified",
+            Warning::Late(_) => "late",
+            Warning::Unrestorable { .. } => "unrestorable",
+            Warning::Ahead { .. } => "ahead",
+            Warning::NotDeleted { .. } => "not_deleted",
+            Warning::Worse { .. } => "worse",
+            Warning::StoreChanged { .. } => "store_changed",
+            Warning::EarlierUnreadable { .. } => "earlier_unreadable",
+            Warning::Behind { .. } => "continuous_behind",
+            Warning::ContinuousNotVerified(_) => "continuous_not_verified",
+            Warning::RequestsSuspended(_) => "requests_suspended",
+        }
+    }
+
+    /// How many backups it is about.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        match self {
+            Warning::Ahead { count, .. }
+            | Warning::NotDeleted { count, .. }
+            | Warning::StoreChanged { count, .. } => *count,
+            _ => 1,
+        }
+    }
+
+    /// Whether recent writes are not being backed up.
+    #[must_use]
+    pub fn is_failure(&self) -> bool {
+        matches!(
+            self,
+            Warning::Failed(_)
+                | Warning::Unreadable(_)
+                | Warning::Late(_)
+                | Warning::Unrestorable { .. }
+                | Warning::Behind { .. }
+                | Warning::ContinuousNotVerified(_)
+                | Warning::RequestsSuspended(_)
+        )
+    }
+}
+
+/// Finds the run of revisions that deletes the most keys (Kadane's algorithm).
+#[derive(Debug, Default)]
+pub struct DeletionSearch {
+    weight: i64,
+    started_after: i64,
+    heaviest: i64,
+    /// The last revision before that run.
+    pub intact_revision: Option<i64>,
+}
+
+impl DeletionSearch {
+    /// This many other revisions outweigh one deleted key, so ordinary churn does not extend a run.
+    const REVISIONS_PER_KEY: i64 = 16;
+
+    /// Takes the next revision, and by how much it changes the number of keys.
+    pub fn add(&mut self, revision: i64, key_delta: i64) {
+        if self.weight <= 0 {
+            self.weight = 0;
+            self.started_after = revision - 1;
+        }
+        self.weight -= key_delta * Self::REVISIONS_PER_KEY + 1;
+        if self.weight > self.heaviest {
+            self.heaviest = self.weight;
+            self.intact_revision = Some(self.started_after);
+        }
+    }
+}
+
+impl Catalog {
+    /// Why a new backup must not displace older ones.
+    #[must_use]
+    pub fn doubt(&self, new: &Manifest) -> Option<Doubt> {
+        let earlier = self
+            .lineage_backups()
+            .into_iter()
+            .filter(|entry| entry.is_base() && entry.is_intact());
+        let earlier: Vec<_> = earlier.map(|entry| &entry.manifest).collect();
+        let is_first = earlier
+            .iter()
+            .all(|backup| backup.cluster_id != new.cluster_id);
+        // An operator has chosen the data of a restored cluster.
+        if BackupKind::of(new) != BackupKind::Regular || is_first && self.is_restored() {
+            return None;
+        }
+        self.doubt_after_loss(new)
+            .or_else(|| doubt::compare(new, &earlier))
+    }
+
+    fn doubt_after_loss(&self, new: &Manifest) -> Option<Doubt> {
+        let current = self
+            .current()
+            .filter(|info| *info.id == new.cluster_id && self.is_new())?;
+        let lost = self
+            .predecessor()
+            .filter(|lost| lost.span.started_ms() < current.started_ms)?;
+        let point = self.latest_of_lost(&lost.span.id)?.point;
+        let revision = self
+            .timeline(&lost.span.id, View::Stored)
+            .ranges()
+            .pop()?
+            .last;
+        let why = if new.revision < revision {
+            format!(
+                "its data ends at revision {}, and that of {point} at {}",
+                new.revision, point.revision
+            )
+        } else {
+            format!(
+                "its cluster started empty, and {point} has the data of an earlier one"
+            )
+        };
+        (revision > EMPTY_REVISION).then_some(Doubt {
+            better: point.base.id,
+            why,
+            begins_anew: true,
+        })
+    }
+
+    /// The segments in which a doubted backup lost its keys, and the revision that they continue.
+    #[must_use]
+    pub fn segments_with_loss(&self, doubted: &Manifest) -> Option<(i64, Vec<Segment>)> {
+        let better = &self.get(&doubted.doubt.as_ref()?.better)?.manifest;
+        if better.cluster_id != doubted.cluster_id
+            || self.intact_revision(&better.id).is_some()
+        {
+            return None;
+        }
+        let segments = self
+            .timeline(&better.cluster_id, View::Restorable)
+            .chain(better.revision, doubted.revision)?;
+        Some((better.revision, segments))
+    }
+
+    /// The last revision before the deletions that followed a backup, if a later backup has recorded it.
+    #[must_use]
+    pub fn intact_revision(&self, better: &str) -> Option<i64> {
+        self.doubted_against(better)
+            .find_map(|backup| backup.intact_revision)
+    }
+
+    /// This installation's backups that have less data than this one.
+    pub fn doubted_against(&self, better: &str) -> impl Iterator<Item = &Manifest> {
+        let backups = self
+            .lineage_backups()
+            .into_iter()
+            .map(|entry| &entry.manifest);
+        backups.filter(move |backup| {
+            backup
+                .doubt
+                .as_ref()
+                .is_some_and(|doubt| doubt.better == better)
+        })
+    }
+
+    /// `due_ms` is from [`Catalog::next_scheduled_ms`]. `unverified` is the backup whose verification failed
+    /// last, and how.
+    #[must_use]
+    pub fn warnings(
+        &self,
+        due_ms: Option<u64>,
+        unverified: Option<&(String, String)>,
+    ) -> Vec<Warning> {
+        let mut bases = self.lineage_backups();
+        bases.retain(|entry| entry.is_base());
+        let newest = bases.iter().rfind(|entry| entry.is_intact());
+        let late_ms = due_ms.map_or(0, |due_ms| self.now_ms.saturating_sub(due_ms));
+        let warnings = [
+            self.listing.error.clone().map(Warning::Unreadable),
+            self.not_verified(unverified).map(Warning::NotVerified),
+            (late_ms > LATE_AFTER_MS).then_some(Warning::Late(late_ms / 60_000)),
+            newest.and_then(|entry| {
+                Some(Warning::Unrestorable {
+                    defect: self.defect(&entry.manifest)?,
+                    id: entry.id.clone(),
+                })
+            }),
+            newest.and_then(|entry| self.worse(entry)),
+            self.ahead(&bases),
+        ];
+        warnings
+            .into_iter()
+            .flatten()
+            .chain(self.earlier_stores())
+            .collect()
+    }
+
+    fn not_verified(&self, unverified: Option<&(String, String)>) -> Option<String> {
+        let newest = self.newest_backup();
+        if let Some(error) = newest.and_then(Manifest::verification_error) {
+            return Some(format!("The last backup cannot be restored: {error}"));
+        }
+        let (id, failure) = unverified.filter(|(id, _)| self.get(id).is_some())?;
+        Some(if newest.is_some_and(|backup| backup.id == *id) {
+            format!("The last backup {failure}")
+        } else {
+            format!("Backup {id} {failure}")
+        })
+    }
+
+    fn worse(&self, Entry { id, manifest, .. }: &Entry) -> Option<Warning> {
+        let doubt = manifest.doubt.as_ref()?;
+        let better = &self.get(&doubt.better)?.manifest;
+        if self.is_restored() && !self.is_current(&manifest.cluster_id) {
+            return None;
+        }
+        let (restore, hint) =
+            if doubt.begins_anew || better.cluster_id != manifest.cluster_id {
+                // Restoring `latest` explains what is ambiguous or skipped.
+                let latest = self
+                    .latest()
+                    .ok()
+                    .filter(|latest| latest.skipped.is_empty());
+                (
+                    latest.map_or(LATEST.to_owned(), |latest| latest.point.to_string()),
+                    "",
+                )
+            } else {
+                let intact = self.intact_revision(&better.id);
+                let point = self.newest_point_until(
+                    &better.cluster_id,
+                    intact.unwrap_or(better.revision),
+                );
+                let hint = if intact.is_none() && self.is_continuous(&better.cluster_id) {
+                    ", or find a newer recovery point with `backup history`"
+                } else {
+                    " (add --all-keys --only-missing to keep later writes)"
+                };
+                (
+                    point.map_or(better.id.clone(), |point| point.to_string()),
+                    hint,
+                )
+            };
+        Some(Warning::Worse {
+            id: id.clone(),
+            why: doubt.why.clone(),
+            restore,
+            hint,
+        })
+    }
+
+    /// A backup from the future will be the newest when its time comes.
+    fn ahead(&self, bases: &[&Entry]) -> Option<Warning> {
+        let (mut ahead, others): (Vec<&Entry>, Vec<&Entry>) = bases
+            .iter()
+            .partition(|entry| is_ahead(entry.manifest.begun_at_ms, self.now_ms));
+        ahead.retain(|entry| {
+            others.iter().any(|other| {
+                other.timeline == entry.timeline
+                    && other.manifest.revision >= entry.manifest.revision
+                    && self.includes(View::Restorable, other)
+            })
+        });
+        let id = &ahead.first()?.id;
+        self.deletion_cost(id).is_none().then(|| Warning::Ahead {
+            id: id.clone(),
+            count: ahead.len(),
+        })
+    }
+
+    fn earlier_stores(&self) -> impl Iterator<Item = Warning> {
+        let mut times: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
+        for entry in self.listing.backups.iter() {
+            if let Location::Earlier(url) = &entry.location {
+                times
+                    .entry(url)
+                    .or_default()
+                    .push(entry.manifest.begun_at_ms);
+            }
+        }
+        times.retain(|_, times| {
+            times.iter().any(|at_ms| {
+                self.now_ms.saturating_sub(*at_ms) < STORE_CHANGE_SHOWN_FOR_MS
+            })
+        });
+        let changed = times.into_iter().map(|(url, times)| Warning::StoreChanged {
+            url: url.clone(),
+            count: times.len(),
+        });
+        changed.chain(
+            self.listing
+                .unreadable_stores
+                .iter()
+                .cloned()
+                .map(|(url, why)| Warning::EarlierUnreadable { url, why }),
+        )
+    }
+
+    /// Why the catalog's answers may be incomplete, as sentences.
+    #[must_use]
+    pub fn caveats(&self) -> Vec<String> {
+        let listing = &self.listing;
+        let mut caveats = Vec::new();
+        if !listing.has_backups_listed {
+            caveats.push(
+                "The store is still being listed, so newer backups may exist.".to_owned(),
+            );
+        } else if !listing.has_segments_listed {
+            caveats.push(
+                "The segments have not been listed, so newer recovery points may exist."
+                    .to_owned(),
+            );
+        }
+        caveats.extend(listing.unreadable_stores.iter().map(|(url, _)| {
+            format!("The earlier store {url} cannot be read, and may have more backups.")
+        }));
+        let backups = listing
+            .backups
+            .iter()
+            .map(|entry| &entry.manifest)
+            .filter(|backup| backup.is_encrypted && backup.key_id.is_none());
+        let segments = listing
+            .segments
+            .values()
+            .flatten()
+            .filter(|segment| segment.is_encrypted && segment.key_id.is_none());
+        if let Some(until_ms) = backups
+            .map(|backup| backup.begun_at_ms)
+            .chain(segments.map(|segment| segment.until_ms))
+            .max()
+        {
+            caveats.push(format!("Files up to {} do not record their key, and may need an earlier AGE_SECRET_KEY.", super::utc(until_ms)));
+        }
+        caveats
+    }
+}

@@ -1,0 +1,383 @@
+//! The backup that is under way: how it begins, how far it is, and how it ended.
+
+pub(crate) mod importing;
+mod replaced_data;
+mod taking;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::What;
+use etcd_api::backups::{Backup, BackupState};
+use etcd_backup::catalog::{BackupKind, Catalog};
+use etcd_backup::{Manifest, order, store};
+use etcd_planner::Timestamp;
+use etcd_planner::record::{SnapshotTaken, TargetId};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::recorder::Recorder;
+use super::repository::Repository;
+use super::retention::Retention;
+use super::verification::Verifier;
+use crate::controllers::context::Context;
+use crate::controllers::errors::{NoBackup, caught};
+use crate::state::clock;
+use crate::told::events::NewEvent;
+
+/// A slow line takes some minutes for one part of an archive.
+const STILL_FOR: Duration = Duration::from_secs(1800);
+
+/// How long a copy may go on when nobody wants it any more.
+const CANCELED_WITHIN: Duration = Duration::from_secs(20);
+
+/// The backup that is under way, or the last one if it failed.
+#[derive(Default)]
+pub(crate) struct Attempt {
+    backup: Option<Backup>,
+    /// Whether an operator does not want it any more.
+    is_canceled: bool,
+    /// When the last one was begun.
+    begun_at_ms: u64,
+    /// The previous scheduler's, until the store shows whether it is complete.
+    interrupted: Option<Backup>,
+}
+
+pub(crate) struct FullBackups {
+    context: Arc<Context>,
+    repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    verifier: Arc<Verifier>,
+    retention: Arc<Retention>,
+    attempt: watch::Sender<Attempt>,
+}
+
+impl FullBackups {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        verifier: Arc<Verifier>,
+        retention: Arc<Retention>,
+    ) -> Self {
+        FullBackups {
+            context: Arc::clone(&repository.context),
+            repository,
+            recorder,
+            verifier,
+            retention,
+            attempt: watch::Sender::default(),
+        }
+    }
+
+    /// The backup that is under way, or the last one if it failed.
+    pub(crate) fn attempt(&self) -> Option<Backup> {
+        self.attempt.borrow().backup.clone()
+    }
+
+    /// Starts a backup in the background for an operator, even if a member failed during the last one.
+    ///
+    /// # Errors
+    ///
+    /// If another one is under way.
+    pub(crate) fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
+        self.context.readers.breaker.reset();
+        self.start(by)
+    }
+
+    pub(crate) fn start(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
+        let begun = self.enter(by)?;
+        let (this, backup) = (Arc::clone(self), begun.clone());
+        tokio::spawn(async move { this.take_and_verify(&backup).await });
+        Ok(begun)
+    }
+
+    /// Takes a backup before members get another etcd.
+    ///
+    /// # Errors
+    ///
+    /// Why there is none.
+    pub(crate) async fn before_update(
+        &self,
+        target: TargetId,
+    ) -> Result<SnapshotTaken, NoBackup> {
+        let begun = self.enter("an update of etcd")?;
+        let (manifest, path) = self.take_and_tidy(&begun).await?;
+        Ok(SnapshotTaken {
+            target,
+            path,
+            revision: manifest.revision,
+            bytes: manifest.archive_bytes,
+            at: Timestamp(manifest.ended_at_ms),
+        })
+    }
+
+    /// Takes a backup that was entered, and begins to verify it.
+    pub(crate) async fn take_and_verify(
+        self: &Arc<Self>,
+        backup: &Backup,
+    ) -> Result<(), NoBackup> {
+        let (manifest, _) = self.take_and_tidy(backup).await?;
+        if self.repository.config().verifies
+            && let Err(why) = self.verifier.verify(&manifest)
+        {
+            info!(id = manifest.id, %why, "the backup is not verified");
+        }
+        Ok(())
+    }
+
+    /// Takes a backup that was entered, and deletes those that are not needed any more.
+    pub(crate) async fn take_and_tidy(
+        &self,
+        backup: &Backup,
+    ) -> Result<(Manifest, String), NoBackup> {
+        let taken = self.take(backup, BackupKind::Regular).await?;
+        self.retention
+            .delete_old(self.repository.config().keep)
+            .await;
+        Ok(taken)
+    }
+
+    /// Takes a backup that was entered.
+    pub(crate) async fn take(
+        &self,
+        backup: &Backup,
+        kind: BackupKind,
+    ) -> Result<(Manifest, String), NoBackup> {
+        let mut path = String::new();
+        let taken = Box::pin(async {
+            let store = self.repository.store().await?;
+            let manifest = taking::take(self, &store, backup, kind).await?;
+            path = store.location(&manifest);
+            Ok(manifest)
+        });
+        let manifest = self.follow_copy(backup, taken).await?;
+        Ok((manifest, path))
+    }
+
+    /// Copies data to the store as a backup that was entered, and tells how that ended.
+    pub(crate) async fn follow_copy(
+        &self,
+        backup: &Backup,
+        copy: impl Future<Output = Result<Manifest, NoBackup>>,
+    ) -> Result<Manifest, NoBackup> {
+        self.context.persist().await;
+        let copied = caught(async { self.context.fence.run(copy).await? }).await;
+        let id = backup.id.clone();
+        let event = match &copied {
+            Ok(manifest) => {
+                let (revision, bytes) = (manifest.revision, manifest.archive_bytes);
+                info!(id, revision, bytes, "the backup is complete");
+                self.repository.add(manifest.clone());
+                self.forget(&backup.id);
+                NewEvent::of_service(What::BackupComplete { id })
+            }
+            Err(why) => {
+                self.attempt.send_modify(|attempt| {
+                    if let Some(backup) = &mut attempt.backup {
+                        backup.state = BackupState::Failed;
+                        backup.error = Some(why.to_string());
+                    }
+                });
+                self.failure_event(id, why)
+            }
+        };
+        self.context.events.add(vec![event], clock::now());
+        self.repository.notify();
+        self.context.persist().await;
+        copied
+    }
+
+    fn failure_event(&self, id: String, why: &NoBackup) -> NewEvent {
+        warn!(id, %why, "the backup failed");
+        self.context.metrics.note_failed_backup();
+        NewEvent::of_service(What::BackupFailed { id }).because(Some(why.to_string()))
+    }
+
+    /// Notes how much was copied.
+    pub(crate) fn note_progress(&self, copied: u64, length: u64) {
+        self.attempt.send_if_modified(|attempt| {
+            if let Some(backup) = &mut attempt.backup {
+                (backup.copied_bytes, backup.database_bytes) = (copied, length);
+            }
+            // Nobody waits for it.
+            false
+        });
+    }
+
+    /// Ends a part of a copy that stands still, or that nobody wants any more.
+    pub(crate) async fn in_time<T>(
+        &self,
+        part: impl Future<Output = Result<T, NoBackup>>,
+    ) -> Result<T, NoBackup> {
+        let mut attempt = self.attempt.subscribe();
+        let canceled = async {
+            // Never fails: the sender is ours.
+            let _ = attempt.wait_for(|it| it.is_canceled).await;
+        };
+        let copied = || self.attempt().map(|it| it.copied_bytes);
+        let stands_still = async {
+            let mut before = None;
+            while copied() != before {
+                before = copied();
+                tokio::time::sleep(STILL_FOR).await;
+            }
+        };
+        let why = || format!("nothing was copied within {STILL_FOR:?}");
+        tokio::select! {
+            done = part => done,
+            () = canceled => Err(NoBackup::Canceled),
+            () = stands_still => Err(NoBackup::BrokenOff(why())),
+        }
+    }
+
+    /// Ends a backup that is under way. Returns whether it was.
+    pub(crate) fn cancel(&self, id: &str) -> bool {
+        self.attempt.send_if_modified(|attempt| {
+            let is_meant = attempt.backup.as_ref().is_some_and(|it| it.id == id);
+            attempt.is_canceled |= is_meant;
+            is_meant
+        })
+    }
+
+    /// Forgets a backup that is complete, or has failed.
+    pub(crate) fn forget(&self, id: &str) {
+        self.attempt.send_modify(|attempt| {
+            attempt.backup.take_if(|it| it.id == id);
+        });
+    }
+
+    /// Waits until nobody copies this backup any more. Returns what is left of it if it failed.
+    pub(crate) async fn copy_ended(&self, id: &str) -> Option<Backup> {
+        let runs = |it: &Backup| it.id == id && it.state == BackupState::Running;
+        let mut attempt = self.attempt.subscribe();
+        let ended = attempt.wait_for(|it| !it.backup.as_ref().is_some_and(runs));
+        let ended = ended.await.ok()?;
+        ended.backup.clone().filter(|it| it.id == id)
+    }
+
+    /// Reserves an ID and the right to copy.
+    pub(crate) fn enter(&self, by: &str) -> Result<Backup, NoBackup> {
+        let catalog = self.repository.catalog();
+        let mut entered = Err(NoBackup::Crashed);
+        self.attempt
+            .send_modify(|attempt| entered = attempt.enter(by, &catalog));
+        entered
+    }
+
+    /// The same, as soon as no other backup is in progress.
+    pub(crate) async fn enter_next(&self, by: &str) -> Result<Backup, NoBackup> {
+        loop {
+            match self.enter(by) {
+                Err(NoBackup::Busy(id)) => {
+                    info!(id, "the restore waits for the end of a backup");
+                    self.copy_ended(&id).await;
+                }
+                entered => return entered,
+            }
+        }
+    }
+
+    /// Saves the current data before the restore of something.
+    pub(crate) async fn take_safety_backup(
+        &self,
+        restored: &str,
+    ) -> Result<Manifest, NoBackup> {
+        let backup = self
+            .enter_next(&format!("{} {restored}", BackupKind::SAFETY_PREFIX))
+            .await?;
+        Ok(self.take(&backup, BackupKind::Safety).await?.0)
+    }
+
+    /// Cancels or forgets the attempt with this ID, and returns it. `None` if the backup is complete.
+    pub(crate) async fn abort(&self, id: &str) -> Result<Option<Backup>, NoBackup> {
+        if !self.cancel(id) {
+            return Ok(None);
+        }
+        let failed = timeout(CANCELED_WITHIN, self.copy_ended(id))
+            .await
+            .map_err(|_| NoBackup::Busy(id.to_owned()))?;
+        self.forget(id);
+        Ok(failed)
+    }
+
+    pub(crate) fn export(&self) -> Option<Backup> {
+        let attempt = self.attempt.borrow();
+        let backup = attempt.backup.as_ref().or(attempt.interrupted.as_ref())?;
+        Some(Backup {
+            copied_bytes: 0,
+            ..backup.clone()
+        })
+    }
+
+    /// Takes over the attempt of the previous scheduler, unless this one has started another.
+    pub(crate) fn resume(&self, backup: Backup) {
+        self.attempt.send_modify(|attempt| {
+            let slot = if backup.state == BackupState::Running {
+                &mut attempt.interrupted
+            } else {
+                &mut attempt.backup
+            };
+            slot.get_or_insert(backup);
+        });
+    }
+
+    /// Reports the previous scheduler's attempt as failed, once the store is known to lack it.
+    pub(crate) fn settle_interrupted(&self, catalog: &Catalog) {
+        let mut interrupted = None;
+        self.attempt.send_if_modified(|attempt| {
+            interrupted = attempt
+                .interrupted
+                .take_if(|_| catalog.listing().has_backups_listed);
+            false
+        });
+        if let Some(backup) = interrupted
+            && catalog.get(&backup.id).is_none()
+        {
+            let error = NoBackup::BrokenOff(
+                "the scheduler restarted, or a standby took over".to_owned(),
+            );
+            self.context.events.add(
+                vec![self.failure_event(backup.id.clone(), &error)],
+                clock::now(),
+            );
+            self.resume(Backup {
+                state: BackupState::Failed,
+                error: Some(error.to_string()),
+                ..backup
+            });
+        }
+    }
+}
+
+impl Attempt {
+    fn enter(&mut self, by: &str, catalog: &Catalog) -> Result<Backup, NoBackup> {
+        if let Some(last) = &self.backup
+            && last.state == BackupState::Running
+        {
+            return Err(NoBackup::Busy(last.id.clone()));
+        }
+        // IDs have whole seconds. The clock may have been ahead for the last one.
+        let now_ms = clock::now().0;
+        let mut begun_at_ms = if order::is_ahead(self.begun_at_ms, now_ms) {
+            now_ms
+        } else {
+            now_ms.max(self.begun_at_ms + 1000)
+        };
+        while catalog.get(&store::id(begun_at_ms)).is_some() {
+            begun_at_ms += 1000;
+        }
+        self.begun_at_ms = begun_at_ms;
+        self.is_canceled = false;
+        let backup = Backup {
+            id: store::id(begun_at_ms),
+            by: by.to_owned(),
+            begun_at_ms,
+            ..Backup::default()
+        };
+        Ok(self.backup.insert(backup).clone())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,90 @@
+//! Stores what an executor uploads of a replaced cluster as the safety backup of its restore.
+
+use std::sync::Arc;
+
+use etcd_backup::Manifest;
+use etcd_backup::catalog::BackupKind;
+use etcd_launch::ClusterId;
+use etcd_planner::Event;
+
+use super::FullBackups;
+use super::importing::Upload;
+use crate::controllers::errors::{NoBackup, caught};
+
+/// An upload that the planner waits for.
+pub(crate) struct Expected {
+    cluster_id: ClusterId,
+    secret: String,
+    manifest: Manifest,
+}
+
+impl FullBackups {
+    /// The upload with this path: its secret, a slash, and the revision of the data.
+    pub(crate) fn expected_upload(&self, path: &str) -> Option<Expected> {
+        let (secret, revision) = path.split_once('/')?;
+        let published = self.context.published.borrow().clone();
+        let record = &published.record;
+        let mut uploads = record
+            .unsaved()
+            .filter_map(|it| Some((it, it.upload.as_ref()?)));
+        let (data, upload) = uploads.find(|(_, it)| it.secret == secret)?;
+        let pod = record
+            .seats
+            .names()
+            .find(|pod| record.reservation_of(*pod) == Some(&upload.from))?;
+        // That etcd has applied the WAL.
+        let version = record.seats[pod]
+            .launched_recipe()
+            .and_then(|it| it.program.version);
+        Some(Expected {
+            cluster_id: data.cluster_id,
+            secret: secret.to_owned(),
+            manifest: Manifest {
+                cluster_id: data.cluster_id.to_string(),
+                pod: pod.to_string(),
+                etcd_version: version.map(|it| it.to_string()).unwrap_or_default(),
+                revision: revision.parse().ok()?,
+                kind: Some(BackupKind::Safety),
+                timeline: self
+                    .repository
+                    .catalog()
+                    .info(&data.cluster_id.to_string())
+                    .cloned(),
+                by: format!(
+                    "{} {}",
+                    BackupKind::SAFETY_PREFIX,
+                    data.replaced_by.as_deref().unwrap_or("an unknown backup")
+                ),
+                ..Manifest::default()
+            },
+        })
+    }
+
+    /// Stores a database, reads the backup back, and tells the planner how that has ended.
+    pub(crate) async fn receive(self: Arc<Self>, expected: Expected, upload: Upload) {
+        let Expected {
+            cluster_id,
+            secret,
+            manifest,
+        } = expected;
+        let saved = caught(async {
+            let backup = self.enter_next(&manifest.by).await?;
+            let stored = async {
+                let manifest = self.copy(&backup, upload, true, manifest).await?;
+                self.repository.check(&manifest).await.map(|_| manifest)
+            };
+            self.follow_copy(&backup, Box::pin(stored)).await
+        });
+        let result = saved.await.map(drop).map_err(|why| match why {
+            NoBackup::NotImported(why) => why,
+            why => why.to_string(),
+        });
+        let event = Event::ReplacedDataReceived {
+            cluster_id,
+            secret,
+            result,
+        };
+        // Fails only when the event loop is gone.
+        let _ = self.context.results.send(event).await;
+    }
+}

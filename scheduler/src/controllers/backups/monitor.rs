@@ -1,0 +1,277 @@
+//! Reports the catalog's answers and the workers' failures: in lists, `status`, the metrics and the events.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use etcd_api::What;
+use etcd_api::backups::{Backup, BackupList};
+use etcd_backup::catalog::{Catalog, Warning};
+use tokio::time::timeout;
+
+use super::full::FullBackups;
+use super::recorder::{Recorder, RecorderStatus};
+use super::repository::Repository;
+use super::retention::Retention;
+use super::schedule::next_scheduled_ms;
+use super::snapshots::Snapshots;
+use super::snapshots::resolution::Resolved;
+use super::verification::Verifier;
+use crate::controllers::context::Context;
+use crate::controllers::errors::NoBackup;
+use crate::state::clock;
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// Normally the lag is at most 10 s.
+const BEHIND_AFTER: Duration = Duration::from_secs(60);
+
+/// `backup list` starts a listing if the last one is older, and waits briefly for it.
+const FRESH_FOR: Duration = Duration::from_secs(2);
+
+const LISTED_WITHIN: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+struct State {
+    /// Since when the continuous backup has been on in this scheduler, and for which store.
+    recording_since: Option<(Instant, String)>,
+    /// The codes of the warnings that have had their event.
+    announced: BTreeSet<&'static str>,
+}
+
+pub(crate) struct Monitor {
+    context: Arc<Context>,
+    repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    snapshots: Arc<Snapshots>,
+    verifier: Arc<Verifier>,
+    retention: Arc<Retention>,
+    full: Arc<FullBackups>,
+    state: Mutex<State>,
+}
+
+impl Monitor {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        snapshots: Arc<Snapshots>,
+        verifier: Arc<Verifier>,
+        retention: Arc<Retention>,
+        full: Arc<FullBackups>,
+    ) -> Self {
+        Monitor {
+            context: Arc::clone(&repository.context),
+            repository,
+            recorder,
+            snapshots,
+            verifier,
+            retention,
+            full,
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn list(&self) -> Result<BackupList, NoBackup> {
+        // The listing may miss a backup that ends meanwhile.
+        let attempt_before = self.full.attempt();
+        let store = self.repository.store().await?;
+        self.repository.listed().await?;
+        self.refresh_segments().await;
+        let catalog = self.repository.catalog();
+        self.full.settle_interrupted(&catalog);
+        let mut backups = Repository::describe_all(&catalog, &store);
+        backups.extend(
+            self.full
+                .attempt()
+                .or(attempt_before)
+                .filter(|attempt| catalog.get(&attempt.id).is_none()),
+        );
+        let config = self.repository.config();
+        let next_at_ms = next_scheduled_ms(&self.repository, &catalog);
+        let later = config
+            .schedule
+            .iter()
+            .zip(next_at_ms)
+            .flat_map(|(schedule, next)| schedule.times_after(next));
+        Ok(BackupList {
+            store: config.url.clone(),
+            is_own_disk: config.is_own_disk,
+            next_at_ms,
+            later_at_ms: later.take(2).collect(),
+            kept: Some(config.kept.clone()),
+            recoverable: catalog.ranges(),
+            notes: catalog.caveats(),
+            deleted_next: catalog
+                .expiring_next(next_at_ms)
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            backups,
+        })
+    }
+
+    async fn refresh_segments(&self) {
+        let repository = Arc::clone(&self.repository);
+        let listing =
+            tokio::spawn(async move { repository.list_segments(FRESH_FOR).await });
+        // The catalog says so if they have never been listed.
+        let _ = timeout(LISTED_WITHIN, listing).await;
+    }
+
+    pub(crate) async fn show(&self, id: &str) -> Result<Backup, NoBackup> {
+        if let Some(attempt) = self.full.attempt().filter(|attempt| attempt.id == id) {
+            return Ok(attempt);
+        }
+        // Asked first: a verification stores its result before it ends.
+        let being_verified = self.verifier.being_verified();
+        let Resolved {
+            manifest,
+            skipped,
+            notes,
+            ..
+        } = self.snapshots.resolve(id).await?;
+        let backup = self
+            .repository
+            .describe(manifest, &self.repository.store().await?);
+        let skips = skipped.iter().map(|(point, defect)| {
+            format!(
+                "{point} is newer than {}, but cannot be restored: {defect}.",
+                backup.id
+            )
+        });
+        Ok(Backup {
+            is_being_verified: being_verified.as_ref() == Some(&backup.id),
+            verified_moment: self.verifier.verified_moment(&backup.id),
+            deletion_cost: self
+                .repository
+                .catalog()
+                .deletion_cost(&backup.id)
+                .map(|cost| cost.to_string()),
+            notes: skips.chain(notes).collect(),
+            skips_recoverable_data: skipped
+                .iter()
+                .any(|(_, defect)| defect.is_repairable()),
+            ..backup
+        })
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
+        let catalog = self.repository.catalog();
+        self.full.settle_interrupted(&catalog);
+        let mut warnings = Vec::from_iter(
+            self.full
+                .attempt()
+                .and_then(|attempt| attempt.error)
+                .map(Warning::Failed),
+        );
+        warnings.extend(catalog.warnings(
+            next_scheduled_ms(&self.repository, &catalog),
+            self.repository.not_verified().as_ref(),
+        ));
+        warnings.extend(self.behind(&catalog));
+        if self.repository.config().options.continuous {
+            warnings.extend(
+                self.verifier
+                    .comparison()
+                    .and_then(|(_, result)| result.error)
+                    .map(Warning::ContinuousNotVerified),
+            );
+        }
+        warnings.extend(
+            self.context
+                .readers
+                .breaker
+                .suspensions()
+                .iter()
+                .map(|suspension| Warning::RequestsSuspended(suspension.to_string())),
+        );
+        warnings.extend(self.retention.warning());
+        warnings
+    }
+
+    fn recording_for(&self) -> Option<Duration> {
+        let config = self.repository.config();
+        let since = &mut self.state().recording_since;
+        since.take_if(|(_, url)| !config.options.continuous || *url != config.url);
+        config.options.continuous.then(|| {
+            since
+                .get_or_insert_with(|| (Instant::now(), config.url.clone()))
+                .0
+                .elapsed()
+        })
+    }
+
+    /// The writes of this time would be lost with all members. `None` without a continuous backup.
+    fn lag(&self, catalog: &Catalog) -> Option<Duration> {
+        let age = |at_ms| Duration::from_millis(clock::now().0.saturating_sub(at_ms));
+        Some(
+            catalog
+                .recovery_point_ms()
+                .map_or(self.recording_for()?, age),
+        )
+    }
+
+    fn behind(&self, catalog: &Catalog) -> Option<Warning> {
+        let lag = self.lag(catalog)?;
+        if lag.min(self.recording_for()?) <= BEHIND_AFTER {
+            return None;
+        }
+        let why = match (self.recorder.status(), self.recorder.full_backup_due()) {
+            (RecorderStatus::Blocked(why) | RecorderStatus::Stopped(Some(why)), _) => why,
+            (_, Some((_, reason))) => {
+                format!("it waits for a full backup, because {reason}")
+            }
+            _ => "it waits for the watch or the store".to_owned(),
+        };
+        Some(Warning::Behind {
+            seconds: lag.as_secs(),
+            why,
+        })
+    }
+
+    /// Runs as long as the event loop.
+    pub(crate) async fn run(&self) {
+        while !self.context.results.is_closed() {
+            self.publish();
+            let _ = timeout(TICK, self.repository.changed()).await;
+        }
+    }
+
+    /// Updates the metrics, and adds an event for each new warning.
+    pub(crate) fn publish(&self) {
+        let catalog = self.repository.catalog();
+        let warnings = self.warnings();
+        let metrics = &self.context.metrics;
+        metrics.note_backup(
+            catalog
+                .newest_backup()
+                .map_or(0, |backup| backup.begun_at_ms),
+        );
+        metrics.note_backup_lag(self.lag(&catalog).unwrap_or_default());
+        metrics.note_backup_troubles(
+            warnings
+                .iter()
+                .map(|warning| (warning.code(), warning.count())),
+        );
+        let announced = std::mem::replace(
+            &mut self.state().announced,
+            warnings.iter().map(Warning::code).collect(),
+        );
+        for warning in warnings {
+            let has_own_event =
+                matches!(warning, Warning::Failed(_) | Warning::NotVerified(_));
+            if !has_own_event && !announced.contains(warning.code()) {
+                self.context.announce(
+                    What::BackupTrouble {
+                        code: warning.code().to_owned(),
+                    },
+                    &warning.to_string(),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The continuous backup's recorder.
+//!
+//! | question | file |
+//! |---|---|
+//! | how do changes get from a member to the store? | `watching.rs`, `upload.rs` |
+//! | may the watch catch up, and what if not? | `backlog.rs`, `backfill.rs` |
+//! | how do leases keep their TTLs? | `leases.rs` |
+//! | what goes into a segment, and with which times? | `buffer.rs` |
+
+mod backfill;
+mod backlog;
+mod buffer;
+mod leases;
+mod upload;
+mod watching;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use etcd_admin::watching::AuthStatus;
+use etcd_api::What;
+use etcd_backup::manifest::Auth;
+use etcd_backup::timeline::Due;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::repository::Repository;
+use crate::controllers::context::Context;
+use crate::state::clock;
+
+/// A client waits for the answer.
+pub(crate) const FLUSHED_WITHIN: Duration = Duration::from_secs(5);
+
+pub(crate) struct Recorder {
+    context: Arc<Context>,
+    repository: Arc<Repository>,
+    state: Mutex<State>,
+    /// The time up to which the watch has stored everything. While it has receivers, segments are stored early.
+    stored_ms: watch::Sender<u64>,
+}
+
+#[derive(Default)]
+struct State {
+    auth: Option<Auth>,
+    /// Leases that were stored without a TTL. The next segment has it.
+    unknown_ttls: leases::Ttls,
+    is_recording: bool,
+    failure: Option<String>,
+    progress: Progress,
+}
+
+/// What the next scheduler needs to resume without harming a member.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    baselines: backlog::Baselines,
+    /// The newest one.
+    skip: Option<backfill::Skip>,
+}
+
+pub(crate) enum RecorderStatus {
+    /// No watch runs, perhaps for this reason. All changes that it has received are stored.
+    Stopped(Option<String>),
+    /// Changes may be in memory only.
+    Recording,
+    /// Changes are in memory, and the store refuses them.
+    Blocked(String),
+}
+
+impl Recorder {
+    pub(crate) fn new(repository: Arc<Repository>) -> Self {
+        Recorder {
+            context: Arc::clone(&repository.context),
+            repository,
+            state: Mutex::default(),
+            stored_ms: watch::Sender::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn status(&self) -> RecorderStatus {
+        let state = self.state();
+        match state.failure.clone() {
+            failure if !state.is_recording => RecorderStatus::Stopped(failure),
+            failure => failure.map_or(RecorderStatus::Recording, RecorderStatus::Blocked),
+        }
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        self.state().progress.clone()
+    }
+
+    /// Starts over, in a new scheduler or store.
+    pub(crate) fn reset(&self, progress: Progress) {
+        *self.state() = State {
+            progress,
+            ..State::default()
+        };
+    }
+
+    /// Why the recording needs a full backup: a code and a clause.
+    pub(crate) fn full_backup_due(&self) -> Option<(&'static str, &'static str)> {
+        let auth = self.state().auth?;
+        Some(match self.repository.catalog().full_backup_due(auth)? {
+            Due::Uncovered => {
+                ("uncovered", "no full backup leads to the current changes")
+            }
+            Due::AuthChanged => (
+                "auth_changed",
+                "users or roles have changed, which a watch does not show",
+            ),
+            Due::Old => ("old", "the newest one is a day old"),
+            Due::KeyChanged => (
+                "key_changed",
+                "the newest one may have another encryption key",
+            ),
+            Due::Forked => (
+                "forked",
+                "another installation has restored from this store",
+            ),
+        })
+    }
+
+    /// Waits until every write that has been acknowledged is in the store, or that time is up.
+    pub(crate) async fn flush_changes(&self, within: Duration) {
+        if self.repository.config().options.continuous {
+            let (now, mut stored) = (clock::now().0, self.stored_ms.subscribe());
+            let _ = timeout(within, stored.wait_for(|it| *it >= now)).await;
+        }
+    }
+
+    /// The most that one revision or watch response may have, since it is held in memory whole. Any put fits.
+    fn max_change_bytes(&self) -> usize {
+        let request = self
+            .context
+            .published
+            .borrow()
+            .target
+            .tuning
+            .max_request_bytes
+            .unwrap_or_default();
+        buffer::SEGMENT_BYTES.max(request as usize + (1 << 20))
+    }
+
+    pub(crate) fn announce_gap(&self, why: &str) {
+        warn!(why, "the continuous backup has a gap");
+        self.context.announce(What::BackupGap, why);
+    }
+}
+
+pub(crate) fn auth_of(status: AuthStatus) -> Auth {
+    Auth {
+        is_enabled: status.is_enabled,
+        revision: status.revision,
+    }
+}
+
+#[cfg(test)]
+mod tests;

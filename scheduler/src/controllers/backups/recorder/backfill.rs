@@ -1,0 +1,211 @@
+//! Closes a gap without asking a member: the next full backup has all revisions that are not compacted.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_backup::catalog::View;
+use etcd_backup::timeline::Head;
+use etcd_backup::{BackupError, Manifest};
+use etcd_keys::history::History;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tracing::{info, warn};
+
+use super::Recorder;
+use super::buffer::SegmentBuffer;
+use crate::controllers::backoff::Backoff;
+use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::keyspace::aside;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_secs(60, 120);
+pub(super) const ATTEMPTS: u8 = 3;
+
+/// Revisions that the watch has skipped. No watch requests them again.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Skip {
+    pub(super) cluster_id: String,
+    pub(super) after: Head,
+    pub(super) until: Head,
+    /// Of the backfill. 0 once it is done or cannot be done.
+    pub(super) attempts_left: u8,
+}
+
+impl Recorder {
+    /// Runs as long as the event loop.
+    pub(crate) async fn backfill_gaps(self: Arc<Self>) {
+        while !self.context.results.is_closed() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.context.fence.wait().await;
+            let Some((skip, backup)) = self.take_backfill() else {
+                continue;
+            };
+            // An attempt that exhausts the scheduler's memory counts too.
+            self.context.persist().await;
+            let this = Arc::clone(&self);
+            let runtime = Handle::current();
+            let Skip {
+                until,
+                attempts_left,
+                ..
+            } = skip;
+            match aside(move || Ok(this.backfill(&runtime, &skip, &backup)?)).await {
+                Ok(()) => info!("closed the gap of the continuous backup"),
+                Err(error)
+                    if attempts_left > 0
+                        && !matches!(error, NoKeys::Backup(NoBackup::NotCovered(_))) =>
+                {
+                    warn!(%error, "cannot close the gap of the continuous backup yet");
+                    tokio::time::sleep(
+                        BACKOFF.delay(ATTEMPTS.saturating_sub(attempts_left).into()),
+                    )
+                    .await;
+                    continue;
+                }
+                Err(error) => self
+                    .announce_gap(&format!("the full backup cannot close it: {error}")),
+            }
+            if let Some(skip) = &mut self.state().progress.skip
+                && skip.until == until
+            {
+                skip.attempts_left = 0;
+            }
+        }
+    }
+
+    /// What is still missing of the pending skip, once a full backup has it.
+    fn take_backfill(&self) -> Option<(Skip, Manifest)> {
+        self.state()
+            .progress
+            .skip
+            .as_ref()
+            .filter(|skip| skip.attempts_left > 0)?;
+        let catalog = self.repository.catalog();
+        let mut state = self.state();
+        let skip = state
+            .progress
+            .skip
+            .as_mut()
+            .filter(|_| catalog.listing().has_segments_listed)?;
+        let timeline = catalog.timeline(&skip.cluster_id, View::Restorable);
+        let backup = timeline
+            .bases
+            .iter()
+            .find(|backup| backup.revision >= skip.until.revision)?;
+        skip.attempts_left = skip.attempts_left.checked_sub(1)?;
+        let mut ranges = timeline.ranges().into_iter();
+        if let Some(covered) =
+            ranges.find(|range| (range.first..=range.last).contains(&skip.after.revision))
+        {
+            skip.after.revision = covered.last;
+        }
+        Some((skip.clone(), Manifest::clone(backup)))
+    }
+
+    /// Stores the skipped revisions, up to the first that is too large. Blocks.
+    fn backfill(
+        &self,
+        runtime: &Handle,
+        skip: &Skip,
+        backup: &Manifest,
+    ) -> Result<(), NoBackup> {
+        if skip.after.revision >= skip.until.revision {
+            return Ok(());
+        }
+        let file = runtime.block_on(self.repository.unpack_to_scratch(backup))?;
+        let history = History::open(&file).map_err(BackupError::from)?;
+        let store_open = |buffer: &mut SegmentBuffer| {
+            let Some(mut sealed) = buffer.seal() else {
+                return Ok(());
+            };
+            buffer.is_packing = false;
+            for (id, ttl) in &mut sealed.leases {
+                *ttl = history.leases.get(id).copied();
+            }
+            let packed = runtime.block_on(self.pack_segment(&sealed))?;
+            runtime.block_on(self.repository.put_segment(&skip.cluster_id, &packed))
+        };
+        let mut buffer = SegmentBuffer::for_history(skip.after, skip.until.revision);
+        let revisions = skip.after.revision + 1..=skip.until.revision;
+        let scanned = history.scan(
+            revisions,
+            self.max_change_bytes(),
+            &mut |revision, records| {
+                let added = buffer.add((revision, records), skip.until.until_ms);
+                added.map_err(|_| {
+                    io::Error::other(format!("revision {} is missing", revision - 1))
+                })?;
+                if buffer.is_full() {
+                    store_open(&mut buffer).map_err(io::Error::other)?;
+                }
+                Ok(())
+            },
+        );
+        store_open(&mut buffer)?;
+        scanned.map_err(|error| {
+            error
+                .downcast()
+                .unwrap_or_else(|error| NoBackup::NotCovered(error.to_string()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_backup::store::Segment;
+
+    use super::*;
+    use crate::samples;
+
+    #[tokio::test]
+    async fn a_backfill_waits_for_its_backup_and_resumes_a_few_times() {
+        let state = tempfile::tempdir().unwrap();
+        let backups =
+            samples::backups(state.path(), samples::published(&samples::healthy_model()));
+        let head = |revision| Head {
+            revision,
+            until_ms: 0,
+        };
+        let add_backup = |revision: i64| {
+            backups.repository.add(Manifest {
+                id: revision.to_string(),
+                revision,
+                ..Manifest::default()
+            })
+        };
+        let next = || {
+            backups
+                .recorder
+                .take_backfill()
+                .map(|(skip, backup)| (skip.after.revision, backup.revision))
+        };
+        backups.repository.know_segments().await.unwrap();
+        backups.recorder.state().progress.skip = Some(Skip {
+            cluster_id: String::new(),
+            after: head(10),
+            until: head(50),
+            attempts_left: 2,
+        });
+        add_backup(10);
+        add_backup(49);
+        assert_eq!(next(), None);
+        add_backup(52);
+        assert_eq!(next(), Some((10, 52)));
+        let segment = Segment {
+            first: 11,
+            last: 30,
+            ..Segment::default()
+        };
+        let packed = backups
+            .repository
+            .store()
+            .await
+            .unwrap()
+            .pack_segment(segment, &[])
+            .await
+            .unwrap();
+        backups.repository.put_segment("", &packed).await.unwrap();
+        assert_eq!([next(), next()], [Some((30, 52)), None]);
+    }
+}

@@ -1,0 +1,391 @@
+//! One watch of all keys. Memory holds at most two segments: if the store is slower, the watch is closed.
+//! It resumes from etcd's history if a member can afford that, and otherwise at the current revision.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use etcd_admin::watching::WatchError;
+use etcd_admin::{EtcdError, MemberClient};
+use etcd_backup::catalog::View;
+use etcd_backup::timeline::Head;
+use etcd_launch::{LogPosition, PodIndex};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::info;
+
+use super::backfill::{ATTEMPTS, Skip};
+use super::backlog::OverBudget;
+use super::buffer::{Checkpoint, SegmentBuffer, Skipped};
+use super::{Recorder, auth_of};
+use crate::adapters::members;
+use crate::adapters::members::breaker::{Permit, Request, Suspended};
+use crate::adapters::members::snapshots;
+use crate::adapters::members::snapshots::Source;
+use crate::controllers::backups::config::Config;
+use crate::controllers::errors::{NoBackup, caught};
+use crate::state::clock;
+
+pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
+const ASK_AUTH_EVERY: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+pub(super) const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
+/// A member keeps in memory what a watch does not take.
+const BLOCKED_FOR: Duration = Duration::from_secs(5);
+const BASELINE_EVERY: Duration = Duration::from_secs(10);
+/// A timer that is this late means that the process did not run.
+const PAUSED_AFTER: Duration = Duration::from_secs(2);
+
+/// Why a watch has ended.
+#[derive(Debug, thiserror::Error)]
+enum Ended {
+    #[error("the backup options have changed")]
+    Reconfigured,
+    #[error("the store takes changes more slowly than clients make them")]
+    Blocked,
+    #[error("etcd has compacted changes before they were recorded")]
+    Overtaken,
+    #[error(transparent)]
+    TooFarBehind(#[from] OverBudget),
+    #[error(transparent)]
+    Suspended(#[from] Suspended),
+    #[error("the scheduler was paused")]
+    Paused,
+    #[error("another cluster answers at the member's address")]
+    OtherCluster,
+    #[error(transparent)]
+    Member(EtcdError),
+    #[error("{}", WatchError::TooLarge)]
+    TooLarge,
+}
+
+impl From<WatchError> for Ended {
+    fn from(why: WatchError) -> Self {
+        match why {
+            WatchError::TooLarge => Ended::TooLarge,
+            WatchError::Member(why) => why.into(),
+        }
+    }
+}
+
+impl From<EtcdError> for Ended {
+    fn from(why: EtcdError) -> Self {
+        match why {
+            EtcdError::Compacted => Ended::Overtaken,
+            why => Ended::Member(why),
+        }
+    }
+}
+
+/// A watch on one member.
+pub(super) struct Session<'a> {
+    pub(super) recorder: &'a Recorder,
+    pub(super) config: Arc<Config>,
+    pub(super) cluster_id: String,
+    source: Source,
+    pub(super) client: MemberClient,
+}
+
+impl Recorder {
+    /// Records all changes while `backup.continuous` is on. Runs as long as the event loop.
+    pub(crate) async fn record_changes(&self) {
+        let (mut config, mut last_pod) = (self.repository.watch_config(), None);
+        while !self.context.results.is_closed() {
+            let _ = config.wait_for(|it| it.options.continuous).await;
+            let recording = self.context.fence.run(self.record(&mut last_pod));
+            let Err(why) = caught(async { recording.await? }).await;
+            let is_of_store = !matches!(why, NoBackup::NoSource(_));
+            let why = why.to_string();
+            {
+                let mut index = self.state();
+                (index.is_recording, index.auth) = (false, None);
+                if index.failure.replace(why.clone()).as_ref() != Some(&why) {
+                    info!(why, "the continuous backup is interrupted");
+                }
+            }
+            sleep(if is_of_store {
+                RETRY_STORE_AFTER
+            } else {
+                RETRY_AFTER
+            })
+            .await;
+        }
+    }
+
+    /// Watches the best member but the last one, until that fails and all that it sent is stored.
+    async fn record(
+        &self,
+        last_pod: &mut Option<PodIndex>,
+    ) -> Result<Infallible, NoBackup> {
+        let config = self.repository.config();
+        self.repository.ensure_listed().await?;
+        let sources = snapshots::watchable(&self.context.published.borrow());
+        let source = sources
+            .into_iter()
+            .min_by_key(|it| Some(it.pod) == *last_pod);
+        let source =
+            source.ok_or_else(|| NoBackup::NoSource("no member is healthy".into()))?;
+        let pod = *last_pod.insert(source.pod);
+        let Err(ended) = async {
+            let session = Session {
+                recorder: self,
+                config,
+                cluster_id: source.cluster_id.to_string(),
+                client: members::connect(&source.url).await?,
+                source,
+            };
+            session.run().await
+        }
+        .await;
+        Err(NoBackup::NoSource(format!(
+            "the watch on {pod} has ended: {ended}"
+        )))
+    }
+}
+
+impl Session<'_> {
+    async fn run(&self) -> Result<Infallible, Ended> {
+        let Err(mut ended) = Box::pin(self.catch_up()).await;
+        while let Ended::Overtaken
+        | Ended::TooFarBehind(_)
+        | Ended::TooLarge
+        | Ended::Suspended(_) = ended
+        {
+            sleep(RETRY_AFTER).await;
+            let first = self.skip_to_present(&ended).await?;
+            Err(ended) =
+                Box::pin(self.resume(start_at(first), first, Permit::default())).await;
+        }
+        Err(ended)
+    }
+
+    /// The last revision that is stored or was skipped.
+    fn stored_head(&self) -> Option<Head> {
+        let catalog = self.recorder.repository.catalog();
+        let timeline = catalog.timeline(&self.cluster_id, View::Stored);
+        let skip = self.recorder.state().progress.skip.clone();
+        let skipped = skip
+            .filter(|skip| skip.cluster_id == self.cluster_id)
+            .map(|skip| skip.until);
+        timeline.head.or_else(|| {
+            timeline
+                .end()
+                .into_iter()
+                .chain(skipped)
+                .max_by_key(|head| head.revision)
+        })
+    }
+
+    async fn catch_up(&self) -> Result<Infallible, Ended> {
+        let first = self.checkpoint().await?;
+        let head = self.stored_head().unwrap_or_else(|| start_at(first));
+        let bytes = self.check_backlog(head.revision, first.revision).await?;
+        let Source { pod, url, .. } = &self.source;
+        let permit = self
+            .recorder
+            .context
+            .readers
+            .breaker
+            .admit(Request::CatchUp, *pod, url, bytes)
+            .await?;
+        Box::pin(self.resume(head, first, permit)).await
+    }
+
+    async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, Ended> {
+        let used_bytes = self.client.status().await?.db_size_in_use;
+        Ok(self
+            .recorder
+            .check_backlog(head, revision, used_bytes)
+            .await?)
+    }
+
+    /// Leaves all changes so far to the next full backup.
+    async fn skip_to_present(&self, cause: &Ended) -> Result<Checkpoint, Ended> {
+        let stored = self.stored_head();
+        self.recorder.update_baselines([i64::MAX; 2]).await;
+        let checkpoint = self.checkpoint().await?;
+        let until = start_at(checkpoint);
+        let is_compacted = matches!(cause, Ended::Overtaken);
+        let mut pending = None;
+        let mut index = self.recorder.state();
+        if self.recorder.repository.config().url == self.config.url {
+            pending = index.progress.skip.take().filter(|skip| {
+                skip.attempts_left > 0 && skip.cluster_id == self.cluster_id
+            });
+            let after = pending
+                .as_ref()
+                .map(|skip| skip.after)
+                .or(stored)
+                .unwrap_or(until);
+            index.progress.skip = Some(Skip {
+                cluster_id: self.cluster_id.clone(),
+                after,
+                until,
+                attempts_left: if is_compacted { 0 } else { ATTEMPTS },
+            });
+        }
+        drop(index);
+        if pending.is_none() || is_compacted {
+            self.recorder.announce_gap(&cause.to_string());
+        }
+        Ok(checkpoint)
+    }
+
+    async fn resume(
+        &self,
+        head: Head,
+        first: Checkpoint,
+        permit: Permit,
+    ) -> Result<Infallible, Ended> {
+        let buffer = watch::Sender::new(SegmentBuffer::new(head, first));
+        self.recorder.state().is_recording = true;
+        let watching = async {
+            let ended = tokio::select! {
+                biased;
+                ended = detect_pause() => ended,
+                ended = self.keep_checking(&buffer) => ended,
+                ended = self.keep_baselines(&buffer) => ended,
+                ended = self.receive(&buffer, first.revision, permit) => ended,
+            };
+            buffer.send_modify(|it| it.has_ended = true);
+            ended
+        };
+        self.note_head(head);
+        tokio::join!(watching, self.store_all(&buffer)).0
+    }
+
+    /// `permit` covers the changes up to `current`.
+    async fn receive(
+        &self,
+        buffer: &watch::Sender<SegmentBuffer>,
+        current: i64,
+        mut permit: Permit,
+    ) -> Result<Infallible, Ended> {
+        let mut changes = buffer.subscribe();
+        let mut head = buffer.borrow().head.revision;
+        let mut watch = self
+            .client
+            .watch_bounded(head + 1, self.recorder.max_change_bytes());
+        loop {
+            let revisions = watch.next().await?;
+            if head < current {
+                // Before 3.5.16, a compaction drops the deletions of its own revision silently.
+                self.client.check_retained(head).await?;
+            }
+            let now_ms = clock::now().0;
+            let mut added = Ok(());
+            let is_full = buffer.send_if_modified(|buffer| {
+                added = revisions
+                    .into_iter()
+                    .try_for_each(|next| buffer.add(next, now_ms));
+                head = buffer.head.revision;
+                buffer.is_full()
+            });
+            added.map_err(|Skipped| Ended::Overtaken)?;
+            if head >= current {
+                std::mem::take(&mut permit).succeeded().await;
+            }
+            if is_full {
+                let sealed =
+                    timeout(BLOCKED_FOR, changes.wait_for(|buffer| !buffer.is_full()))
+                        .await;
+                sealed.map(drop).map_err(|_| Ended::Blocked)?;
+            }
+        }
+    }
+
+    /// Reads the members' counters, unless the whole database is well within the budget.
+    async fn keep_baselines(
+        &self,
+        buffer: &watch::Sender<SegmentBuffer>,
+    ) -> Result<Infallible, Ended> {
+        let mut last: Option<(Instant, u64)> = None;
+        loop {
+            let budget = self.recorder.backlog_budget();
+            let head = buffer.borrow().head.revision;
+            let received = buffer.borrow().received_bytes;
+            let is_due = last.is_none_or(|(at, before)| {
+                at.elapsed() >= BASELINE_EVERY || received - before >= budget / 4
+            });
+            if is_due
+                && members::used_bytes(&self.recorder.context.published.borrow())
+                    > budget / 2
+            {
+                let stored = self.stored_head().map_or(head, |stored| stored.revision);
+                self.recorder.update_baselines([stored, head]).await;
+                last = Some((Instant::now(), received));
+            }
+            sleep(CHECKPOINT_EVERY).await;
+        }
+    }
+
+    async fn checkpoint(&self) -> Result<Checkpoint, Ended> {
+        let status = self.client.status().await?;
+        if status.cluster_id != self.source.cluster_id.0 {
+            return Err(Ended::OtherCluster);
+        }
+        let at_ms = clock::now().0;
+        Ok(Checkpoint {
+            at_ms,
+            revision: self.client.linearizable_read().await?,
+            applied: LogPosition {
+                term: status.raft_term,
+                index: status.raft_applied_index,
+            },
+        })
+    }
+
+    /// A silent watch looks the same on an idle member and on one that is cut off.
+    async fn keep_checking(
+        &self,
+        buffer: &watch::Sender<SegmentBuffer>,
+    ) -> Result<Infallible, Ended> {
+        let mut auth_asked: Option<Instant> = None;
+        while self.is_configured() {
+            if auth_asked.is_none_or(|at| at.elapsed() >= ASK_AUTH_EVERY) {
+                let auth = auth_of(self.client.auth_status().await?);
+                self.recorder.state().auth = Some(auth);
+                auth_asked = Some(Instant::now());
+            }
+            let checkpoint = self.checkpoint().await?;
+            buffer.send_modify(|it| it.note(checkpoint));
+            sleep(CHECKPOINT_EVERY).await;
+            // A running watch that falls behind costs the member as much as one that starts behind.
+            if buffer.borrow().is_behind() {
+                let head = buffer.borrow().head.revision;
+                self.check_backlog(head, checkpoint.revision).await?;
+            }
+        }
+        Err(Ended::Reconfigured)
+    }
+
+    pub(super) fn is_configured(&self) -> bool {
+        Arc::ptr_eq(&self.config, &self.recorder.repository.config())
+            && self.config.options.continuous
+    }
+
+    pub(super) fn note_head(&self, head: Head) {
+        self.recorder
+            .repository
+            .set_head(&self.config.url, &self.cluster_id, head);
+        self.recorder.stored_ms.send_replace(head.until_ms);
+    }
+}
+
+fn start_at(checkpoint: Checkpoint) -> Head {
+    Head {
+        revision: checkpoint.revision,
+        until_ms: checkpoint.at_ms,
+    }
+}
+
+/// After a pause, reading on would make the member load all that was written meanwhile.
+async fn detect_pause() -> Result<Infallible, Ended> {
+    loop {
+        let started = Instant::now();
+        sleep(CHECKPOINT_EVERY).await;
+        if started.elapsed() > CHECKPOINT_EVERY + PAUSED_AFTER {
+            return Err(Ended::Paused);
+        }
+    }
+}

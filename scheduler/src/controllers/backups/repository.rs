@@ -1,0 +1,583 @@
+//! Access to the stores, and what is known about them.
+
+mod archives;
+mod segments;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use etcd_api::backup_id;
+use etcd_api::backup_id::LATEST;
+use etcd_backup::catalog::{
+    Catalog, KeyId, Listing, Location, Origin, Service, TimelineId, TimelineInfo,
+};
+use etcd_backup::store::{Half, Listed, SILENT_FOR};
+use etcd_backup::{BackupError, Known, Manifest, Store, catalog, manifest, order};
+use etcd_config::BackupOptions;
+use etcd_launch::write_private;
+use etcd_planner::programs::EtcdVersion;
+use etcd_planner::record::{RestoreSource, RestoreStage};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::config::{Config, OWN_DIRECTORY, own_url};
+use super::settings;
+use super::stores::{Found, Stores};
+use crate::controllers::context::Context;
+use crate::controllers::errors::{NoBackup, caught};
+use crate::state::clock;
+use crate::state::published::Published;
+
+/// In the state directory: all manifests, so that a scheduler after this one need not read them again.
+const FILE: &str = "backup-manifests.json";
+
+/// While somebody waits for the answer, a look may take so long. Clients wait 30 seconds.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(8);
+
+/// In the state directory: snapshots that were built from backups.
+const CACHE_DIRECTORY: &str = "derived";
+
+/// Older timelines are known from their manifests.
+const HISTORY_LENGTH: usize = 100;
+
+pub(crate) struct Repository {
+    pub(crate) context: Arc<Context>,
+    config: watch::Sender<Arc<Config>>,
+    state: Mutex<State>,
+    stores: Mutex<Stores>,
+    manifests: Arc<Known>,
+    /// Held while full backups are listed.
+    listing_backups: tokio::sync::Mutex<()>,
+    /// Held while segments are listed or deleted.
+    listing_segments: tokio::sync::Mutex<()>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    listing: Listing,
+    history: Vec<TimelineInfo>,
+    keys: Vec<KeyId>,
+    /// When the last listing of full backups began and ended.
+    listed_at: Option<(Instant, Instant)>,
+    /// Archives without a manifest at that listing.
+    halves: Vec<Half>,
+    segments: segments::Findings,
+    /// Verification results that the store has not taken, by backup ID.
+    unsaved_results: BTreeMap<String, manifest::Verified>,
+    /// The backup whose verification failed last, and how.
+    not_verified: Option<(String, String)>,
+    holds: Vec<Weak<str>>,
+}
+
+/// What a scheduler on another host cannot find out from the stores.
+pub(crate) struct RepositoryState {
+    pub(crate) stores: BTreeMap<String, u64>,
+    pub(crate) history: Vec<TimelineInfo>,
+    pub(crate) not_verified: Option<(String, String)>,
+    pub(crate) damaged: BTreeSet<String>,
+}
+
+/// Protects a backup and its timeline's segments from deletion until it is dropped.
+pub(crate) type Hold = Arc<str>;
+
+impl Repository {
+    pub(crate) fn new(context: Arc<Context>, options: &BackupOptions) -> Self {
+        let directory = &context.scratch.directory;
+        let mut stores = Stores::read(directory);
+        if options.store.is_some() && directory.join(OWN_DIRECTORY).is_dir() {
+            // Backups from before the first store was set.
+            stores.note(&own_url(directory), Found::Backups, clock::now().0);
+        }
+        Repository {
+            config: watch::Sender::new(Arc::new(Config::new(options, directory))),
+            state: Mutex::default(),
+            stores: Mutex::new(stores),
+            manifests: Arc::new(Known::read(
+                &std::fs::read(directory.join(FILE)).unwrap_or_default(),
+            )),
+            listing_backups: tokio::sync::Mutex::default(),
+            listing_segments: tokio::sync::Mutex::default(),
+            changed: Notify::new(),
+            context,
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn stores(&self) -> MutexGuard<'_, Stores> {
+        self.stores.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.config.borrow())
+    }
+
+    pub(crate) fn watch_config(&self) -> watch::Receiver<Arc<Config>> {
+        self.config.subscribe()
+    }
+
+    /// Returns whether the store has changed.
+    pub(crate) fn reconfigure(&self, options: &BackupOptions) -> bool {
+        let mut state = self.state();
+        let old = self.config();
+        if old.options == *options {
+            return false;
+        }
+        let new = Config::new(options, &self.context.scratch.directory);
+        let moves = old.url != new.url;
+        if moves {
+            if state
+                .listing
+                .backups
+                .iter()
+                .any(|entry| entry.location == Location::Current)
+            {
+                self.stores().note(&old.url, Found::Backups, clock::now().0);
+            }
+            state.listing.change_store(&old.url, &new.url);
+            state.segments = segments::Findings::default();
+        }
+        state.listed_at = None;
+        self.config.send_replace(Arc::new(new));
+        moves
+    }
+
+    /// The catalog of what is known without asking the stores.
+    pub(crate) fn catalog(&self) -> Catalog {
+        let published = self.context.published.borrow().clone();
+        let state = self.state();
+        let listing = state.listing.clone();
+        let service = Service {
+            cluster: current_cluster(&published, &listing),
+            is_serving: !published.healthy.is_empty(),
+            history: state.history.clone(),
+            keys: state.keys.clone(),
+            etcd_version: published
+                .target
+                .program
+                .version
+                .map(|version| version.to_string())
+                .unwrap_or_default(),
+        };
+        let policy = self.config().policy();
+        drop(state);
+        Catalog::new(listing, service, policy, clock::now().0)
+    }
+
+    /// What other options would make unrestorable, as a sentence.
+    pub(crate) async fn change_cost(
+        &self,
+        options: &BackupOptions,
+        version: Option<EtcdVersion>,
+    ) -> Option<String> {
+        let old = self.config();
+        let new = Config::new(options, &self.context.scratch.directory);
+        let mut keys = None;
+        if new.credentials != old.credentials
+            && let Ok(settings) = settings::read(new.credentials.as_deref()).await
+        {
+            keys = Store::open(&new.url, settings, &self.context.service)
+                .ok()
+                .map(|store| store.key_ids());
+        }
+        let catalog = self.catalog();
+        let changed = catalog.with(|listing, service, policy| {
+            if new.url != old.url {
+                listing.change_store(&old.url, &new.url);
+            }
+            if let Some(keys) = keys {
+                service.keys = keys;
+            }
+            if let Some(version) = version {
+                service.etcd_version = version.to_string();
+            }
+            *policy = new.policy();
+        });
+        let cost = catalog.change_cost(&changed)?;
+        Some(format!(
+            "With these options, the following will no longer be restorable: {cost}"
+        ))
+    }
+
+    /// Appends a new cluster to the history. The planner knows its origin only while it is being restored.
+    pub(crate) fn record_timeline(&self) {
+        let id = self.context.cluster_id();
+        let is_recorded =
+            |state: &State| state.history.last().is_some_and(|last| *last.id == id);
+        if is_recorded(&self.state()) {
+            return;
+        }
+        let new = self.catalog().unrecorded().cloned();
+        let mut state = self.state();
+        if !is_recorded(&state) {
+            state.history.extend(new);
+            let excess = state.history.len().saturating_sub(HISTORY_LENGTH);
+            state.history.drain(..excess);
+        }
+    }
+
+    /// Tells the monitor that the warnings may have changed.
+    pub(crate) fn notify(&self) {
+        self.changed.notify_one();
+    }
+
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    pub(crate) fn hold(&self, id: &str) -> Hold {
+        let hold = Hold::from(backup_id::split(id).0);
+        let holds = &mut self.state().holds;
+        holds.retain(|hold| hold.strong_count() > 0);
+        holds.push(Arc::downgrade(&hold));
+        hold
+    }
+
+    /// Whether a restore needs the backup.
+    pub(crate) fn is_held(&self, id: &str) -> bool {
+        if self
+            .state()
+            .holds
+            .iter()
+            .any(|hold| hold.upgrade().as_deref() == Some(id))
+        {
+            return true;
+        }
+        self.context.published.borrow().record.restore.as_ref().is_some_and(|restore| {
+            // While it is being checked, `latest` may stand for any.
+            restore.stage == RestoreStage::Preparing
+                || matches!(restore.source(), Some(RestoreSource::Backup { id: source, .. }) if source.starts_with(id))
+        })
+    }
+
+    pub(crate) fn cache_directory(&self) -> PathBuf {
+        self.context.scratch.directory.join(CACHE_DIRECTORY)
+    }
+
+    pub(crate) fn cache_url(&self) -> String {
+        format!("file://{}", self.cache_directory().display())
+    }
+
+    /// Opened for each use, so that changed credentials need no restart.
+    pub(crate) async fn store(&self) -> Result<Store, NoBackup> {
+        let wrong = |why| NoBackup::Settings {
+            from: self.source_of_settings(),
+            why,
+        };
+        let settings = settings::read(self.config().credentials.as_deref()).await;
+        let settings = settings.map_err(wrong)?;
+        let open = |url: &str| {
+            let fence = self.context.fence.clone();
+            let store = Store::open(url, settings.clone(), &self.context.service)?;
+            Ok(store.fenced(move || {
+                fence
+                    .check()
+                    .map_err(|error| BackupError::Store(error.to_string()))
+            }))
+        };
+        let mut store = open(&self.config().url).map_err(|why| match why {
+            BackupError::Setting(why) => wrong(why),
+            why => why.into(),
+        })?;
+        store = store.knowing(&self.manifests);
+        self.state().keys = store.key_ids();
+        let (has_backups, earlier) = {
+            let stores = self.stores();
+            (
+                stores.has(&self.config().url),
+                stores.earlier(&self.config().url),
+            )
+        };
+        if let Some(directory) = store.directory().filter(|_| self.config().is_own_disk) {
+            let made = DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory);
+            made.map_err(|source| NoBackup::Disk {
+                directory: directory.to_owned(),
+                source,
+            })?;
+        }
+        store.look_for_directory(has_backups, SILENT_FOR).await?;
+        for url in earlier {
+            store = store.beside(&url, open(&url));
+        }
+        // Its directory exists only while a snapshot is in it.
+        Ok(
+            Store::open(&self.cache_url(), settings, &self.context.service)
+                .into_iter()
+                .fold(store, Store::with_cache),
+        )
+    }
+
+    /// A URL may have a password, so it is not repeated.
+    fn source_of_settings(&self) -> String {
+        match self.config().credentials.as_deref() {
+            Some(url) if url.contains("://") => "backup.credentials".to_owned(),
+            Some(place) => format!("backup.credentials ({place})"),
+            None => "the variables of the scheduler's environment".to_owned(),
+        }
+    }
+
+    /// How long ago the full backups were listed with the current options.
+    pub(crate) fn listing_age(&self) -> Option<Duration> {
+        let state = self.state();
+        let (_, ended) = state
+            .listed_at
+            .filter(|_| state.listing.has_backups_listed)?;
+        Some(ended.elapsed())
+    }
+
+    /// Lists what has never been listed.
+    pub(crate) async fn ensure_listed(&self) -> Result<(), NoBackup> {
+        let listing = self.state().listing.clone();
+        if !listing.has_backups_listed {
+            self.look().await?;
+        }
+        if !listing.has_segments_listed {
+            self.know_segments().await?;
+        }
+        Ok(())
+    }
+
+    /// Lists the full backups, for as long as the stores keep answering. Callers that arrive during a listing
+    /// share the next one.
+    pub(crate) async fn look(&self) -> Result<(), NoBackup> {
+        let asked_at = Instant::now();
+        let _alone = self.listing_backups.lock().await;
+        if self
+            .state()
+            .listed_at
+            .is_some_and(|(begun, _)| begun >= asked_at)
+        {
+            let error = self.state().listing.error.clone();
+            return error.map_or(Ok(()), |error| Err(BackupError::Store(error).into()));
+        }
+        let begun = Instant::now();
+        let listed = caught(async {
+            let url = self.config().url.clone();
+            let listed = self.store().await?.look().await;
+            // An operator may have set another store meanwhile.
+            if self.config().url == url {
+                Ok(listed?)
+            } else {
+                Ok(self.store().await?.look().await?)
+            }
+        })
+        .await;
+        if let Some(text) = self.manifests.changed()
+            && let Err(error) =
+                write_private(&self.context.scratch.directory.join(FILE), &text)
+        {
+            warn!(%error, "cannot remember the manifests of the backups");
+        }
+        let mut state = self.state();
+        state.listed_at = Some((begun, Instant::now()));
+        state.listing.error = listed.as_ref().err().map(ToString::to_string);
+        let Listed {
+            manifests,
+            unread,
+            halves,
+        } = listed?;
+        self.note_stores(&manifests, &unread, clock::now().0);
+        state.set_backups(manifests);
+        state.listing.has_backups_listed = true;
+        state.listing.unreadable_stores = unread;
+        state.halves = halves;
+        drop(state);
+        self.record_timeline();
+        self.notify();
+        Ok(())
+    }
+
+    /// Notes which stores have backups.
+    fn note_stores(&self, all: &[Manifest], unread: &[(String, String)], now: u64) {
+        let mut stores = self.stores();
+        let found = |store: Option<&String>| {
+            let mut all = all.iter();
+            match all.any(|it| it.earlier_store.as_ref() == store) {
+                true => Found::Backups,
+                false => Found::Nothing,
+            }
+        };
+        stores.note(&self.config().url, found(None), now);
+        for url in stores.earlier(&self.config().url) {
+            let is_unread = unread.iter().any(|(unread, _)| *unread == url);
+            let found = if is_unread {
+                Found::Unknown
+            } else {
+                found(Some(&url))
+            };
+            stores.note(&url, found, now);
+        }
+    }
+
+    /// Lists for a waiting client. If that takes long, earlier knowledge has to do. A silent store is an error.
+    pub(crate) async fn listed(self: &Arc<Self>) -> Result<(), NoBackup> {
+        let this = Arc::clone(self);
+        let heard = self.manifests.heard();
+        let mut listing = tokio::spawn(async move { this.look().await });
+        let ended = match timeout(ANSWERED_WITHIN, &mut listing).await {
+            Ok(ended) => ended,
+            Err(_) if self.manifests.heard() == heard => listing.await,
+            Err(_) => {
+                let store = self.store().await?;
+                let mut state = self.state();
+                if !state.listing.has_backups_listed {
+                    state.set_backups(store.remembered(&[]));
+                }
+                if state.listing.backups.is_empty() {
+                    return Err(NoBackup::StillReading(self.config().url.clone()));
+                }
+                return Ok(());
+            }
+        };
+        ended.unwrap_or(Err(NoBackup::Crashed))
+    }
+
+    /// A full backup as the store has it now. `latest` may have a defect that is repairable.
+    pub(crate) async fn find_full(
+        self: &Arc<Self>,
+        store: &Store,
+        id: &str,
+    ) -> Result<Manifest, NoBackup> {
+        if let Some(known) = self.catalog().get(id)
+            && let Some(mut found) = store.read_again(&known.manifest).await?
+        {
+            self.state().add_unsaved_result(&mut found);
+            return Ok(found);
+        }
+        self.listed().await?;
+        if id == LATEST {
+            let latest = self.catalog().latest()?;
+            let skipped = latest
+                .skipped
+                .into_iter()
+                .rfind(|(_, defect)| defect.is_repairable());
+            return Ok(skipped.map_or(latest.point, |(point, _)| point).base);
+        }
+        let found = self.catalog().get(id).map(|entry| entry.manifest.clone());
+        found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))
+    }
+
+    /// Records a backup that has just been written.
+    pub(crate) fn add(&self, manifest: Manifest) {
+        self.stores()
+            .note(&self.config().url, Found::Backups, clock::now().0);
+        let mut state = self.state();
+        let others = state
+            .listing
+            .backups
+            .iter()
+            .filter(|entry| *entry.id != manifest.id);
+        let mut manifests: Vec<_> = others.map(|entry| entry.manifest.clone()).collect();
+        manifests.push(manifest);
+        state.set_backups(manifests);
+        state.listing.error = None;
+    }
+
+    pub(crate) async fn delete(
+        &self,
+        store: &Store,
+        manifest: &Manifest,
+    ) -> Result<(), NoBackup> {
+        store.delete(manifest).await?;
+        self.state().listing.remove(&manifest.id);
+        self.notify();
+        Ok(())
+    }
+
+    pub(crate) fn take_halves(&self) -> Vec<Half> {
+        std::mem::take(&mut self.state().halves)
+    }
+
+    pub(crate) fn export(&self) -> RepositoryState {
+        let mut stores = self.stores().known.clone();
+        // No other host has this disk.
+        stores.remove(&own_url(&self.context.scratch.directory));
+        let state = self.state();
+        RepositoryState {
+            stores,
+            history: state.history.clone(),
+            not_verified: state.not_verified.clone(),
+            damaged: state.segments.damaged.clone(),
+        }
+    }
+
+    pub(crate) fn resume(&self, saved: RepositoryState) {
+        self.stores().known.extend(saved.stores);
+        let mut state = self.state();
+        state.history = saved.history;
+        state.not_verified = saved.not_verified;
+        state.segments.damaged = saved.damaged;
+    }
+}
+
+impl State {
+    fn set_backups(&mut self, mut manifests: Vec<Manifest>) {
+        order::sort(&mut manifests, clock::now().0);
+        manifests
+            .iter_mut()
+            .for_each(|manifest| self.add_unsaved_result(manifest));
+        self.listing.backups = Arc::new(manifests.into_iter().map(Into::into).collect());
+    }
+
+    fn add_unsaved_result(&self, manifest: &mut Manifest) {
+        if let Some(result) = self.unsaved_results.get(&manifest.id)
+            && result.error.is_some()
+        {
+            manifest.verified = Some(result.clone());
+            manifest.is_archive_incomplete = false;
+        }
+    }
+}
+
+fn current_cluster(published: &Published, listing: &Listing) -> Option<catalog::Cluster> {
+    let cluster = published.record.cluster.incarnation()?;
+    let origin = match published
+        .record
+        .restore
+        .as_ref()
+        .map(|restore| &restore.stage)
+    {
+        Some(RestoreStage::Restoring { replaces, from })
+            if *replaces != Some(cluster.cluster_id) =>
+        {
+            Origin::Restored(match from {
+                RestoreSource::Backup { id, .. } => {
+                    let source = listing
+                        .backups
+                        .iter()
+                        .find(|entry| *entry.id == *backup_id::split(id).0);
+                    source.and_then(|entry| entry.timeline.clone())
+                }
+                RestoreSource::Member { identity, .. } => {
+                    Some(TimelineId::new(identity.cluster_id))
+                }
+            })
+        }
+        Some(RestoreStage::Complete) => Origin::Restored(None),
+        _ if cluster.first_raft_index.is_some()
+            || published.target.restore_from.is_some() =>
+        {
+            Origin::Restored(None)
+        }
+        _ => Origin::Empty,
+    };
+    Some(catalog::Cluster {
+        id: TimelineId::new(cluster.cluster_id),
+        started_ms: cluster.since.0,
+        origin,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,246 @@
+//! Reads archives, and records what that shows in their manifests.
+
+use std::fs::File;
+use std::io::Write;
+use std::sync::Arc;
+
+use aws_lc_rs::digest;
+use aws_lc_rs::digest::SHA256;
+use etcd_admin::pages::{Contents, Pages};
+use etcd_admin::snapshot::SnapshotSum;
+use etcd_api::What;
+use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified};
+use etcd_backup::catalog::{BackupKind, Catalog};
+use etcd_backup::unpacking::Unpacker;
+use etcd_backup::{BackupError, Manifest, Store, manifest};
+use futures_util::TryStreamExt;
+use tracing::{info, warn};
+
+use super::Repository;
+use crate::controllers::errors::NoBackup;
+use crate::state::clock;
+use crate::told::events::NewEvent;
+
+impl Repository {
+    /// A backup as the API shows it.
+    pub(crate) fn describe(&self, manifest: Manifest, store: &Store) -> Backup {
+        shown(manifest, store, &self.catalog())
+    }
+
+    pub(crate) fn describe_all(catalog: &Catalog, store: &Store) -> Vec<Backup> {
+        catalog
+            .listing()
+            .backups
+            .iter()
+            .map(|entry| shown(entry.manifest.clone(), store, catalog))
+            .collect()
+    }
+
+    /// Compares all checksums of an archive, and marks it if it is damaged.
+    pub(crate) async fn check(
+        &self,
+        manifest: &Manifest,
+    ) -> Result<Option<Contents>, NoBackup> {
+        let checked = check(&self.store().await?, manifest).await;
+        if let Err(NoBackup::Damaged { why, .. }) = &checked {
+            self.note_verified(manifest.clone(), Some(why.clone()))
+                .await;
+        }
+        checked
+    }
+
+    pub(crate) async fn is_damaged(&self, manifest: &Manifest) -> bool {
+        matches!(self.check(manifest).await, Err(NoBackup::Damaged { .. }))
+    }
+
+    /// Reports whether a backup can be restored, and writes that into its manifest.
+    pub(crate) async fn note_verified(&self, manifest: Manifest, error: Option<String>) {
+        let id = manifest.id.clone();
+        let what = if let Some(error) = &error {
+            warn!(id, why = error, "THE BACKUP CANNOT BE RESTORED");
+            What::BackupNotVerified { id: id.clone() }
+        } else {
+            info!(id, "the backup was restored and is good");
+            What::BackupVerified { id: id.clone() }
+        };
+        self.context.events.add(
+            vec![NewEvent::of_service(what).because(error.clone())],
+            clock::now(),
+        );
+        self.state().not_verified = error
+            .as_ref()
+            .map(|error| (id.clone(), format!("cannot be restored: {error}")));
+        let result = manifest::Verified {
+            at_ms: clock::now().0,
+            error,
+        };
+        self.state()
+            .unsaved_results
+            .insert(id.clone(), result.clone());
+        let updated = self.update(manifest, |manifest| {
+            manifest.verified = Some(result);
+            manifest.is_archive_incomplete = false;
+        });
+        match updated.await {
+            Ok(()) => drop(self.state().unsaved_results.remove(&id)),
+            Err(error) => warn!(%error, "cannot record the result of a verification"),
+        }
+    }
+
+    /// Records a verification that has ended without a result.
+    pub(crate) fn note_unverified(&self, id: &str, why: &str) {
+        warn!(id, why, "the backup was not verified");
+        self.state().not_verified =
+            Some((id.to_owned(), format!("was not verified: {why}")));
+    }
+
+    pub(crate) fn not_verified(&self) -> Option<(String, String)> {
+        self.state().not_verified.clone()
+    }
+
+    /// Clears the doubt about a backup, and about all that lack the same data.
+    pub(crate) async fn accept(self: &Arc<Self>, id: &str) -> Result<Backup, NoBackup> {
+        let store = self.store().await?;
+        let mut accepted = self.find_full(&store, id).await?;
+        if let Some(doubt) = accepted.doubt.take() {
+            let doubted: Vec<_> = self
+                .catalog()
+                .doubted_against(&doubt.better)
+                .cloned()
+                .collect();
+            for manifest in doubted {
+                self.update(manifest, |manifest| manifest.doubt = None)
+                    .await?;
+            }
+        }
+        Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
+    }
+
+    /// Edits the newest known state of a manifest, which may have changed since the caller read it.
+    async fn update(
+        &self,
+        mut manifest: Manifest,
+        edit: impl FnOnce(&mut Manifest),
+    ) -> Result<(), NoBackup> {
+        match Arc::make_mut(&mut self.state().listing.backups)
+            .iter_mut()
+            .find(|entry| *entry.id == manifest.id)
+        {
+            Some(known) => {
+                edit(&mut known.manifest);
+                manifest = known.manifest.clone();
+            }
+            None => edit(&mut manifest),
+        }
+        self.notify();
+        Ok(self.store().await?.update(&manifest).await?)
+    }
+
+    /// The database of a full backup, in an unnamed temporary file. Blocks.
+    pub(crate) async fn unpack_to_scratch(
+        &self,
+        backup: &Manifest,
+    ) -> Result<File, NoBackup> {
+        self.context
+            .check_space(&self.context.scratch.directory, backup.database_bytes)?;
+        let mut file = self.context.scratch.file().map_err(BackupError::from)?;
+        let Err(why) = unpack(&self.store().await?, backup, &mut file).await else {
+            return Ok(file);
+        };
+        if self.is_damaged(backup).await {
+            return Err(NoBackup::Damaged {
+                id: backup.id.clone(),
+                why: why.to_string(),
+            });
+        }
+        Err(why.into())
+    }
+}
+
+async fn unpack(
+    store: &Store,
+    manifest: &Manifest,
+    file: &mut File,
+) -> Result<(), BackupError> {
+    let (mut pieces, mut unpacker) =
+        (store.read(manifest, 0).await?, Unpacker::default());
+    while let Some(piece) = pieces.try_next().await? {
+        file.write_all(&unpacker.unpack(&piece)?)?;
+    }
+    Ok(file.write_all(&unpacker.finish()?)?)
+}
+
+/// Reads the whole archive, and compares all checksums. Tells what is in it, if that is understood.
+async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, NoBackup> {
+    let damaged = |why: String| NoBackup::Damaged {
+        id: manifest.id.clone(),
+        why,
+    };
+    let not_read = |why: BackupError| match why {
+        BackupError::Damaged(why) => damaged(why),
+        why => why.into(),
+    };
+    let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
+    let (mut archive, mut snapshot) =
+        (digest::Context::new(&SHA256), SnapshotSum::default());
+    let (mut unpacker, mut pages) = (Unpacker::for_agents(), Pages::default());
+    loop {
+        let piece = pieces.try_next().await.map_err(not_read)?;
+        let data = match &piece {
+            Some(piece) => unpacker.unpack(piece),
+            None => unpacker.finish(),
+        };
+        let data = data.map_err(|why| damaged(why.to_string()))?;
+        snapshot.feed(&data);
+        pages.feed(&data);
+        match piece {
+            Some(piece) => archive.update(&piece),
+            None => break,
+        }
+    }
+    if hex::encode(archive.finish()) != manifest.archive_sha256 {
+        return Err(damaged("the archive has another checksum".to_owned()));
+    }
+    snapshot.finish().map_err(damaged)?;
+    let contents = pages.finish();
+    if let Err(why) = &contents {
+        warn!(id = manifest.id, why, "cannot look into the backup");
+    }
+    Ok(contents.ok())
+}
+
+fn shown(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {
+    let location = store.location(&manifest);
+    Backup {
+        is_import: BackupKind::of(&manifest) == BackupKind::Import,
+        unrestorable: catalog.defect(&manifest).map(|defect| defect.to_string()),
+        id: manifest.id,
+        state: BackupState::Complete,
+        by: manifest.by,
+        begun_at_ms: manifest.begun_at_ms,
+        copied_bytes: manifest.database_bytes,
+        database_bytes: manifest.database_bytes,
+
+        doubt: manifest.doubt.map(|it| it.why),
+        earlier_store: manifest.earlier_store,
+        verified: manifest.verified.map(|it| BackupVerified {
+            at_ms: it.at_ms,
+            error: it.error,
+        }),
+        content: Some(BackupContent {
+            cluster_id: manifest.cluster_id,
+            pod: manifest.pod,
+            etcd_version: manifest.etcd_version,
+            revision: manifest.revision,
+            keys: manifest.content.map(|it| it.keys),
+            hash: manifest.content.and_then(|it| it.known_hash()),
+            keys_with_unknown_ttl: Some(manifest.keys_with_unknown_ttl)
+                .filter(|keys| *keys > 0),
+            location,
+            ended_at_ms: manifest.ended_at_ms,
+            archive_bytes: manifest.archive_bytes,
+            archive_sha256: manifest.archive_sha256,
+        }),
+        ..Backup::default()
+    }
+}

@@ -1,0 +1,58 @@
+use super::*;
+use crate::controllers::backups::full::tests::write;
+use crate::controllers::workers::Backups;
+use crate::samples;
+use crate::samples::backups;
+
+impl Repository {
+    pub(crate) fn edit_config(&self, edit: impl FnOnce(&mut Config)) {
+        self.config.send_modify(|it| edit(Arc::make_mut(it)));
+    }
+
+    pub(crate) async fn manifests(&self) -> Vec<Manifest> {
+        Repository::look(self).await.unwrap();
+        self.state()
+            .listing
+            .backups
+            .iter()
+            .map(|entry| entry.manifest.clone())
+            .collect()
+    }
+}
+
+/// The look has passed its folder before its manifest was there.
+#[tokio::test]
+async fn a_backup_that_ends_during_a_look_is_listed() {
+    let state = tempfile::tempdir().unwrap();
+    let published = samples::published(&samples::healthy_model());
+    let backups = backups(state.path(), published);
+    let begun = backups.full.enter("alice").unwrap();
+    let look = backups.repository.listing_backups.lock().await;
+    let ends = async {
+        backups.full.forget(&begun.id);
+        drop(look);
+    };
+    let (list, ()) = tokio::join!(biased; backups.list(), ends);
+    assert_eq!(list.unwrap().backups, [begun]);
+}
+
+/// A scheduler after this one reads them from its own disk.
+#[tokio::test]
+async fn manifests_are_read_once() {
+    let state = tempfile::tempdir().unwrap();
+    let published = samples::published(&samples::healthy_model());
+    let first = backups(state.path(), published.clone());
+    let store = first.repository.store().await.unwrap();
+    for second in 0..3 {
+        write(&store, second, Manifest::default()).await;
+    }
+    let looks_at = async |backups: &Backups| {
+        let before = backups.repository.manifests.heard();
+        assert_eq!(backups.repository.manifests().await.len(), 3);
+        backups.repository.manifests.heard() - before
+    };
+    // Each backup has two files, and the content of one is read.
+    assert_eq!(looks_at(&first).await, 3 * 2 + 3);
+    assert_eq!(looks_at(&first).await, 3 * 2);
+    assert_eq!(looks_at(&backups(state.path(), published)).await, 3 * 2);
+}

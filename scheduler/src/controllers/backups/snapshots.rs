@@ -1,0 +1,265 @@
+//! Snapshots that are built from a backup. Their id says how, so any scheduler can build the same one again.
+//! The newest few are cached on the scheduler's disk, encrypted like backups.
+
+mod history;
+pub(crate) mod resolution;
+
+use std::fs::File;
+use std::io::{Read, Seek};
+use std::pin::pin;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::digest;
+use aws_lc_rs::digest::SHA256;
+use bytes::Bytes;
+use etcd_api::backup_id;
+use etcd_backup::catalog::{Defect, RecoveryPoint};
+use etcd_backup::{BackupError, Manifest, Store};
+use etcd_keys::changes::ChangeLog;
+use etcd_keys::rewriting::Rewritten;
+use etcd_keys::{Database, Wanted, rewriting};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::runtime::Handle;
+
+use self::resolution::Resolved;
+use super::recorder::Recorder;
+use super::repository::Repository;
+use crate::controllers::context::Context;
+use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::keyspace::{Coming, Doing, KeyReader};
+
+/// A diff reads two.
+const CACHED: usize = 2;
+const EXPIRES_AFTER: Duration = Duration::from_secs(3600);
+
+/// Each attempt marks what it found damaged, and the next one takes another way or names the gap.
+const ATTEMPTS: usize = 4;
+
+#[derive(Default)]
+pub(crate) struct Cache {
+    /// Each with its last use, the oldest first.
+    built: std::sync::Mutex<Vec<(Manifest, Instant)>>,
+    building: tokio::sync::Mutex<()>,
+}
+
+impl Cache {
+    fn built(&self) -> MutexGuard<'_, Vec<(Manifest, Instant)>> {
+        self.built.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn get(&self, id: &str) -> Option<Manifest> {
+        let mut built = self.built();
+        let at = built.iter().position(|it| it.0.id == id)?;
+        let (manifest, _) = built.remove(at);
+        built.push((manifest.clone(), Instant::now()));
+        Some(manifest)
+    }
+}
+
+pub(crate) struct Snapshots {
+    context: Arc<Context>,
+    repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    keys: Arc<KeyReader>,
+    derived: Cache,
+}
+
+impl Snapshots {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        keys: Arc<KeyReader>,
+    ) -> Self {
+        Snapshots {
+            context: Arc::clone(&repository.context),
+            repository,
+            recorder,
+            keys,
+            derived: Cache::default(),
+        }
+    }
+
+    /// The manifest of any id, with its archive. A build continues if the caller goes.
+    pub(crate) async fn find(self: &Arc<Self>, id: &str) -> Result<Manifest, NoBackup> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let resolved = self.resolve(id).await?;
+            let has_alternatives = backup_id::is_moment(&resolved.manifest.id);
+            match Box::pin(self.derive(resolved)).await {
+                Err(NoBackup::DamagedSegment { .. } | NoBackup::Damaged { .. })
+                    if has_alternatives && attempts.next().is_some() => {}
+                found => return found,
+            }
+        }
+    }
+
+    /// The cache is encrypted with the key of its time.
+    fn cached(&self, id: &str) -> Option<Manifest> {
+        let catalog = self.repository.catalog();
+        self.derived
+            .built()
+            .retain(|(built, _)| catalog.defect(built) != Some(Defect::MissingKey));
+        self.derived.get(id)
+    }
+
+    async fn derive(self: &Arc<Self>, inputs: Resolved) -> Result<Manifest, NoBackup> {
+        let (this, unbuilt) = (Arc::clone(self), inputs.manifest.clone());
+        if unbuilt.id == inputs.point.base.id || !unbuilt.archive_sha256.is_empty() {
+            return Ok(unbuilt);
+        }
+        let built = tokio::task::spawn_blocking(move || {
+            let _alone = this.derived.building.blocking_lock();
+            match this.derived.get(&unbuilt.id) {
+                Some(cached) => Ok(cached),
+                None => this.build(&inputs, unbuilt),
+            }
+        });
+        built.await.unwrap_or(Err(NoBackup::Crashed))
+    }
+
+    /// Empties the cache when it is unused, also of what an earlier scheduler has left.
+    pub(crate) async fn expire_derived(&self) {
+        let Ok(_alone) = self.derived.building.try_lock() else {
+            return;
+        };
+        let is_empty = {
+            let mut built = self.derived.built();
+            if built.iter().all(|(_, used)| used.elapsed() > EXPIRES_AFTER) {
+                built.clear();
+            }
+            built.is_empty()
+        };
+        if is_empty {
+            let _ = tokio::fs::remove_dir_all(self.repository.cache_directory()).await;
+        }
+    }
+
+    /// Blocks.
+    fn build(
+        &self,
+        inputs: &Resolved,
+        mut unbuilt: Manifest,
+    ) -> Result<Manifest, NoBackup> {
+        let (runtime, base) = (Handle::current(), &inputs.point.base);
+        self.judge_room_for(base, 0)?;
+        let store = runtime.block_on(self.repository.store())?;
+        let changes = backup_id::is_moment(&unbuilt.id).then_some(&inputs.point);
+        let changes = changes.map(|it| runtime.block_on(self.changes(&store, base, it)));
+        let changes = changes.transpose()?;
+        let mut file = runtime.block_on(self.repository.unpack_to_scratch(base))?;
+        Rewritten {
+            file,
+            keys_with_unknown_ttl: unbuilt.keys_with_unknown_ttl,
+        } = rewriting::rewrite(
+            &file,
+            changes.as_ref(),
+            inputs.leases,
+            &self.context.scratch,
+        )
+        .map_err(BackupError::from)?;
+        let manifest = runtime.block_on(pack(&store, unbuilt, file))?;
+        let evicted = {
+            let mut built = self.derived.built();
+            built.push((manifest.clone(), Instant::now()));
+            (built.len() > CACHED).then(|| built.remove(0).0)
+        };
+        if let Some(oldest) = evicted {
+            runtime.block_on(store.delete(&oldest))?;
+        }
+        Ok(manifest)
+    }
+
+    /// Each step reads one copy and writes the next.
+    fn judge_room_for(&self, base: &Manifest, change_bytes: u64) -> Result<(), NoBackup> {
+        let needed = 2 * (base.database_bytes + change_bytes);
+        self.context
+            .check_space(&self.repository.cache_directory(), needed)
+    }
+
+    async fn changes(
+        &self,
+        store: &Store,
+        base: &Manifest,
+        moment: &RecoveryPoint,
+    ) -> Result<ChangeLog, NoBackup> {
+        let log = ChangeLog::new(moment.revision, &self.context.scratch);
+        let mut log = log.map_err(BackupError::from)?;
+        let mut batches = pin!(self.repository.batches(
+            store,
+            &base.cluster_id,
+            moment.segments.clone()
+        ));
+        while let Some((_, batch)) = batches.next().await {
+            log.add(batch?).map_err(BackupError::from)?;
+            self.judge_room_for(base, log.bytes())?;
+        }
+        Ok(log)
+    }
+
+    /// The archive of a backup, from this byte on.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, or the store does not answer.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        id: &str,
+        from: u64,
+    ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, BackupError>>), NoBackup>
+    {
+        let manifest = self.find(id).await?;
+        // Opened afterwards, since the cache may be new.
+        let store = self.repository.store().await?;
+        let pieces = store.read(&manifest, from).await?;
+        Ok((manifest, pieces))
+    }
+
+    /// The keys of a backup.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, or it cannot be read.
+    pub(crate) async fn keys_of(
+        self: &Arc<Self>,
+        id: &str,
+        wanted: &Wanted,
+        doing: &Doing,
+    ) -> Result<Database, NoKeys> {
+        let _turn = self.keys.turn(doing).await;
+        doing.set(match backup_id::is_moment(id) {
+            true => format!("building {id} from a full backup and segments"),
+            false => format!("waiting for the store to send backup {id}"),
+        });
+        let (manifest, pieces) = self.read(id, 0).await?;
+        let coming = Coming {
+            name: format!("backup {}", manifest.id),
+            bytes: manifest.archive_bytes,
+            is_archive: true,
+            pieces: pieces.map_err(|why| NoBackup::from(why).into()).boxed(),
+        };
+        self.keys.read_keys(coming, wanted, doing).await
+    }
+}
+
+/// Stores a database as a snapshot, which ends with its checksum.
+async fn pack(
+    store: &Store,
+    mut manifest: Manifest,
+    mut file: File,
+) -> Result<Manifest, BackupError> {
+    file.rewind()?;
+    manifest.database_bytes = file.metadata()?.len() + SHA256.output_len() as u64;
+    let (mut writing, mut sum, mut piece) = (
+        store.begin_for(&manifest)?,
+        digest::Context::new(&SHA256),
+        vec![0; 256 << 10],
+    );
+    while let length @ 1.. = file.read(&mut piece)? {
+        sum.update(&piece[..length]);
+        writing.put(&piece[..length]).await?;
+    }
+    writing.put(sum.finish().as_ref()).await?;
+    writing.finish(manifest).await
+}

@@ -1,0 +1,412 @@
+//! Verifies backups. A task of its own restores each one into an etcd that nobody else uses, and
+//! tells what is there.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use etcd_api::backup_id::{LATEST, Point};
+use etcd_api::backups::{Backup, VerifiedMoment};
+use etcd_backup::Manifest;
+use etcd_backup::catalog::View;
+use etcd_keys::Wanted;
+use etcd_launch::SNAPSHOT_FILE;
+use etcd_launch::verification::{DataSeen, Verified};
+use etcd_planner::Event;
+use etcd_planner::alarms::megabytes;
+use etcd_planner::observed::Verification;
+use etcd_planner::offer::{Megabytes, TaskId};
+use mesos_v1::v1;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::info;
+use uuid::Uuid;
+
+use super::recorder::Recorder;
+use super::repository::Repository;
+use super::snapshots::Snapshots;
+use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::controllers::context::Context;
+use crate::controllers::errors::{NoBackup, NoKeys, caught};
+use crate::controllers::keyspace::{Doing, KeyReader, aside};
+use crate::state::clock;
+
+/// How long an agent with enough resources is looked for.
+const BEGUN_WITHIN: Duration = Duration::from_secs(600);
+/// An agent downloads the archive, and etcd reads all of it.
+const ENDED_WITHIN: Duration = Duration::from_secs(3600);
+
+/// What the task found out, or why nothing is known.
+type Found = Result<Verified, String>;
+
+/// What Mesos has told of the task.
+#[derive(Clone, Default)]
+enum Told {
+    #[default]
+    Nothing,
+    HasBegun,
+    HasEnded(Found),
+}
+
+/// A verification that is under way.
+pub(crate) struct Running {
+    asked: Verification,
+    told: watch::Sender<Told>,
+}
+
+pub(crate) struct Verifier {
+    context: Arc<Context>,
+    repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    keys: Arc<KeyReader>,
+    snapshots: Arc<Snapshots>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    verification: Option<Running>,
+    comparison: Option<(String, VerifiedMoment)>,
+}
+
+impl Verifier {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        keys: Arc<KeyReader>,
+        snapshots: Arc<Snapshots>,
+    ) -> Self {
+        Verifier {
+            context: Arc::clone(&repository.context),
+            repository,
+            recorder,
+            keys,
+            snapshots,
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Verifies a backup in the background.
+    ///
+    /// # Errors
+    ///
+    /// If another one is being verified, or there is no such backup.
+    pub(crate) async fn begin_verification(
+        self: &Arc<Self>,
+        id: &str,
+    ) -> Result<Backup, NoBackup> {
+        let store = self.repository.store().await?;
+        let manifest = self.repository.find_full(&store, id).await?;
+        self.verify(&manifest)?;
+        Ok(Backup {
+            is_being_verified: true,
+            ..self.repository.describe(manifest, &store)
+        })
+    }
+
+    /// Verifies this backup in the background.
+    pub(crate) fn verify(self: &Arc<Self>, manifest: &Manifest) -> Result<(), NoBackup> {
+        let (asked, told) = self.enter_verification(manifest)?;
+        let (this, manifest) = (Arc::clone(self), manifest.clone());
+        tokio::spawn(async move {
+            let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
+            let followed = async {
+                this.follow(manifest.clone(), asked, told).await;
+                this.repository.reread_damaged_segments().await;
+                this.verify_moment(&manifest).await;
+                Ok(())
+            };
+            if let Err(why) = caught(followed).await {
+                this.repository.note_unverified(&id, &why.to_string());
+            }
+            this.repository.notify();
+            this.context.persist().await;
+            // Only now is the result written down.
+            let is_it = |it: &mut Running| it.asked.task_id == task_id;
+            this.state().verification.take_if(is_it);
+            // Fails only when the event loop is gone.
+            let _ = this
+                .context
+                .results
+                .send(Event::VerificationEnded(task_id))
+                .await;
+            // A gap fails the comparison, and causes a full backup that had to wait for its own.
+            let moment = this.verified_moment(&manifest.id);
+            if moment.is_some_and(|moment| moment.error.is_some())
+                && let Some(newest) = this.repository.catalog().newest_backup()
+                && newest.id != manifest.id
+            {
+                this.resume_verification(newest);
+            }
+        });
+        Ok(())
+    }
+
+    /// Verifies a backup that a scheduler before this one did not get to.
+    pub(crate) fn resume_verification(self: &Arc<Self>, manifest: &Manifest) {
+        if manifest.verified.is_none() && self.repository.config().verifies {
+            let begun = self.verify(manifest);
+            begun.unwrap_or_else(|why| info!(%why, "the backup is not verified"));
+        }
+    }
+
+    fn enter_verification(
+        &self,
+        manifest: &Manifest,
+    ) -> Result<(Verification, watch::Receiver<Told>), NoBackup> {
+        let mut state = self.state();
+        if let Some(other) = &state.verification {
+            return Err(NoBackup::BeingVerified(other.asked.backup.clone()));
+        }
+        // Whoever knows the path can read all data.
+        let secret = Uuid::new_v4().simple();
+        let asked = Verification {
+            task_id: TaskId(format!("verification__{}", Uuid::new_v4())),
+            backup: manifest.id.clone(),
+            from: format!("{ARTIFACT_PATH}{secret}/{SNAPSHOT_FILE}"),
+            revision: manifest.revision,
+            database: Megabytes(megabytes(manifest.database_bytes)),
+            launched_on: None,
+        };
+        let (sender, told) = watch::channel(Told::Nothing);
+        state.verification = Some(Running {
+            asked: asked.clone(),
+            told: sender,
+        });
+        Ok((asked, told))
+    }
+
+    /// The id of the backup that is being verified.
+    pub(crate) fn being_verified(&self) -> Option<String> {
+        Some(self.state().verification.as_ref()?.asked.backup.clone())
+    }
+
+    pub(crate) fn verifying_task(&self) -> Option<TaskId> {
+        Some(self.state().verification.as_ref()?.asked.task_id.clone())
+    }
+
+    /// The backup whose snapshot an agent may get at this path.
+    pub(crate) fn served_at(&self, path: &str) -> Option<String> {
+        let state = self.state();
+        let asked = &state.verification.as_ref()?.asked;
+        (asked.from == path).then(|| asked.backup.clone())
+    }
+
+    /// Waits for the result, and writes it down.
+    async fn follow(
+        &self,
+        manifest: Manifest,
+        asked: Verification,
+        mut told: watch::Receiver<Told>,
+    ) {
+        let id = manifest.id.clone();
+        let found = self.look_into(asked, &mut told).await;
+        let has_run = matches!(*told.borrow(), Told::HasEnded(_));
+        let error = match found {
+            Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
+            Ok(Verified::Damaged { why }) => Some(why),
+            // Of a damaged archive, the agent sees only that the data breaks off.
+            Err(_) if has_run && self.repository.is_damaged(&manifest).await => return,
+            Err(why) => {
+                return self.repository.note_unverified(&id, &why);
+            }
+        };
+        self.repository.note_verified(manifest, error).await;
+    }
+
+    async fn look_into(
+        &self,
+        asked: Verification,
+        told: &mut watch::Receiver<Told>,
+    ) -> Found {
+        let asked = Event::VerificationAsked(asked);
+        let _ = self.context.results.send(asked).await;
+        let has_begun = told.wait_for(|told| !matches!(told, Told::Nothing));
+        if timeout(BEGUN_WITHIN, has_begun).await.is_err() {
+            let needs = &self.context.published.borrow().target.needs;
+            let (cpus, mem) = (needs.cpus.0 + needs.executor_cpus.0, needs.mem.0);
+            let cpus = cpus as f64 / 1000.0;
+            return Err(format!(
+                "no agent had {cpus} cpus and {mem} MB of memory free within {BEGUN_WITHIN:?}"
+            ));
+        }
+        let has_ended = told.wait_for(|told| matches!(told, Told::HasEnded(_)));
+        let told = timeout(ENDED_WITHIN, has_ended).await;
+        match told.map(|told| told.map(|told| told.clone())) {
+            Ok(Ok(Told::HasEnded(found))) => found,
+            Ok(_) => Err("it ended without a result".to_owned()),
+            Err(_) => Err(format!("it took longer than {ENDED_WITHIN:?}")),
+        }
+    }
+
+    /// Notes what Mesos tells of the task that verifies a backup.
+    pub(crate) fn note_status(&self, status: &v1::TaskStatus) {
+        use v1::TaskState as S;
+        let is_of_it = |it: &Running| it.asked.task_id.0 == status.task_id.value;
+        if !self.state().verification.as_ref().is_some_and(is_of_it) {
+            return;
+        }
+        match v1::TaskState::try_from(status.state) {
+            Ok(S::TaskStaging | S::TaskStarting | S::TaskRunning | S::TaskKilling) => {
+                self.tell(Told::HasBegun);
+            }
+            Ok(S::TaskFinished) => {
+                let verified = serde_json::from_slice(status.data());
+                self.tell(Told::HasEnded(verified.map_err(|why| why.to_string())));
+            }
+            Ok(state) => {
+                let why = format!("{}: {}", state.as_str_name(), status.message());
+                self.tell(Told::HasEnded(Err(why)));
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// The task cannot be launched.
+    pub(crate) fn not_launched(&self, why: String) {
+        self.tell(Told::HasEnded(Err(why)));
+    }
+
+    fn tell(&self, newest: Told) {
+        if let Some(running) = &self.state().verification {
+            running.told.send_if_modified(|told| {
+                // The first end counts.
+                let goes_on = !matches!(told, Told::HasEnded(_));
+                if goes_on {
+                    *told = newest;
+                }
+                goes_on
+            });
+        }
+    }
+}
+
+/// Whether the restored data is what the member had.
+fn compare(manifest: &Manifest, seen: &DataSeen) -> Result<(), String> {
+    if seen.revision < manifest.revision {
+        return Err(format!(
+            "its data ends at revision {}, and not at {}",
+            seen.revision, manifest.revision
+        ));
+    }
+    let Some((had, has)) = manifest.content.zip(seen.content) else {
+        return Ok(());
+    };
+    if has.keys != had.keys {
+        return Err(format!("it has {} keys, and not {}", has.keys, had.keys));
+    }
+    if has.compact_revision == had.compact_revision && has.hash != had.hash {
+        return Err("its keys differ from those of the member".to_owned());
+    }
+    Ok(())
+}
+
+const FLUSHED_FOR_VERIFICATION_WITHIN: Duration = Duration::from_secs(60);
+
+impl Verifier {
+    /// Compares the current moment with the cluster, as part of a backup's verification.
+    pub(crate) async fn verify_moment(self: &Arc<Self>, with: &Manifest) {
+        if !self.repository.config().options.continuous
+            || with.cluster_id != self.context.cluster_id()
+        {
+            return;
+        }
+        let compared = Box::pin(self.compare_moment(&with.cluster_id)).await;
+        let (revision, error) = match compared {
+            Ok((revision, difference)) => (Some(revision), difference),
+            Err(why) => (None, Some(why.to_string())),
+        };
+        let verified = VerifiedMoment {
+            at_ms: clock::now().0,
+            revision,
+            error,
+        };
+        self.state().comparison = Some((with.id.clone(), verified));
+    }
+
+    /// Returns the revision, and what differs.
+    async fn compare_moment(
+        self: &Arc<Self>,
+        cluster_id: &str,
+    ) -> Result<(i64, Option<String>), NoKeys> {
+        let (wanted, doing) = (Wanted::default(), Doing::default());
+        let (live, _) = self.keys.keys_now(&wanted, &doing).await?;
+        let revision = live.revision.max(1);
+        let (expected, leases) =
+            aside(move || Ok((live.digest(live.revision)?, live.leases))).await?;
+        self.recorder
+            .flush_changes(FLUSHED_FOR_VERIFICATION_WITHIN)
+            .await;
+        // From the backup before the newest, so that each segment is read by some verification.
+        let catalog = self.repository.catalog();
+        let timeline = catalog.timeline(cluster_id, View::Restorable);
+        let mut bases = timeline.bases.iter().rev().take(2);
+        let base = bases.rfind(|it| timeline.chain(it.revision, revision).is_some());
+        let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
+        let built = self.snapshots.keys_of(&id, &wanted, &doing).await?;
+        let wrong_ttls = self.recorder.count_wrong_ttls(&leases, &built).await;
+        let found = aside(move || Ok(built.digest(built.revision)?)).await?;
+        let differing = if found != expected {
+            "its keys".to_owned()
+        } else if wrong_ttls > 0 {
+            format!("the TTLs of {wrong_ttls} leases")
+        } else {
+            return Ok((revision, None));
+        };
+        let difference = format!(
+            "{differing} at revision {revision} differ from those of the cluster"
+        );
+        Ok((revision, Some(difference)))
+    }
+
+    /// The last comparison with the cluster, and the backup whose verification it was part of.
+    pub(crate) fn comparison(&self) -> Option<(String, VerifiedMoment)> {
+        self.state().comparison.clone()
+    }
+
+    pub(crate) fn set_comparison(&self, comparison: Option<(String, VerifiedMoment)>) {
+        self.state().comparison = comparison;
+    }
+
+    pub(crate) fn verified_moment(&self, id: &str) -> Option<VerifiedMoment> {
+        self.comparison()
+            .and_then(|(backup, result)| (backup == id).then_some(result))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_launch::verification::Content;
+
+    use super::*;
+
+    #[test]
+    fn what_differs() {
+        let content = |(keys, hash, compact_revision)| Content {
+            keys,
+            hash,
+            compact_revision,
+        };
+        let check = |has: (u64, u32, i64), revision: i64, expected: &str| {
+            let manifest = Manifest {
+                revision: 7,
+                content: Some(content((3, 9, 1))),
+                ..Manifest::default()
+            };
+            let seen = DataSeen {
+                revision,
+                content: Some(content(has)),
+            };
+            let told = compare(&manifest, &seen).err().unwrap_or_default();
+            assert_eq!(told, expected);
+        };
+        check((3, 9, 1), 8, "");
+        check((3, 8, 2), 7, "");
+        check((3, 9, 1), 6, "its data ends at revision 6, and not at 7");
+        check((2, 9, 1), 7, "it has 2 keys, and not 3");
+        check((3, 8, 1), 7, "its keys differ from those of the member");
+    }
+}

@@ -1,0 +1,132 @@
+//! Why there is no backup, in words for operators.
+
+use std::io;
+use std::path::PathBuf;
+
+use etcd_api::backup_id::LATEST;
+use etcd_backup::BackupError;
+use etcd_backup::catalog::ResolveError;
+
+use crate::adapters::store::LockNotHeld;
+
+/// Why there is no backup.
+#[derive(Debug, thiserror::Error)]
+pub enum NoBackup {
+    /// Two at once would only disturb each other.
+    #[error("backup {0} is in progress")]
+    Busy(String),
+    /// No member can give a snapshot.
+    #[error("{0}")]
+    NoSource(String),
+    /// The store does not work.
+    #[error(transparent)]
+    Store(#[from] BackupError),
+    /// Only the holder of the lock writes.
+    #[error(transparent)]
+    Lock(#[from] LockNotHeld),
+    /// The settings of the store are wrong.
+    #[error("{from}: {why}")]
+    Settings {
+        /// Where they are.
+        from: String,
+        /// What is wrong.
+        why: String,
+    },
+    /// A part of ours or of a library has a defect.
+    #[error("an internal error. The log of the scheduler has it")]
+    Crashed,
+    /// The list of backups is long, or the network slow.
+    #[error(
+        "the scheduler still reads the list of backups in {0}. Try again in a minute"
+    )]
+    StillReading(String),
+    /// The disk is nearly full.
+    #[error(
+        "{} has {free} MB free, but a backup needs {needed} MB: {database} MB for the database, \
+         and {stays} MB that stay free",
+        .directory.display()
+    )]
+    NoRoom {
+        /// The directory.
+        directory: PathBuf,
+        /// In megabytes, as all others.
+        free: u64,
+        /// What has to be free.
+        needed: u64,
+        /// The largest database.
+        database: u64,
+        /// What the scheduler needs.
+        stays: u64,
+    },
+    /// The state directory would exceed `scheduler.disk`.
+    #[error(
+        "the scheduler needs {needed} MB of disk space for this, and scheduler.disk is {limit} MB. Raise it"
+    )]
+    DiskLimit {
+        /// In megabytes.
+        needed: u64,
+        /// In megabytes.
+        limit: u64,
+    },
+    /// The disk cannot be looked at.
+    #[error("{}: {source}", .directory.display())]
+    Disk {
+        /// The directory.
+        directory: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The backup cannot be restored.
+    #[error("backup {id} cannot be restored: {why}")]
+    Damaged {
+        /// Its id.
+        id: String,
+        /// Why not.
+        why: String,
+    },
+    /// Members would delete data that the store does not take.
+    #[error(
+        "the current data cannot be saved, so it must not be deleted: {}. Nothing has changed. Set a \
+         backup.store that takes writes, or raise node.disk and restore without --delete-old-data",
+        .0.join("; ")
+    )]
+    NotSaved(Vec<String>),
+    /// Two at once would take twice the resources.
+    #[error("backup {0} is being verified. Wait until it has finished")]
+    BeingVerified(String),
+    /// Members need it.
+    #[error("backup {0} is being restored or verified")]
+    Restored(String),
+    /// A snapshot from elsewhere cannot be used.
+    #[error("cannot import the snapshot: {0}")]
+    NotImported(String),
+    /// The data did not come to its end.
+    #[error("the copy was interrupted: {0}")]
+    BrokenOff(String),
+    /// An operator has deleted it.
+    #[error("it was canceled")]
+    Canceled,
+    /// The continuous backup does not have a time or revision.
+    #[error("{0}")]
+    NotCovered(String),
+    /// A part of the continuous backup cannot be read.
+    #[error("segment {name} is missing or damaged: {why}")]
+    DamagedSegment {
+        /// The name of its file.
+        name: String,
+        /// What is wrong.
+        why: String,
+    },
+    /// There is no backup with this id.
+    #[error("there is no complete backup {0}. `backup list` shows all")]
+    Unknown(String),
+}
+
+impl From<ResolveError> for NoBackup {
+    fn from(error: ResolveError) -> Self {
+        match error {
+            ResolveError::Empty => NoBackup::Unknown(LATEST.to_owned()),
+            error => NoBackup::NotCovered(error.to_string()),
+        }
+    }
+}

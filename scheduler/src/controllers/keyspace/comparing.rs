@@ -1,0 +1,108 @@
+//! Compares members whose databases are too large for `HashKV`, which would stall them. Their snapshots
+//! are streamed one at a time, and the scheduler hashes the keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_keys::Wanted;
+use etcd_planner::Event;
+use etcd_planner::observed::{HashRound, HashSeen};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::{Doing, KeyReader, aside};
+use crate::adapters::members::hashing::fit_in_memory;
+use crate::controllers::context::Context;
+use crate::state::clock;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// No multiple of the usual compaction intervals, since a compaction between two snapshots spoils a round.
+const RETRY_INTERVAL: Duration = Duration::from_secs(17 * 60);
+
+pub(crate) struct MemberComparison {
+    context: Arc<Context>,
+    keys: Arc<KeyReader>,
+    /// Why the last comparison has failed.
+    error: watch::Sender<Option<String>>,
+}
+
+impl MemberComparison {
+    pub(crate) fn new(keys: Arc<KeyReader>) -> Self {
+        MemberComparison {
+            context: Arc::clone(&keys.context),
+            keys,
+            error: watch::Sender::default(),
+        }
+    }
+
+    /// Runs as long as the event loop.
+    pub(crate) async fn compare_large_databases(&self) {
+        while !self.context.results.is_closed() {
+            sleep(POLL_INTERVAL).await;
+            self.context.fence.wait().await;
+            let published = self.context.published.borrow().clone();
+            if fit_in_memory(&published) || published.healthy.len() < 2 {
+                self.error.send_replace(None);
+                continue;
+            }
+            let round = Box::pin(self.compare()).await;
+            self.error.send_replace(round.as_ref().err().cloned());
+            let is_complete = round
+                .as_ref()
+                .is_ok_and(|it| it.hashes.len() == published.serving.len());
+            if let Ok(round) = round {
+                let _ = self.context.results.send(Event::Hashed(round)).await;
+            }
+            sleep(if is_complete {
+                COMPARE_INTERVAL
+            } else {
+                RETRY_INTERVAL
+            })
+            .await;
+        }
+    }
+
+    async fn compare(&self) -> Result<HashRound, String> {
+        let mut round = HashRound {
+            at: clock::now(),
+            revision: 0,
+            hashes: Default::default(),
+        };
+        let pods = self.context.published.borrow().healthy.clone();
+        for pod in pods {
+            let read = self
+                .keys
+                .keys_from(Some(pod), &Wanted::default(), &Doing::default())
+                .await;
+            let (database, source) = read.map_err(|why| why.to_string())?;
+            if round.hashes.is_empty() {
+                round.revision = database.revision;
+            }
+            // Each snapshot follows a linearizable read, so one with a lower revision has diverged.
+            let revision = round.revision.min(database.revision);
+            let digest = aside(move || Ok(database.digest(revision)?)).await;
+            let digest = digest.map_err(|why| why.to_string())?;
+            let digest = digest.ok_or_else(|| {
+                format!("{pod} has compacted revision {revision} meanwhile")
+            })?;
+            round.hashes.insert(
+                pod,
+                HashSeen {
+                    member_id: source.member_id,
+                    hash: digest as u32,
+                    compact_revision: 0,
+                },
+            );
+        }
+        Ok(round)
+    }
+
+    /// What `status` says if the last comparison has failed.
+    pub(crate) fn comparison_warning(&self) -> Option<String> {
+        let why = self.error.borrow().clone()?;
+        Some(format!(
+            "The members' data could not be compared, which is retried: {why}"
+        ))
+    }
+}

@@ -1,0 +1,197 @@
+//! Reads the keys of a backup, or of a follower's snapshot, while the data passes by.
+
+pub(crate) mod comparing;
+pub(crate) mod usage;
+
+use std::io;
+use std::io::Read;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{Buf, Bytes};
+use etcd_backup::unpacking::Unpacked;
+use etcd_keys::{Database, Scratch, Wanted};
+use etcd_launch::PodIndex;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::adapters::members::snapshots;
+use crate::adapters::members::snapshots::{Donors, Source};
+use crate::controllers::context::Context;
+use crate::controllers::errors::{NoBackup, NoKeys};
+
+/// The network and the reader work side by side.
+const PIECES_AHEAD: usize = 8;
+
+/// What a long piece of work is doing, in words for operators. Clones say the same.
+#[derive(Clone, Debug, Default)]
+pub struct Doing(Arc<Mutex<String>>);
+
+impl Doing {
+    /// Says something else from now on.
+    pub fn set(&self, text: impl Into<String>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = text.into();
+    }
+
+    /// What it says.
+    pub fn get(&self) -> String {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+}
+
+/// Begins work with files, on a thread of its own. The allocator hands the heap of a thread that has ended
+/// to the next one, whereas each thread of a pool would keep some megabytes.
+pub fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, NoKeys> + Send + 'static,
+) -> impl Future<Output = Result<T, NoKeys>> {
+    let (sender, ended) = oneshot::channel();
+    let begun = std::thread::Builder::new().spawn(move || drop(sender.send(work())));
+    async {
+        begun?;
+        ended.await.unwrap_or(Err(NoBackup::Crashed.into()))
+    }
+}
+
+/// Pieces from the network, for a thread that may wait. The sender knows whether they were all.
+struct Received {
+    pieces: mpsc::Receiver<Bytes>,
+    piece: Bytes,
+}
+
+impl Read for Received {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty()
+            && let Some(next) = self.pieces.blocking_recv()
+        {
+            self.piece = next;
+        }
+        (&mut self.piece).reader().read(into)
+    }
+}
+
+/// A database on its way.
+pub(crate) struct Coming<'a> {
+    /// As operators call it.
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    pub(crate) is_archive: bool,
+    pub(crate) pieces: BoxStream<'a, Result<Bytes, NoKeys>>,
+}
+
+/// Reads one database at a time, so that memory stays small.
+pub(crate) struct KeyReader {
+    pub(crate) context: Arc<Context>,
+    reading_keys: tokio::sync::Mutex<()>,
+}
+
+impl KeyReader {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        KeyReader {
+            context,
+            reading_keys: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The keys of the cluster, with every write that was acknowledged before, and the member that sent
+    /// them. A range over many keys would fill the memory of that member.
+    pub(crate) async fn keys_now(
+        &self,
+        wanted: &Wanted,
+        doing: &Doing,
+    ) -> Result<(Database, Source), NoKeys> {
+        self.keys_from(None, wanted, doing).await
+    }
+
+    /// The same from one member, or from the best one.
+    pub(crate) async fn keys_from(
+        &self,
+        pod: Option<PodIndex>,
+        wanted: &Wanted,
+        doing: &Doing,
+    ) -> Result<(Database, Source), NoKeys> {
+        let _turn = self.turn(doing).await;
+        doing.set("waiting for a follower to start a snapshot");
+        let published = self.context.published.borrow().clone();
+        let begun = snapshots::begin_any(
+            &published,
+            &self.context.readers,
+            pod.map_or(Donors::Healthy, Donors::Only),
+        )
+        .await;
+        let (source, begun, _reading) = begun.map_err(NoKeys::NoSnapshot)?;
+        let rest = stream::try_unfold(begun.stream, async |mut stream| {
+            Ok(stream.next().await?.map(|piece| (piece.into(), stream)))
+        });
+        let coming = Coming {
+            name: format!("the snapshot of {}", source.pod),
+            bytes: begun.length,
+            is_archive: false,
+            pieces: stream::iter([Ok(begun.first.into())]).chain(rest).boxed(),
+        };
+        Ok((self.read_keys(coming, wanted, doing).await?, source))
+    }
+
+    pub(crate) async fn turn(&self, doing: &Doing) -> tokio::sync::MutexGuard<'_, ()> {
+        doing.set("waiting until the scheduler has read a database for another request");
+        self.reading_keys.lock().await
+    }
+
+    pub(crate) async fn read_keys(
+        &self,
+        mut coming: Coming<'_>,
+        wanted: &Wanted,
+        doing: &Doing,
+    ) -> Result<Database, NoKeys> {
+        // The stream of a member compares its checksum, and gzip that of an archive.
+        let (sender, reading) = spawn_parser(
+            coming.name.clone(),
+            coming.is_archive,
+            wanted.clone(),
+            self.context.scratch.clone(),
+        );
+        let mut received = 0;
+        while let Some(piece) = coming.pieces.try_next().await? {
+            received += piece.len() as u64;
+            let percent = (received * 100 / coming.bytes.max(1)).min(100);
+            doing.set(format!("reading {}: {percent} %", coming.name));
+            if sender.send(piece).await.is_err() {
+                // The reader says why it has ended.
+                break;
+            }
+        }
+        drop(sender);
+        let database = reading.await?;
+        doing.set("sorting the keys");
+        Ok(database)
+    }
+}
+
+/// Parses the pieces that are sent to it, until the sender is dropped. The caller compares the checksum.
+pub(crate) fn spawn_parser(
+    name: String,
+    is_archive: bool,
+    mut wanted: Wanted,
+    scratch: Scratch,
+) -> (
+    mpsc::Sender<Bytes>,
+    impl Future<Output = Result<Database, NoKeys>>,
+) {
+    let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
+    wanted.is_checked = true;
+    let parsed = aside(move || {
+        let mut data = Received {
+            pieces,
+            piece: Bytes::new(),
+        };
+        let read = if is_archive {
+            Database::read(&mut Unpacked::new(data), &wanted, &scratch)
+        } else {
+            Database::read(&mut data, &wanted, &scratch)
+        };
+        read.map_err(|error| NoKeys::Unreadable(name, error))
+    });
+    (sender, parsed)
+}

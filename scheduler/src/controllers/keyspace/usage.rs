@@ -1,0 +1,294 @@
+//! Which prefixes fill the database: on request, for the page, and for `status` near the quota.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use etcd_api::keys::{Usage, size};
+use etcd_keys::Wanted;
+use etcd_launch::PodIndex;
+use etcd_planner::alarms::{megabytes, quota};
+use tokio::time::{sleep, timeout};
+
+use super::{Doing, KeyReader, aside};
+use crate::controllers::context::Context;
+use crate::controllers::errors::NoKeys;
+use crate::state::clock;
+use crate::state::published::Published;
+
+/// From this share of the quota on, `status` names the largest prefix.
+const WARNS_FROM_PERCENT: u64 = 80;
+/// Characters of that prefix.
+const LONGEST_NAME: usize = 200;
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Each measurement reads all data of a member, so it is used for at least this long.
+const FRESH_FOR: Duration = Duration::from_secs(60);
+/// The same if it has failed.
+const FAILED_FOR: Duration = Duration::from_secs(10);
+/// A database that stays nearly full is measured again after this time, or after such a change.
+const STALE_AFTER: Duration = Duration::from_secs(6 * 3600);
+const CHANGE_PERCENT: u64 = 5;
+/// The page waits so long, and then shows the progress.
+const PAGE_WAITS: Duration = Duration::from_secs(3);
+
+/// A measurement that has ended.
+#[derive(Clone, Debug)]
+pub struct Measured {
+    /// When, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// What fills the database, or why that is not known.
+    pub usage: Result<Usage, String>,
+    at: Instant,
+}
+
+impl Measured {
+    fn now(usage: Result<Usage, String>) -> Self {
+        let (at_ms, at) = (clock::now().0, Instant::now());
+        Measured { at_ms, usage, at }
+    }
+
+    fn is_fresh(&self) -> bool {
+        self.at.elapsed() < self.usage.as_ref().map_or(FAILED_FOR, |_| FRESH_FOR)
+    }
+}
+
+/// What was measured.
+#[derive(Default)]
+pub(crate) struct Usages {
+    /// For the page, by prefix.
+    recent: BTreeMap<String, Measured>,
+    /// The one measurement that pages wait for.
+    running: Option<Doing>,
+    /// For `status`, and how full the database was then.
+    of_full: Option<(Measured, Fill)>,
+}
+
+/// How full the database of a member is, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fill {
+    pod: PodIndex,
+    file: u64,
+    pub(crate) in_use: u64,
+    pub(crate) quota: u64,
+}
+
+impl Fill {
+    /// Of all members that answer.
+    pub(crate) fn all(published: &Published) -> impl Iterator<Item = Fill> {
+        published.probes.iter().filter_map(|(pod, probe)| {
+            let answer = probe.answer.as_ref().ok()?;
+            Some(Fill {
+                pod: *pod,
+                file: answer.db_size_bytes,
+                in_use: answer.db_size_in_use_bytes,
+                quota: quota(published.record.seats.get(*pod)?)?,
+            })
+        })
+    }
+
+    /// The fullest one, if it is near its quota.
+    fn near_quota(published: &Published) -> Option<Fill> {
+        let fullest = Fill::all(published).max_by_key(Fill::percent);
+        fullest.filter(|it| it.percent() >= WARNS_FROM_PERCENT)
+    }
+
+    fn percent(&self) -> u64 {
+        self.file * 100 / self.quota.max(1)
+    }
+
+    fn needs_measuring(&self, before: Option<&(Measured, Fill)>) -> bool {
+        before.is_none_or(|(measured, then)| {
+            let change = self.in_use.abs_diff(then.in_use);
+            let has_changed = change * 100 >= self.quota * CHANGE_PERCENT;
+            let is_stale =
+                measured.usage.is_err() || measured.at.elapsed() >= STALE_AFTER;
+            !measured.is_fresh() && (has_changed || is_stale)
+        })
+    }
+
+    /// All who may read the status see this, so it names a prefix, but never a key.
+    fn warning(&self, usage: Option<&Result<Usage, String>>) -> String {
+        let largest = match usage.map(|it| it.as_ref().map(|it| it.prefixes.first())) {
+            None => "The scheduler is looking for the largest prefix".to_owned(),
+            Some(Err(why)) => format!("The largest prefix is not known: {why}"),
+            Some(Ok(None)) => "It has no keys".to_owned(),
+            Some(Ok(Some(it))) => {
+                let name: String = it.prefix.chars().take(LONGEST_NAME).collect();
+                let what = match it.is_group() {
+                    true => format!("prefix is {name}"),
+                    false => "part is a single key".to_owned(),
+                };
+                let (now, old) = (size(it.bytes), size(it.old_bytes));
+                format!("The largest {what}: {now} now, and {old} of old revisions")
+            }
+        };
+        format!(
+            "The database of {} fills {} % of etcd.quota ({} MB, {} MB in use). {largest}. See `usage`",
+            self.pod,
+            self.percent(),
+            megabytes(self.quota),
+            megabytes(self.in_use),
+        )
+    }
+}
+
+pub(crate) struct UsageMeter {
+    context: Arc<Context>,
+    keys: Arc<KeyReader>,
+    state: Mutex<Usages>,
+}
+
+impl UsageMeter {
+    pub(crate) fn new(keys: Arc<KeyReader>) -> Self {
+        UsageMeter {
+            context: Arc::clone(&keys.context),
+            keys,
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, Usages> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What fills the database now, below a prefix.
+    ///
+    /// # Errors
+    ///
+    /// If no snapshot can be read.
+    pub(crate) async fn usage(
+        &self,
+        prefix: &str,
+        depth: u8,
+        doing: &Doing,
+    ) -> Result<Usage, NoKeys> {
+        let wanted = Wanted::of(prefix, None, false);
+        let (database, _) = self.keys.keys_now(&wanted, doing).await?;
+        aside(move || Ok(etcd_keys::usage::of(&database, &wanted.prefix, depth)?)).await
+    }
+
+    async fn measure(&self, prefix: &str, doing: &Doing) -> Measured {
+        let usage = Box::pin(self.usage(prefix, etcd_keys::usage::DEPTH, doing)).await;
+        Measured::now(usage.map_err(|why| why.to_string()))
+    }
+
+    /// A measurement of the last minute. Begins one if there is none.
+    ///
+    /// # Errors
+    ///
+    /// What it waits for. Ask again.
+    pub(crate) async fn recent_usage(
+        self: &Arc<Self>,
+        prefix: &str,
+    ) -> Result<Measured, String> {
+        let begun = {
+            let usages = &mut self.state();
+            usages.recent.retain(|_, it| it.is_fresh());
+            let is_needed =
+                usages.running.is_none() && !usages.recent.contains_key(prefix);
+            is_needed.then(|| usages.running.insert(Doing::default()).clone())
+        };
+        if let Some(doing) = begun {
+            let (this, prefix) = (Arc::clone(self), prefix.to_owned());
+            let measuring = tokio::spawn(async move {
+                let measured = this.measure(&prefix, &doing).await;
+                let usages = &mut this.state();
+                usages.recent.insert(prefix, measured);
+                usages.running = None;
+            });
+            // It goes on if it takes longer.
+            let _ = timeout(PAGE_WAITS, measuring).await;
+        }
+        let usages = &self.state();
+        let doing = || usages.running.as_ref().map(Doing::get).unwrap_or_default();
+        usages.recent.get(prefix).cloned().ok_or_else(doing)
+    }
+
+    /// Measures a database that is nearly full, for as long as the scheduler runs.
+    pub(crate) async fn watch_usage(&self) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            self.context.fence.wait().await;
+            let Some(fill) = Fill::near_quota(&self.context.published.borrow()) else {
+                self.state().of_full.take_if(|it| !it.0.is_fresh());
+                continue;
+            };
+            if fill.needs_measuring(self.state().of_full.as_ref()) {
+                let measured = self.measure("", &Doing::default()).await;
+                self.state().of_full = Some((measured, fill));
+            }
+        }
+    }
+
+    /// What `status` says of a database that is nearly full.
+    pub(crate) fn usage_warning(&self) -> Option<String> {
+        let fill = Fill::near_quota(&self.context.published.borrow())?;
+        let state = self.state();
+        Some(fill.warning(state.of_full.as_ref().map(|it| &it.0.usage)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_api::keys::PrefixUsage;
+
+    use super::*;
+    use crate::samples;
+
+    fn filled(percent: u64) -> Option<Fill> {
+        let mut published = samples::published(&samples::healthy_model());
+        let quota = Fill::all(&published).next().unwrap().quota;
+        let probe = published.probes.get_mut(&PodIndex(1)).unwrap();
+        let answer = probe.answer.as_mut().unwrap();
+        answer.db_size_bytes = (quota * percent).div_ceil(100);
+        answer.db_size_in_use_bytes = answer.db_size_bytes;
+        Fill::near_quota(&published)
+    }
+
+    #[test]
+    fn from_80_percent_on_a_prefix_is_named_but_never_a_key() {
+        assert!(filled(79).is_none());
+        let warning = |prefix: &str| {
+            let largest = PrefixUsage {
+                prefix: prefix.into(),
+                bytes: 900 << 20,
+                old_bytes: 20 << 10,
+                ..PrefixUsage::default()
+            };
+            let usage = Usage {
+                prefixes: vec![largest],
+                ..Usage::default()
+            };
+            filled(80).unwrap().warning(Some(&Ok(usage)))
+        };
+        let named = warning("/app/logs/");
+        assert!(
+            named.starts_with("The database of etcd-1 fills 80 %"),
+            "{named}"
+        );
+        let largest = "prefix is /app/logs/: 900 MB now, and 20 kB of old revisions";
+        assert!(named.contains(largest), "{named}");
+        assert!(!warning("session-4711").contains("4711"));
+    }
+
+    #[test]
+    fn a_full_database_is_not_read_again_and_again() {
+        let then = filled(80).unwrap();
+        assert!(then.needs_measuring(None));
+        for (percent, seconds, has_failed, expected) in [
+            (84, 61, false, false),
+            (86, 1, false, false),
+            (86, 61, false, true),
+            (80, 1, true, false),
+            (80, 11, true, true),
+        ] {
+            let usage = (!has_failed).then(Usage::default).ok_or_else(String::new);
+            let mut measured = Measured::now(usage);
+            measured.at -= Duration::from_secs(seconds);
+            let is_due = filled(percent)
+                .unwrap()
+                .needs_measuring(Some(&(measured, then)));
+            assert_eq!(is_due, expected, "{percent} % after {seconds} s");
+        }
+    }
+}

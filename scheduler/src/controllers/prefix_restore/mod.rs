@@ -1,0 +1,374 @@
+//! The life of a partial restore: stored before it begins, tried again after failures, and resumed by the
+//! next scheduler. No member stops for it, so the planner has no part in it.
+
+mod writing_back;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use etcd_api::What;
+use etcd_api::keys::{PartialRestore, PartialState, PrefixOrder};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::adapters::members::snapshots::{Donors, NO_FOLLOWER, can_be_taken};
+use crate::adapters::store::Store;
+use crate::controllers::backoff::Backoff;
+use crate::controllers::backups::full::FullBackups;
+use crate::controllers::backups::repository::Repository;
+use crate::controllers::backups::snapshots::Snapshots;
+use crate::controllers::context::Context;
+use crate::controllers::errors::{NoBackup, NoKeys, caught};
+use crate::controllers::keyspace::{Doing, KeyReader, aside};
+use crate::state::clock;
+use crate::state::commands::Actor;
+use crate::told::events::NewEvent;
+
+/// Each try reads all data of a member.
+const BACKOFF: Backoff = Backoff::from_secs(1, 30);
+
+/// Keys that come back much later would surprise their clients.
+const GIVES_UP_AFTER: Duration = Duration::from_secs(15 * 60);
+/// How often the end is offered to a state store that does not take it.
+const STORE_TRIES: u32 = 20;
+
+fn runs(restore: &PartialRestore) -> bool {
+    restore.state == PartialState::Running
+}
+
+async fn put(store: &Arc<Store>, restore: &PartialRestore) -> Result<(), NoKeys> {
+    let (store, restore) = (Arc::clone(store), restore.clone());
+    aside(move || {
+        let stored = store.put_partial_restore(restore);
+        stored.map_err(|why| NoKeys::NotStored(why.to_string()))
+    })
+    .await
+}
+
+pub(crate) struct PrefixRestore {
+    context: Arc<Context>,
+    repository: Arc<Repository>,
+    keys: Arc<KeyReader>,
+    snapshots: Arc<Snapshots>,
+    full: Arc<FullBackups>,
+    /// The newest one.
+    restore: watch::Sender<Option<PartialRestore>>,
+    is_stopped: watch::Sender<bool>,
+    doing: Doing,
+    /// Held by the request that begins or stops one.
+    asked: tokio::sync::Mutex<()>,
+}
+
+impl PrefixRestore {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        keys: Arc<KeyReader>,
+        snapshots: Arc<Snapshots>,
+        full: Arc<FullBackups>,
+    ) -> Self {
+        PrefixRestore {
+            context: Arc::clone(&repository.context),
+            repository,
+            keys,
+            snapshots,
+            full,
+            restore: watch::Sender::default(),
+            is_stopped: watch::Sender::default(),
+            doing: Doing::default(),
+            asked: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub(crate) fn note(&self, change: impl FnOnce(&mut PartialRestore)) {
+        self.restore
+            .send_modify(|it| it.as_mut().map_or((), change));
+    }
+
+    fn get(&self) -> PartialRestore {
+        self.restore.borrow().clone().unwrap_or_default()
+    }
+
+    /// The newest partial restore.
+    ///
+    /// # Errors
+    ///
+    /// If there was none.
+    pub(crate) fn partial_restore(&self) -> Result<PartialRestore, NoKeys> {
+        let restore = self.restore.borrow().clone();
+        let mut restore = restore.ok_or(NoKeys::NoRestore)?;
+        if runs(&restore) {
+            restore.why = Some(self.doing.get()).filter(|it| !it.is_empty());
+        }
+        Ok(restore)
+    }
+
+    /// What `status` says of a partial restore that is under way, or has failed.
+    pub(crate) fn partial_restore_warning(&self) -> Option<String> {
+        let restore = self.partial_restore().ok()?;
+        if matches!(
+            restore.state,
+            PartialState::Complete | PartialState::Stopped
+        ) {
+            return None;
+        }
+        let state = restore.state.said();
+        Some(format!(
+            "The partial restore of backup {} {state}: {}. See `partial-restore status`",
+            restore.order.backup,
+            restore.progress()
+        ))
+    }
+
+    /// Takes up what the scheduler before has left.
+    pub(crate) async fn resume_partial_restore(self: &Arc<Self>, store: &Arc<Store>) {
+        let read = Arc::clone(store);
+        match aside(move || Ok(read.partial_restore())).await {
+            Ok(Ok(Some(restore))) if runs(&restore) => self.run_partial(store, restore),
+            Ok(Ok(restore)) => drop(self.restore.send_replace(restore)),
+            Ok(Err(why)) => self.note_unread(&why.to_string()),
+            Err(why) => self.note_unread(&why.to_string()),
+        }
+    }
+
+    /// It may have been under way, so operators have to know.
+    fn note_unread(&self, why: &str) {
+        let mut unread = PartialRestore {
+            state: PartialState::Failed,
+            why: Some(format!("it is not known how far it came: {why}")),
+            ..PartialRestore::default()
+        };
+        "unknown".clone_into(&mut unread.order.backup);
+        self.restore.send_replace(Some(unread));
+    }
+
+    /// Stores a partial restore, and begins it. An order that comes again while it runs changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// If another one is under way, or the order is for another cluster.
+    pub(crate) async fn begin_partial_restore(
+        self: &Arc<Self>,
+        store: Arc<Store>,
+        order: PrefixOrder,
+        by: Actor,
+    ) -> Result<PartialRestore, NoKeys> {
+        let _alone = self.asked.lock().await;
+        match self.partial_restore().ok().filter(runs) {
+            Some(running) if running.order == order => return Ok(running),
+            Some(_) => return Err(NoKeys::Busy),
+            None => self.judge_cluster(&order)?,
+        }
+        let restore = PartialRestore {
+            order,
+            by: by.to_string(),
+            begun_at_ms: clock::now().0,
+            ..PartialRestore::default()
+        };
+        put(&store, &restore).await?;
+        self.tell_request(format!("restore a prefix of {}", restore.order.backup), by);
+        self.run_partial(&store, restore.clone());
+        Ok(restore)
+    }
+
+    /// Stops the partial restore, or takes note of its failure.
+    ///
+    /// # Errors
+    ///
+    /// If there was none.
+    pub(crate) async fn stop_partial_restore(
+        &self,
+        store: &Arc<Store>,
+        by: Actor,
+    ) -> Result<PartialRestore, NoKeys> {
+        let _alone = self.asked.lock().await;
+        let mut restore = self.partial_restore()?;
+        match restore.state {
+            PartialState::Complete | PartialState::Stopped => return Ok(restore),
+            PartialState::Running => drop(self.is_stopped.send_replace(true)),
+            PartialState::Failed => {
+                restore.state = PartialState::Stopped;
+                put(store, &restore).await?;
+                self.restore.send_replace(Some(restore));
+            }
+        }
+        self.tell_request("stop the partial restore".to_owned(), by);
+        let mut newest = self.restore.subscribe();
+        // Never fails: the sender is ours.
+        let _ = newest.wait_for(|it| !it.as_ref().is_some_and(runs)).await;
+        self.partial_restore()
+    }
+
+    fn tell_request(&self, request: String, by: Actor) {
+        let taken = true;
+        let mut event = NewEvent::of_service(What::OperatorRequest { request, taken });
+        event.asked_by = Some(by);
+        self.context.events.add(vec![event], clock::now());
+    }
+
+    fn run_partial(self: &Arc<Self>, store: &Arc<Store>, restore: PartialRestore) {
+        self.doing.set("");
+        self.is_stopped.send_replace(false);
+        let hold = self.repository.hold(&restore.order.backup);
+        self.restore.send_replace(Some(restore));
+        let (this, store) = (Arc::clone(self), Arc::clone(store));
+        tokio::spawn(async move {
+            let mut is_stopped = this.is_stopped.subscribe();
+            let work = caught(async { Ok(this.try_until_written(&store).await) });
+            let (state, why) = tokio::select! {
+                ended = Box::pin(work) => match ended.unwrap_or_else(|why| Err(why.into())) {
+                    Ok(()) => (PartialState::Complete, None),
+                    Err(why) => (PartialState::Failed, Some(why.to_string())),
+                },
+                _ = is_stopped.wait_for(|it| *it) => (PartialState::Stopped, None),
+            };
+            let before = this.get();
+            let ended = PartialRestore {
+                state,
+                why,
+                ..before
+            };
+            drop(hold);
+            this.end_partial(&store, ended).await;
+        });
+    }
+
+    async fn try_until_written(
+        self: &Arc<Self>,
+        store: &Arc<Store>,
+    ) -> Result<(), NoKeys> {
+        let (order, doing) = (self.get().order, &self.doing);
+        let (mut backup, mut most) = (None, 0);
+        let hold_saved = || self.get().saved_as.map(|id| self.repository.hold(&id));
+        let mut hold = hold_saved();
+        let (mut failing_since, mut failures) = (None, 0);
+        loop {
+            let tried = async {
+                self.judge_cluster(&order)?;
+                // Read first: a damaged backup must not cost another one.
+                let backup = match &backup {
+                    Some(read) => read,
+                    None => &*backup.insert(self.values_for(&order).await?),
+                };
+                self.save_present(store).await?;
+                hold = hold_saved();
+                let written = self
+                    .context
+                    .fence
+                    .run(self.write_back(&order, Arc::clone(backup)));
+                written.await.map_err(NoBackup::from)?
+            };
+            let why = match tried.await {
+                Err(why) if why.may_pass() => why,
+                ended => return ended,
+            };
+            let written = self.get().keys.writes();
+            if written > most {
+                (most, failing_since, failures) = (written, None, 0);
+            }
+            if failing_since.get_or_insert_with(Instant::now).elapsed() >= GIVES_UP_AFTER
+            {
+                return Err(why);
+            }
+            warn!(%why, "the partial restore is tried again");
+            doing.set(format!("waiting to try again: {why}"));
+            failures += 1;
+            sleep(BACKOFF.delay(failures)).await;
+        }
+    }
+
+    /// Only keys that have not changed since the preview are written. So one backup from after the
+    /// preview has all values that are overwritten.
+    async fn save_present(self: &Arc<Self>, store: &Arc<Store>) -> Result<(), NoKeys> {
+        let mut restore = self.get();
+        if restore.saved_as.is_some() {
+            return Ok(());
+        }
+        // Without a quorum, the backup would be that of a member that may be behind.
+        if !can_be_taken(&self.context.published.borrow(), Donors::Healthy) {
+            return Err(NoKeys::NoSnapshot(NO_FOLLOWER.to_owned()));
+        }
+        self.doing.set("saving the current data as a backup");
+        let restored = format!("a prefix of {}", restore.order.backup);
+        let this = Arc::clone(self);
+        // A backup comes to its end also if the restore is stopped.
+        let saved =
+            tokio::spawn(async move { this.full.take_safety_backup(&restored).await })
+                .await;
+        let saved = saved.unwrap_or(Err(NoBackup::Crashed));
+        let saved = saved.map_err(NoKeys::NotSaved)?;
+        if saved.revision < restore.order.revision {
+            return Err(NoKeys::Ahead(restore.order.revision, saved.revision));
+        }
+        restore.saved_as = Some(saved.id);
+        put(store, &restore).await?;
+        self.note(|it| it.saved_as = restore.saved_as);
+        Ok(())
+    }
+
+    async fn end_partial(&self, store: &Arc<Store>, ended: PartialRestore) {
+        for _ in 0..STORE_TRIES {
+            let Err(why) = put(store, &ended).await else {
+                break;
+            };
+            // At worst the next scheduler runs it again, and writes no key twice.
+            warn!(%why, "the end of the partial restore is not stored");
+            self.doing.set(why.to_string());
+            sleep(BACKOFF.first).await;
+        }
+        let id = ended.order.backup.clone();
+        let how = format!("it {}: {}", ended.state.said(), ended.progress());
+        info!(id, how, "the partial restore has ended");
+        let event = NewEvent::of_service(What::PartialRestoreEnded { id });
+        self.context
+            .events
+            .add(vec![event.because(Some(how))], clock::now());
+        self.restore.send_replace(Some(ended));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+
+    #[tokio::test]
+    async fn one_runs_at_a_time_until_it_is_stopped_for_good() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(directory.path()).unwrap());
+        let published = samples::published(&samples::healthy_model());
+        let scheduler = || samples::backups(directory.path(), published.clone());
+        let (first, next, by) = (scheduler(), scheduler(), Actor::named("alice"));
+        // Neither gets its turn to read the backup.
+        let doing = Doing::default();
+        let _turns = (first.keys.turn(&doing).await, next.keys.turn(&doing).await);
+        let begin = |backup: &str| {
+            let order = PrefixOrder {
+                backup: backup.into(),
+                prefix: "/secret/".into(),
+                cluster_id: first.cluster_id(),
+                ..PrefixOrder::default()
+            };
+            Arc::clone(&first).begin_partial_restore(
+                Arc::clone(&store),
+                order,
+                by.clone(),
+            )
+        };
+        let begun = begin("1").await.unwrap();
+        assert_eq!(begin("1").await.unwrap().begun_at_ms, begun.begun_at_ms);
+        assert!(matches!(begin("2").await, Err(NoKeys::Busy)));
+
+        next.resume_partial_restore(&store).await;
+        assert!(next.repository.is_held("1") && !next.repository.is_held("2"));
+        let warning = next.partial_restore_warning().unwrap();
+        assert!(warning.contains("1 is in progress") && !warning.contains("secret"));
+
+        let stopped = next.stop_partial_restore(&store, by.clone()).await.unwrap();
+        assert_eq!(stopped.state, PartialState::Stopped);
+        assert!(!next.repository.is_held("1"));
+        let last = scheduler();
+        last.resume_partial_restore(&store).await;
+        assert_eq!(last.partial_restore().unwrap(), stopped);
+    }
+}

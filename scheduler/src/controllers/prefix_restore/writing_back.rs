@@ -1,0 +1,167 @@
+//! The preview of a partial restore, and one pass of it. `keys/src/restoring.rs` decides what becomes of
+//! each key, and says why a pass can be repeated.
+
+use std::io;
+use std::sync::Arc;
+
+use etcd_admin::MemberClient;
+use etcd_api::keys::{PrefixOrder, PrefixPreview, Tally};
+use etcd_keys::Database;
+use etcd_keys::restoring::{BYTES_AT_ONCE, Restore, Write};
+use etcd_planner::alarms::megabytes;
+use etcd_planner::record::RestoreStage;
+use tokio::sync::{mpsc, oneshot};
+
+use super::PrefixRestore;
+use crate::controllers::certificates;
+use crate::controllers::errors::NoKeys;
+use crate::controllers::keyspace::usage::Fill;
+use crate::controllers::keyspace::{Doing, aside};
+
+/// At the quota, etcd would refuse the writes of all clients. So a restore ends at this share of it.
+const FILLS_UP_TO_PERCENT: u64 = 95;
+
+fn judge_room(needed: u64, quota: u64) -> Result<(), NoKeys> {
+    match needed <= quota / 100 * FILLS_UP_TO_PERCENT {
+        true => Ok(()),
+        false => Err(NoKeys::NoRoom(megabytes(needed), megabytes(quota))),
+    }
+}
+
+/// What would become of the keys, if the cluster can take them.
+fn judged(restore: &Restore<'_>, quota: u64) -> Result<Tally, NoKeys> {
+    let (wanted, present) = (restore.order.revision, restore.cluster.revision);
+    if wanted > present {
+        return Err(NoKeys::Ahead(wanted, present));
+    }
+    let (keys, bytes) = restore.preview()?;
+    // etcd accepts deletions on a full database.
+    if keys.added + keys.overwritten > 0 {
+        judge_room(restore.cluster.live_bytes() + bytes, quota)?;
+        // etcd adds each request to the size of the file, whatever is free in it.
+        let file = restore.cluster.file_bytes + bytes.min(BYTES_AT_ONCE);
+        if file >= quota {
+            return Err(NoKeys::NoRoom(megabytes(file), megabytes(quota)));
+        }
+    }
+    Ok(keys)
+}
+
+impl PrefixRestore {
+    /// Whether the cluster is still the one that the preview has seen.
+    pub(crate) fn judge_cluster(&self, order: &PrefixOrder) -> Result<(), NoKeys> {
+        let is_same = self.context.cluster_id() == order.cluster_id;
+        let record = &self.context.published.borrow().record;
+        let stage = record.restore.as_ref().map(|it| &it.stage);
+        let ends = record.uninstall.is_some()
+            || record.staging.is_some()
+            || stage == Some(&RestoreStage::Preparing);
+        (is_same && !ends).then_some(()).ok_or(NoKeys::OtherCluster)
+    }
+
+    fn quota(&self) -> u64 {
+        let published = self.context.published.borrow();
+        let smallest = Fill::all(&published).map(|it| it.quota).min();
+        smallest.unwrap_or(published.target.tuning.quota_backend_bytes)
+    }
+
+    /// What an order would do. Its revision 0 becomes the present one.
+    ///
+    /// # Errors
+    ///
+    /// If the keys cannot be read, or the restore would be refused.
+    pub(crate) async fn preview(
+        self: &Arc<Self>,
+        mut order: PrefixOrder,
+        doing: &Doing,
+    ) -> Result<PrefixPreview, NoKeys> {
+        let wanted = order.wanted(false);
+        let backup = self
+            .snapshots
+            .keys_of(&order.backup, &wanted, doing)
+            .await?;
+        let (cluster, _) = self.keys.keys_now(&wanted, doing).await?;
+        self.judge_cluster(&order)?;
+        if order.revision == 0 {
+            order.revision = cluster.revision;
+        }
+        let quota = self.quota();
+        aside(move || {
+            let restore = Restore {
+                order: &order,
+                backup: &backup,
+                cluster: &cluster,
+            };
+            if let Some(prefix) = restore.unmatched_prefix()? {
+                return Err(NoKeys::NoMatch(prefix.clone()));
+            }
+            let keys = judged(&restore, quota)?;
+            Ok(PrefixPreview { order, keys })
+        })
+        .await
+    }
+
+    /// The keys and values that an order may write.
+    pub(crate) async fn values_for(
+        self: &Arc<Self>,
+        order: &PrefixOrder,
+    ) -> Result<Arc<Database>, NoKeys> {
+        let wanted = order.wanted(true);
+        let read = self.snapshots.keys_of(&order.backup, &wanted, &self.doing);
+        Ok(Arc::new(read.await?))
+    }
+
+    /// Writes what a new snapshot shows to be left. Nothing more is sent once this is dropped.
+    pub(crate) async fn write_back(
+        self: &Arc<Self>,
+        order: &PrefixOrder,
+        backup: Arc<Database>,
+    ) -> Result<(), NoKeys> {
+        let wanted = order.wanted(false);
+        let (cluster, source) = self.keys.keys_now(&wanted, &self.doing).await?;
+        let url = &source.url;
+        let member = MemberClient::connect(url, certificates::for_url(url)).await?;
+        let (sender, mut batches) = mpsc::channel(1);
+        let (this, own_order, quota) = (Arc::clone(self), order.clone(), self.quota());
+        let pass = aside(move || {
+            let restore = Restore {
+                order: &own_order,
+                backup: &backup,
+                cluster: &cluster,
+            };
+            let all = judged(&restore, quota)?.writes();
+            // A pass that was dropped must not speak for the next one.
+            let note = |keys: &Tally| {
+                this.note(|it| {
+                    if !sender.is_closed() {
+                        (it.keys, it.writes) = (keys.clone(), Some(all));
+                    }
+                });
+            };
+            let mut transact = |writes: &[Write]| {
+                let (reply, answer) = oneshot::channel();
+                let sent = sender.blocking_send((writes.to_vec(), reply)).ok();
+                let answer = sent.and_then(|()| answer.blocking_recv().ok());
+                answer.ok_or_else(|| io::Error::other("the pass has ended"))
+            };
+            let keys = restore.carry_out(&mut transact, &mut |keys| note(keys))?;
+            note(&keys);
+            match keys.missing() {
+                0 => Ok(()),
+                missing => Err(NoKeys::Missing(missing)),
+            }
+        });
+        while let Some((writes, reply)) = batches.recv().await {
+            self.doing.set(format!("writing to {}", source.pod));
+            self.judge_cluster(order)?;
+            // Clients write, too.
+            if writes.iter().any(|write| write.value.is_some()) {
+                Fill::all(&self.context.published.borrow())
+                    .try_for_each(|it| judge_room(it.in_use, it.quota))?;
+            }
+            // The pass waits for it.
+            let _ = reply.send(member.write_unchanged(&writes).await?);
+        }
+        pass.await
+    }
+}

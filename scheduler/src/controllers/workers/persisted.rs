@@ -1,0 +1,134 @@
+//! What the backup store does not say, and the next scheduler needs to know on any host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::backups::{Backup, VerifiedMoment};
+use etcd_backup::catalog::TimelineInfo;
+use etcd_config::Options;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::Backups;
+use crate::adapters::store::{Entry, Store, StoreError};
+use crate::controllers::backups::recorder::Progress;
+use crate::controllers::backups::repository::RepositoryState;
+use crate::controllers::context::Context;
+
+const KEY: &str = "backup-state";
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The state store limits the size of an entry.
+const PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Persisted {
+    /// The URLs of all stores with backups, and when one was last seen there.
+    stores: BTreeMap<String, u64>,
+    /// The backup in progress, or the last one if it failed.
+    attempt: Option<Backup>,
+    /// The backup whose verification failed last, and why.
+    not_verified: Option<(String, String)>,
+    /// The store that `continuous` is about.
+    store: String,
+    continuous: Continuous,
+    /// The timelines that this installation has run, the oldest first.
+    history: Vec<TimelineInfo>,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Continuous {
+    verified: Option<(String, VerifiedMoment)>,
+    damaged: BTreeSet<String>,
+    #[serde(flatten)]
+    progress: Progress,
+}
+
+impl Backups {
+    /// Continues from the previous scheduler, and writes only while this one holds the lock.
+    pub(crate) fn open(
+        options: &Options,
+        mut context: Context,
+        store: &Arc<Store>,
+    ) -> Result<Self, StoreError> {
+        let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
+        context.fence = store.fence();
+        let backups = Backups {
+            persisted: Some(entry),
+            ..Backups::with_context(options, context)
+        };
+        if saved.store != backups.repository.config().url {
+            saved.continuous = Continuous::default();
+        }
+        let Persisted {
+            stores,
+            attempt,
+            not_verified,
+            history,
+            continuous,
+            ..
+        } = saved;
+        backups.repository.resume(RepositoryState {
+            stores,
+            history,
+            not_verified,
+            damaged: continuous.damaged,
+        });
+        backups.recorder.reset(continuous.progress);
+        backups.verifier.set_comparison(continuous.verified);
+        if let Some(attempt) = attempt {
+            backups.full.resume(attempt);
+        }
+        Ok(backups)
+    }
+
+    /// Runs as long as the event loop.
+    pub(crate) async fn keep_persisted(self: Arc<Self>) {
+        let (sender, mut requests) = mpsc::channel(1);
+        let _ = self.context.save_requests.set(sender);
+        while !self.context.results.is_closed() {
+            // Dropping a request answers it.
+            let _request = timeout(SAVE_INTERVAL, requests.recv()).await;
+            self.persist().await;
+        }
+    }
+
+    pub(crate) async fn persist(&self) {
+        if let Some(entry) = &self.persisted {
+            entry.save(|| self.to_persisted()).await;
+        }
+    }
+
+    fn to_persisted(&self) -> Persisted {
+        let RepositoryState {
+            stores,
+            history,
+            not_verified,
+            damaged,
+        } = self.repository.export();
+        Persisted {
+            stores,
+            history,
+            not_verified,
+            attempt: self.full.export(),
+            store: self.repository.config().url.clone(),
+            continuous: Continuous {
+                verified: self.verifier.comparison(),
+                damaged: damaged
+                    .into_iter()
+                    .rev()
+                    .take(PERSISTED_DAMAGED_SEGMENTS)
+                    .collect(),
+                progress: self.recorder.progress(),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
