@@ -3,6 +3,7 @@
 //! [`zookeeper`] bring other programs for tests, and [`debian`] makes a Debian to test packages in.
 
 pub mod applications;
+pub mod azurite;
 pub mod browser;
 pub mod debian;
 pub mod etcd;

@@ -1,5 +1,6 @@
 //! The continuous backup: finding and restoring a moment, through failures of the scheduler, members and store.
 
+mod catalog;
 mod catching_up;
 
 use std::fs;
@@ -47,11 +48,14 @@ impl Recorded {
     }
 
     async fn with_members(count: u8) -> Self {
-        let mut service = Service::on_agents(count).await.unwrap();
+        Recorded::on(Service::on_agents(count).await.unwrap(), count).await
+    }
+
+    async fn on(mut service: Service, count: u8) -> Self {
         service.set_option("node", "count", json!(count));
         let (store, credentials) =
             (service.root().join("store"), service.root().join("key"));
-        fs::create_dir(&store).unwrap();
+        fs::create_dir_all(&store).unwrap();
         fs::write(&credentials, format!("AGE_SECRET_KEY={KEY}")).unwrap();
         service.set_option(
             "backup",

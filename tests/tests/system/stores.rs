@@ -123,6 +123,49 @@ async fn webdav_and_s3_of_rclone() {
     keeps_backups(&Store::open("s3://bucket/team", settings, "etcd").unwrap()).await;
 }
 
+#[tokio::test]
+async fn azure_blob_storage() {
+    const KEY: &str = "dGVzdA==";
+    let directory = tempfile::tempdir().unwrap();
+    let azurite = etcd_local::setup::azurite::ensure(
+        &etcd_local::cache_directory().unwrap(),
+        &|step| eprintln!("{step}"),
+    )
+    .unwrap();
+    let address = TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap();
+    let arguments = [
+        &format!("AZURITE_ACCOUNTS=tester:{KEY}"),
+        azurite.to_str().unwrap(),
+        "--blobHost=127.0.0.1",
+        &format!("--blobPort={}", address.port()),
+        &format!("--location={}", directory.path().display()),
+        "--disableTelemetry",
+        "--skipApiVersionCheck",
+    ];
+    let _server = Server::start("env", &arguments, address).await;
+    let endpoint = format!("http://{address}/tester");
+    let container =
+        format!(":azureblob,account=tester,key='{KEY}',endpoint='{endpoint}':backups");
+    assert!(
+        Command::new(rclone())
+            .args(["mkdir", "-q", &container])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let settings = [
+        ("ACCOUNT_NAME", "tester"),
+        ("ACCOUNT_KEY", KEY),
+        ("ENDPOINT", &endpoint),
+    ];
+    let settings =
+        settings.map(|(name, value)| (format!("AZURE_STORAGE_{name}"), value.to_owned()));
+    keeps_backups(&Store::open("az://backups/team", settings, "etcd").unwrap()).await;
+}
+
 /// Operators read our backups with `age`, and may bring some that it has encrypted.
 #[tokio::test]
 async fn encrypted_as_age_does_it() {
