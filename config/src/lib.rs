@@ -18,6 +18,8 @@ mod changes;
 mod check;
 mod choices;
 #[cfg(feature = "load")]
+pub mod extra_flags;
+#[cfg(feature = "load")]
 mod given;
 mod kept;
 #[cfg(feature = "load")]

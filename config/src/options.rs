@@ -250,6 +250,10 @@ section! {
         /// The peer port, for traffic between members.
         peer_port: Port = Port(2380), PORT, REPLACE;
 
+        /// A further port on every member, with `/metrics`, `/health` and `/readyz` over plain
+        /// HTTP and without authentication. It serves no keys. 0 for none.
+        metrics_port: u64 = 0, Kind::Whole { unit: "", min: 0, max: 65_535 }, RESIZE;
+
         /// Whether clients and members use TLS. The scheduler has CAs of
         /// its own and renews all certificates. `tls authority` gives the certificates that
         /// clients need. A running cluster switches while clients write: see `plan status
@@ -368,6 +372,10 @@ section! {
         defragment_every: Seconds = Seconds(0),
             Kind::Whole { unit: "seconds", min: 0, max: 31_536_000 }, FREE;
 
+        /// When that check is made, in the syntax of `backup.schedule`, such as `0 3 * * *`. A
+        /// time that is missed by over an hour is skipped. It replaces `etcd.defragment_every`.
+        defragment_schedule: String = String::new(), Kind::Text(text::SCHEDULE), FREE;
+
         /// A database is defragmented when at least this share of its file is free, in
         /// percent. The default is the same as in OpenShift.
         defragment_free_percent: u64 = 45,
@@ -382,6 +390,11 @@ section! {
         /// the original package uses. The v2 and v3 APIs have separate data. etcd 3.6 and
         /// later have no v2 API, so the option is refused there.
         enable_v2: bool = false, Kind::Switch, RESTART;
+
+        /// Further flags for etcd, such as `--log-level=debug`. Give a list, or a comma-separated
+        /// string. Flags that the scheduler owns are refused, and the others are tried before a
+        /// member stops. Everyone who can read the options sees them.
+        extra_flags: Vec<String> = Vec::new(), Kind::List(text::ONE_LINE), RESTART;
 
         /// The etcd release archive, if agents do not fetch etcd from the scheduler. The
         /// URL must end in a name such as `etcd-v3.5.30-linux-amd64.tar.gz`. The archive

@@ -562,3 +562,17 @@ fn larger_requests_have_limits() {
             .errors();
     assert_eq!(said.matches("is refused").count(), 2, "{said}");
 }
+
+#[test]
+fn a_warning_names_what_a_repeated_section_drops() {
+    let warnings = etcd_config::load::duplicate_warnings(
+        r#"{"etcd": {"a": 1}, "etcd": {"b": 1, "b": 2}}"#,
+    );
+    assert_eq!(
+        warnings,
+        [
+            "etcd appears twice in the options file, which drops etcd.a",
+            "etcd.b appears twice in the options file, which drops the earlier value"
+        ]
+    );
+}

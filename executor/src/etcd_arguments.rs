@@ -48,6 +48,12 @@ pub fn etcd_arguments(
         format!("--initial-cluster-state={state}"),
         format!("--initial-cluster-token={}", spec.identity.token),
     ];
+    arguments.extend(
+        spec.metrics_port
+            .map(|port| format!("--listen-metrics-urls=http://{bind}:{port}")),
+    );
+    // Of two equal flags, etcd takes the later one.
+    arguments.splice(..0, spec.tuning.extra_flags.clone());
     let flags = spec.tuning.flags().into_iter();
     arguments.extend(flags.map(|(flag, value)| format!("--{flag}={value}")));
     if let Some(version) = version {

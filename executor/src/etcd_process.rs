@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::container_limits::ContainerLimits;
+use crate::log_level::{LogFilter, is_for_etcd};
 use crate::log_tail::LogTail;
 use crate::peer_links;
 use crate::refused_connections::RefusedConnections;
@@ -67,7 +68,7 @@ impl EtcdProcess {
             .ok_or_else(|| io::Error::other("the new process has no standard error"))?;
         Ok(EtcdProcess {
             child,
-            log: tokio::spawn(pass_on(stderr, links)),
+            log: tokio::spawn(pass_on(stderr, links, LogFilter::new(arguments))),
         })
     }
 
@@ -130,7 +131,7 @@ pub(crate) fn command(program: &Path, arguments: &[String], directory: &Path) ->
         .arg(std::process::id().to_string())
         .arg("--")
         .arg(program)
-        .args(arguments)
+        .args(arguments.iter().filter(|argument| is_for_etcd(argument)))
         .current_dir(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -161,6 +162,7 @@ pub(crate) fn describe(status: ExitStatus) -> String {
 async fn pass_on(
     log: impl AsyncRead + Unpin,
     links: watch::Sender<PeerLinks>,
+    filter: LogFilter,
 ) -> LogTail {
     let mut tail = LogTail::default();
     let mut refused = RefusedConnections::default();
@@ -175,7 +177,7 @@ async fn pass_on(
                 links.send_replace(PeerLinks::default());
                 return tail;
             }
-            Ok(_) if refused.repeats(&line) => {}
+            Ok(_) if filter.hides(&line) || refused.repeats(&line) => {}
             Ok(_) => {
                 let _ = io::stderr().write_all(&line);
                 tail.feed(&line);

@@ -41,6 +41,7 @@ mod headroom;
 mod health_report;
 mod kept_data;
 pub mod log_in_memory;
+mod log_level;
 mod log_rotation;
 pub mod log_tail;
 mod lone_etcd;

@@ -11,12 +11,15 @@ const LAST_LINES: usize = 12;
 const LINE_LIMIT: usize = 400;
 
 /// The start of a line in which etcd reports why it ends: zap's JSON, then the two forms
-/// of the Go runtime.
-const REASONS: [&str; 4] = [
+/// of the Go runtime, and those of Go's flag parser.
+const REASONS: [&str; 7] = [
     r#"{"level":"fatal""#,
     r#"{"level":"panic""#,
     "panic: ",
     "fatal error: ",
+    "flag provided but not defined",
+    "invalid value ",
+    "invalid boolean value ",
 ];
 
 /// Whether this line reports why etcd ends.

@@ -128,10 +128,13 @@ pub(crate) fn listen_host_behind_nat(
     })
 }
 
-/// Waits until both ports are free.
+/// Waits until all ports are free.
 pub async fn wait_for_ports(spec: &LaunchSpec) -> Result<(), Refusal> {
     let started = tokio::time::Instant::now();
-    for port in [spec.client_port, spec.peer_port] {
+    for port in [spec.client_port, spec.peer_port]
+        .into_iter()
+        .chain(spec.metrics_port)
+    {
         while let Err(error) = TcpListener::bind((bare_host(spec.bind_host()), port)) {
             if started.elapsed() >= PORTS_FREE_WITHIN {
                 let address = format!("{}:{port}", spec.bind_host());

@@ -159,6 +159,7 @@ fn trial_spec(recipe: &TrialRecipe, spec: &LaunchSpec) -> LaunchSpec {
         listen_host: None,
         client_port: 0,
         peer_port: 0,
+        metrics_port: None,
         ..spec.clone()
     };
     spec.identity.token = ClusterToken("trial".to_owned());

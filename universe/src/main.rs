@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use etcd_config::load::{Origin, read_document};
+use etcd_config::load::{Origin, duplicate_warnings, read_document};
 use etcd_universe::Package;
 use etcd_universe::release::{self, FORMATS, Parts};
 use etcd_universe::render;
@@ -54,7 +54,11 @@ fn main() -> Result<()> {
             let read = |path: PathBuf| -> Result<Value> {
                 let text = fs::read(&path)
                     .with_context(|| format!("cannot read {}", path.display()))?;
-                Ok(read_document(&text, &Origin::File(path))?.1)
+                let (text, document) = read_document(&text, &Origin::File(path))?;
+                duplicate_warnings(&text)
+                    .iter()
+                    .for_each(|warning| eprintln!("warning: {warning}"));
+                Ok(document)
             };
             let repository = read(release.join(FORMATS[0].file()))?;
             let package = repository.pointer("/packages/0").cloned();

@@ -21,6 +21,29 @@ impl Findings<'_> {
                 "allowed: a port other than etcd.peer_port",
             );
         }
+        if [etcd.client_port, etcd.peer_port]
+            .iter()
+            .any(|port| u64::from(port.get()) == etcd.metrics_port)
+        {
+            self.refuse(
+                "etcd.metrics_port",
+                &["etcd.client_port", "etcd.peer_port"],
+                "allowed: a port other than etcd.client_port and etcd.peer_port",
+            );
+        }
+        #[cfg(feature = "load")]
+        for flag in crate::extra_flags::parse(&etcd.extra_flags) {
+            if let Err(reason) = flag.validate() {
+                self.refuse("etcd.extra_flags", &[], reason);
+            }
+        }
+        if etcd.defragment_every.0 > 0 && !etcd.defragment_schedule.is_empty() {
+            self.refuse(
+                "etcd.defragment_schedule",
+                &["etcd.defragment_every"],
+                "allowed: only while etcd.defragment_every is 0",
+            );
+        }
         let shortest = etcd
             .heartbeat_interval
             .0

@@ -31,6 +31,32 @@ pub(super) fn given_twice(text: &[u8]) -> Vec<String> {
     twice
 }
 
+/// A warning for each repeated section or option, for readers that keep only the last one.
+#[must_use]
+pub fn duplicate_warnings(text: &str) -> Vec<String> {
+    let sections = serde_json::from_str::<Entries<serde_json::Value>>(text)
+        .map_or(Vec::new(), |entries| entries.0);
+    let warnings = given_twice(text.as_bytes()).into_iter().map(|name| {
+        let earlier = sections
+            .iter()
+            .rev()
+            .filter(|(section, _)| *section == name)
+            .skip(1);
+        let dropped: Vec<_> = earlier
+            .filter_map(|(_, body)| body.as_object())
+            .flat_map(|body| body.keys())
+            .map(|key| format!("{name}.{key}"))
+            .collect();
+        let dropped = if dropped.is_empty() {
+            "the earlier value".to_owned()
+        } else {
+            dropped.join(", ")
+        };
+        format!("{name} appears twice in the options file, which drops {dropped}")
+    });
+    warnings.collect()
+}
+
 fn doubles(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     names.filter(|name| !seen.insert(name.clone())).collect()

@@ -280,7 +280,7 @@ fn why_not(option: &str, json: &Json) -> Option<String> {
     let text = text_of(json).or_else(|| json.is_array().then(|| json.to_string()))?;
     match option {
         "node.placement_constraint" => PlacementConstraints::why_not(&text),
-        "backup.schedule" => Schedule::new(&text).err(),
+        "backup.schedule" | "etcd.defragment_schedule" => Schedule::new(&text).err(),
         _ => None,
     }
 }

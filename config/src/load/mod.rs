@@ -8,7 +8,7 @@ mod errors;
 mod given_twice;
 pub mod json_text;
 pub(crate) mod layers;
-mod of_etcd;
+pub(crate) mod of_etcd;
 mod suggest;
 mod zookeeper;
 
@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 pub use errors::{LoadError, LoadErrors, Origin};
+pub use given_twice::duplicate_warnings;
 use layers::Reading;
 pub use layers::{DOCUMENT_LIMIT_BYTES, cleared, read_document, read_limited};
 pub use of_etcd::{OF_ETCD, OfEtcd};

@@ -18,6 +18,9 @@ pub struct OfEtcd {
 
 /// The variables of etcd begin so.
 const VARIABLE: &str = "ETCD_";
+/// For flags that the scheduler leaves to the operator.
+const PASSED_ON: &str = "set etcd.extra_flags";
+
 const QUOTA: &str = "quota-backend-bytes";
 const RETENTION: &str = "auto-compaction-retention";
 
@@ -87,23 +90,21 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["listen-metrics-urls"],
-        here: "members have their metrics at /metrics of the client port",
+        here: "set etcd.metrics_port",
     },
     OfEtcd {
-        flags: &["metrics"],
-        here: "members have the basic metrics of etcd",
+        flags: &["metrics", "log-level", "warning-*"],
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &[
-            "log-level",
             "logger",
             "log-outputs",
             "log-format",
             "log-rotation-*",
             "enable-log-rotation",
-            "warning-*",
         ],
-        here: "members log as etcd does by default. See `dcos-etcd logs etcd-0`",
+        here: "the executor reads and rotates etcd's log. See `dcos-etcd logs etcd-0`",
     },
     OfEtcd {
         flags: &["auto-tls", "peer-auto-tls", "self-signed-cert-validity"],
@@ -111,7 +112,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["cipher-suites", "tls-min-version", "tls-max-version"],
-        here: "members use the ciphers and versions of TLS that etcd has by default",
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &[
@@ -119,18 +120,18 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "peer-crl-file",
             "client-cert-allowed-hostname",
         ],
-        here: "members accept each certificate of their CA. To invalidate old ones, run the plan rotate-ca",
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &["auth-token", "auth-token-ttl", "bcrypt-cost"],
-        here: "set etcd.auth_enabled. Tokens and passwords are as etcd has them by default",
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &["cors", "host-whitelist", "enable-grpc-gateway"],
-        here: "the JSON gateway is as etcd has it by default. To restrict access, set etcd.client_cert_auth",
+        here: PASSED_ON,
     },
     OfEtcd {
-        flags: &["force-new-cluster"],
+        flags: &["force-new-cluster*"],
         here: "use the command `reseed`, which checks first that no other member serves",
     },
     OfEtcd {
@@ -153,7 +154,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "corrupt-check-time",
             "compact-hash-check-*",
         ],
-        here: "the scheduler chooses the corruption checks for each version of etcd",
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &["bootstrap-defrag-threshold-megabytes"],
@@ -166,7 +167,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "snapshot-catchup-entries",
             "memory-mlock",
         ],
-        here: "set etcd.snapshot_count. The checks of node.mem and node.disk count on the defaults of the rest",
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &[
@@ -179,7 +180,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "max-concurrent-streams",
             "watch-progress-notify-interval",
         ],
-        here: "members keep etcd's default, because the service is tested only with that",
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &[
@@ -187,7 +188,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "enable-distributed-tracing",
             "distributed-tracing-*",
         ],
-        here: "members offer metrics and logs, and no profiles or traces",
+        here: PASSED_ON,
     },
     OfEtcd {
         flags: &["v2-deprecation"],
@@ -203,7 +204,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["feature-gates", "experimental-*"],
-        here: "these differ between versions of etcd, so the scheduler chooses them",
+        here: PASSED_ON,
     },
 ];
 
@@ -243,14 +244,23 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
     Some(converted.unwrap_or_else(|| found.here.to_owned()))
 }
 
+/// What to do instead of a flag that `etcd.extra_flags` must not have.
+pub(crate) fn instead_of_flag(flag: &str, value: &str) -> Option<String> {
+    without_prefix(&flag.replace('-', "_"), value).filter(|instead| instead != PASSED_ON)
+}
+
+fn without_prefix(name: &str, value: &str) -> Option<String> {
+    let option = format!("etcd.{name}");
+    match find_option(&option) {
+        Some(_) => Some(format!("set {option}")),
+        None => meant(name, &value.into()),
+    }
+}
+
 /// What to do instead of a variable that only an etcd reads. `None` for all others.
 pub(super) fn without_effect(variable: &str, value: &str) -> Option<String> {
     let name = variable.strip_prefix(VARIABLE)?.to_ascii_lowercase();
-    let option = format!("etcd.{name}");
-    let instead = match find_option(&option) {
-        Some(_) => format!("set {option}"),
-        None => meant(&name, &value.into())?,
-    };
+    let instead = without_prefix(&name, value)?;
     Some(format!("{variable} has no effect here: {instead}"))
 }
 

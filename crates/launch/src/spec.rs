@@ -78,6 +78,9 @@ pub struct LaunchSpec {
     pub client_port: u16,
     /// The port for peers.
     pub peer_port: u16,
+    /// The port for metrics and health checks without TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_port: Option<u16>,
     /// etcd's options.
     pub tuning: Tuning,
     /// How long etcd may take to stop after SIGTERM, in milliseconds. Then it gets
@@ -356,6 +359,9 @@ pub struct Tuning {
     /// Further names and addresses in the server certificate that the scheduler issues.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub extra_names: Vec<String>,
+    /// The operator's own flags, each as `--name=value`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub extra_flags: Vec<String>,
 }
 
 impl Default for Tuning {
@@ -373,6 +379,7 @@ impl Default for Tuning {
             client_cert_auth: false,
             certificate: None,
             extra_names: Vec::new(),
+            extra_flags: Vec::new(),
         }
     }
 }
@@ -452,6 +459,7 @@ pub(crate) mod tests {
             listen_host: None,
             client_port: 2379,
             peer_port: 2380,
+            metrics_port: None,
             tuning: Tuning {
                 snapshot_count: 100_000,
                 ..Tuning::default()

@@ -131,6 +131,7 @@ impl Sandbox {
             listen_host: None,
             client_port: CLIENT_PORT,
             peer_port: PEER_PORT,
+            metrics_port: None,
             tuning: Tuning {
                 quota_backend_bytes: 64 << 20,
                 ..Tuning::default()

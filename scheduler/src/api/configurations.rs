@@ -16,6 +16,7 @@ use super::{ApiState, answer, from_store};
 use spec::service_spec;
 
 pub(crate) mod changing;
+mod resources;
 mod spec;
 
 pub(crate) fn routes() -> Routes {

@@ -168,10 +168,7 @@ fn resources(placement: &Placement) -> Vec<Resource> {
         ),
         ("mem", ResourceValue::scalar(needs.total_mem().0 as f64)),
         ("disk", ResourceValue::scalar(needs.total_disk().0 as f64)),
-        (
-            "ports",
-            ResourceValue::ports(&[needs.client_port, needs.peer_port]),
-        ),
+        ("ports", ResourceValue::ports(&needs.ports())),
     ];
     let resource = |(name, value): (&str, ResourceValue)| Resource {
         name: name.to_owned(),

@@ -229,6 +229,17 @@ impl Store {
         })
     }
 
+    /// Asks for the start of a listing.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn probe(&self) -> Result<(), BackupError> {
+        self.answer(SILENT_FOR, self.store.list(Some(&self.service)).try_next())
+            .await
+            .map(drop)
+    }
+
     /// What is known without asking the stores, apart from those that cannot be read.
     #[must_use]
     pub fn remembered(&self, unread: &[(String, String)]) -> Vec<Manifest> {

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use etcd_api::asks::Given;
 use etcd_api::configurations::{OptionChange, TargetChange};
-use etcd_config::load::{Origin, cleared, read_document, read_limited};
+use etcd_config::load::{
+    Origin, cleared, duplicate_warnings, read_document, read_limited,
+};
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -136,6 +138,11 @@ pub(crate) fn read(path: &Path) -> Result<(String, Value), Failure> {
         ))
     })?;
     read_document(&bytes, &Origin::File(path.to_owned()))
+        .inspect(|(text, _)| {
+            duplicate_warnings(text)
+                .iter()
+                .for_each(|warning| eprintln!("warning: {warning}"))
+        })
         .map_err(|why| Failure::Usage(why.to_string()))
 }
 

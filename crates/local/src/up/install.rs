@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use etcd_config::load::{Origin, read_document};
+use etcd_config::load::{Origin, duplicate_warnings, read_document};
 use etcd_universe::release::{self, Parts, VERSION};
 use etcd_universe::{Package, render, schema};
 use serde_json::{Value, json};
@@ -82,7 +82,11 @@ impl Wanted {
     ) -> Result<Self> {
         let read = |path: &Path| -> Result<Value> {
             let text = fs::read(path).or_cannot("read", path)?;
-            Ok(read_document(&text, &Origin::File(path.to_owned()))?.1)
+            let (text, options) = read_document(&text, &Origin::File(path.to_owned()))?;
+            duplicate_warnings(&text)
+                .iter()
+                .for_each(|warning| eprintln!("warning: {warning}"));
+            Ok(options)
         };
         let options = options.map(read).transpose()?;
         // Files for the scheduler may have lists where DC/OS wants text.

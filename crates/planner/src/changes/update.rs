@@ -254,10 +254,13 @@ pub(crate) fn watch(draft: &mut Draft<'_>) {
         let updating = updating.clone();
         let launch = seat.launch.as_ref();
         let is_new = launch.is_some_and(|it| it.generation > updating.generation);
-        let schemes = [&updating.from, &seat.wish.recipe]
-            .map(|recipe| recipe.as_ref().map(|recipe| recipe.tls.peer_scheme()));
-        let changes_scheme = matches!(schemes, [Some(old), Some(new)] if old != new);
-        let unlinked = changes_scheme
+        let settings = [&updating.from, &seat.wish.recipe].map(|recipe| {
+            recipe
+                .as_ref()
+                .map(|recipe| (recipe.tls.peer_scheme(), &recipe.tuning.extra_flags))
+        });
+        let may_affect_peers = matches!(settings, [Some(old), Some(new)] if old != new);
+        let unlinked = may_affect_peers
             .then(|| links::unconfirmed(draft.model, index))
             .flatten();
         let is_settled = is_new && !is_to_move && member_list::is_settled(draft, index);

@@ -332,6 +332,7 @@ fn launch_spec(
         listen_host: placement.network.as_ref().and_then(Network::listen_host),
         client_port: placement.needs.client_port,
         peer_port: placement.needs.peer_port,
+        metrics_port: placement.needs.metrics_port,
         tuning: recipe.tuning,
         stop_grace_ms: recipe.stop_grace_ms,
         paused: seat.wish.paused.is_some(),

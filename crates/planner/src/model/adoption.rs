@@ -61,6 +61,9 @@ pub fn needs_found(reserved: &Bundle, volume: Megabytes, wanted: &Needs) -> Need
         executor_disk: reserved.disk,
         client_port,
         peer_port,
+        metrics_port: wanted
+            .metrics_port
+            .filter(|port| has_ports && reserved.has_port(*port)),
     }
 }
 

@@ -104,6 +104,9 @@ pub struct Target {
     /// When databases are defragmented without a request. `None` for never.
     #[serde(default)]
     pub defragment: Option<DefragmentWhen>,
+    /// A schedule that replaces its interval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defragment_schedule: Option<String>,
 }
 
 /// When databases are defragmented without a request.
@@ -312,9 +315,20 @@ pub struct Needs {
     pub client_port: u16,
     /// The port for peers.
     pub peer_port: u16,
+    /// The port for metrics and health checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_port: Option<u16>,
 }
 
 impl Needs {
+    /// All ports of the pod.
+    pub fn ports(&self) -> Vec<u16> {
+        [self.client_port, self.peer_port]
+            .into_iter()
+            .chain(self.metrics_port)
+            .collect()
+    }
+
     /// All CPUs of the pod.
     pub fn total_cpus(&self) -> MilliCpus {
         MilliCpus(self.cpus.0 + self.executor_cpus.0)
@@ -329,9 +343,9 @@ impl Needs {
     pub fn beside_volume(&self, takes_ports: bool) -> Bundle {
         let mut ports = Vec::new();
         if takes_ports {
-            let mut both = [self.client_port, self.peer_port];
-            both.sort_unstable();
-            ports.extend(both.map(|port| PortRange {
+            let mut all = self.ports();
+            all.sort_unstable();
+            ports.extend(all.into_iter().map(|port| PortRange {
                 begin: port,
                 end: port,
             }));

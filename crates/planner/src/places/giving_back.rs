@@ -275,6 +275,7 @@ mod tests {
                     executor_disk: Megabytes(1),
                     client_port: 1,
                     peer_port: 2,
+                    metrics_port: None,
                 },
                 disk,
                 role: None,

@@ -175,9 +175,7 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     let known = draft.refusals.entry(index).or_default();
     // Agents that offered no port that was wanted before may offer those of now.
     known.retain(|_, refusal| match refusal {
-        OfferRefusal::Port { port } => {
-            [needs.client_port, needs.peer_port].contains(port)
-        }
+        OfferRefusal::Port { port } => needs.ports().contains(port),
         _ => true,
     });
     known.extend(refusals);

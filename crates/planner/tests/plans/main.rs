@@ -101,6 +101,7 @@ fn target(strategy: DeployStrategy) -> Target {
         update_rollback: true,
         move_on_resize: false,
         defragment: None,
+        defragment_schedule: None,
         authentication: false,
         root_password: None,
         members_sign: false,
@@ -117,6 +118,7 @@ fn needs() -> Needs {
         executor_disk: Megabytes(256),
         client_port: 2379,
         peer_port: 2380,
+        metrics_port: None,
     }
 }
 

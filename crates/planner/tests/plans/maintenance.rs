@@ -469,6 +469,26 @@ fn on_a_schedule() {
     assert_eq!(cared.model.record.maintenance.looked, None);
 }
 
+#[test]
+fn on_a_cron_schedule_unless_its_time_is_long_past() {
+    const DAY: u64 = 24 * 3600;
+    for (seconds_after_two, starts) in
+        [(3599, false), (3600, true), (7100, true), (7300, false)]
+    {
+        let mut cared = Cared::of(3);
+        cared.model.target.defragment = round_when(45);
+        cared.model.target.defragment_schedule = Some("0 3 * * *".to_owned());
+        cared.check("");
+        cared.wait(DAY - cared.now.0 / 1000 % DAY + 2 * 3600 + seconds_after_two);
+        cared.turn();
+        assert_eq!(
+            cared.model.record.maintenance.round.is_some(),
+            starts,
+            "{seconds_after_two}"
+        );
+    }
+}
+
 fn round_when(free_percent: u64) -> Option<DefragmentWhen> {
     Some(DefragmentWhen {
         every_ms: 60_000,

@@ -153,6 +153,24 @@ pub(crate) async fn change(
                 .change_cost(&options.backup, version)
                 .await,
         );
+        let names: Vec<&str> = change
+            .changes
+            .iter()
+            .map(|change| change.option.as_str())
+            .collect();
+        if !matches!(sent.wanted, Wanted::Previous)
+            && let Err((option, reason)) =
+                Box::pin(super::resources::validate(&options, &names)).await
+        {
+            return Err(refused(
+                StatusCode::CONFLICT,
+                "unusable",
+                vec![ChangeReason {
+                    option: Some(option.to_owned()),
+                    reason,
+                }],
+            ));
+        }
         if dry_run {
             return Ok(change);
         }

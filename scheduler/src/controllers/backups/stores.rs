@@ -94,22 +94,39 @@ impl Stores {
     }
 }
 
+/// `None` for the scheduler's own disk.
+async fn open_store(options: &Options) -> Result<Option<Store>, BackupError> {
+    let Some(url) = &options.backup.store else {
+        return Ok(None);
+    };
+    let settings = settings::read(options.backup.credentials.as_deref())
+        .await
+        .map_err(BackupError::Setting)?;
+    let store = Store::open(url, settings, options.service.name.as_str())?;
+    store.look_for_directory(false, SILENT_FOR).await?;
+    Ok(Some(store))
+}
+
+/// Checks that `backup.store` answers and accepts the credentials. It may be read-only, as for a drill.
+pub(crate) async fn probe_store(options: &Options) -> Result<(), BackupError> {
+    match open_store(options).await? {
+        Some(store) => store.probe().await,
+        None => Ok(()),
+    }
+}
+
 /// Checks that this host can list `backup.store` and decrypt its newest backup. Writes nothing.
 pub(crate) async fn validate_store(
     options: &Options,
     known: &Arc<Known>,
 ) -> Result<(), BackupError> {
-    let Some(url) = &options.backup.store else {
+    let Some((store, url)) = open_store(options)
+        .await?
+        .zip(options.backup.store.as_ref())
+    else {
         return Ok(());
     };
-    let settings = settings::read(options.backup.credentials.as_deref()).await;
-    let store = Store::open(
-        url,
-        settings.map_err(BackupError::Setting)?,
-        options.service.name.as_str(),
-    )?
-    .knowing(known);
-    store.look_for_directory(false, SILENT_FOR).await?;
+    let store = store.knowing(known);
     let manifests = store.list().await?;
     let Some(newest) = manifests
         .iter()

@@ -37,6 +37,9 @@ pub fn target(options: &Options, program: Programs) -> Target {
             executor_disk: scheduler.executor_disk,
             client_port: etcd.client_port.get(),
             peer_port: etcd.peer_port.get(),
+            metrics_port: u16::try_from(etcd.metrics_port)
+                .ok()
+                .filter(|port| *port > 0),
         },
         token_prefix: etcd.initial_cluster_token.clone(),
         tuning: Tuning {
@@ -51,6 +54,10 @@ pub fn target(options: &Options, program: Programs) -> Target {
             client_cert_auth: etcd.client_cert_auth,
             certificate: certificate(options),
             extra_names: etcd.tls_extra_names.clone(),
+            extra_flags: etcd_config::extra_flags::parse(&etcd.extra_flags)
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
         },
         program,
         tls: match etcd.tls_enabled {
@@ -69,6 +76,8 @@ pub fn target(options: &Options, program: Programs) -> Target {
         update_rollback: options.service.update_rollback,
         move_on_resize: options.service.move_on_resize,
         defragment: defragment(options),
+        defragment_schedule: Some(etcd.defragment_schedule.clone())
+            .filter(|schedule| !schedule.is_empty()),
         authentication: etcd.auth_enabled,
         root_password: etcd.root_password.clone(),
         members_sign: options.signer() == Signer::Members,
@@ -100,9 +109,15 @@ fn auto_compaction(options: &Options) -> Option<AutoCompaction> {
 }
 
 fn defragment(options: &Options) -> Option<DefragmentWhen> {
+    // For releases that do not know the schedule.
+    const YEAR: Seconds = Seconds(365 * 24 * 3600);
     let etcd = &options.etcd;
     Some(DefragmentWhen {
-        every_ms: milliseconds(etcd.defragment_every)?,
+        every_ms: milliseconds(if etcd.defragment_schedule.is_empty() {
+            etcd.defragment_every
+        } else {
+            YEAR
+        })?,
         free_percent: etcd.defragment_free_percent,
         from_bytes: etcd.defragment_from.bytes(),
     })

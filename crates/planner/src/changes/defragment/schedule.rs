@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
+use etcd_config::Schedule;
+
 use super::is_formed;
+use crate::Timestamp;
 use crate::health::quorum;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::{Round, Step};
@@ -12,6 +15,11 @@ use crate::turn::draft::Draft;
 
 /// The name under which operators see scheduled rounds.
 const BY_SCHEDULE: &str = "etcd.defragment_every";
+
+const BY_CRON: &str = "etcd.defragment_schedule";
+
+/// A night's round that was missed must not pause members during the day.
+const SKIPPED_AFTER: Duration = Duration::from_secs(3600);
 
 /// Begins a round if one is due and would free enough room.
 pub(super) fn begin_round(draft: &mut Draft<'_>) {
@@ -24,7 +32,20 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
     }
     let now = draft.now();
     let looked = *draft.record.maintenance.looked.get_or_insert(now);
-    let due = looked.plus(Duration::from_millis(when.every_ms));
+    let schedule = draft.model.target.defragment_schedule.as_deref();
+    let due = match schedule.map(Schedule::new) {
+        None => Some(looked.plus(Duration::from_millis(when.every_ms)).0),
+        Some(Ok(interval @ Schedule::Every(_))) => interval.next_after(looked.0),
+        Some(Ok(cron)) => cron.next_after(
+            looked
+                .0
+                .max(now.0.saturating_sub(SKIPPED_AFTER.as_secs() * 1000)),
+        ),
+        Some(Err(_)) => None,
+    };
+    let Some(due) = due.map(Timestamp) else {
+        return;
+    };
     if now < due {
         draft.wake_at(due);
         return;
@@ -47,7 +68,7 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
     if !steps.is_empty() {
         draft.record.maintenance.round = Some(Round {
             since: now,
-            by: BY_SCHEDULE.to_owned(),
+            by: schedule.map_or(BY_SCHEDULE, |_| BY_CRON).to_owned(),
             space: None,
             steps,
             end: None,

@@ -184,7 +184,7 @@ impl<'a> Rules<'a> {
         is_shared.then_some(OfferRefusal::SharedAddress)
     }
 
-    fn lacking_resources(&self, offer: &Offer) -> [Option<OfferRefusal>; 6] {
+    fn lacking_resources(&self, offer: &Offer) -> [Option<OfferRefusal>; 7] {
         let (needs, free) = (&self.target.needs, &offer.free);
         let port = |port: u16| {
             (self.target.reserves_ports() && !free.has_port(port))
@@ -200,6 +200,7 @@ impl<'a> Rules<'a> {
         [
             port(needs.client_port),
             port(needs.peer_port),
+            needs.metrics_port.and_then(port),
             (free.cpus < needs.total_cpus()).then(|| OfferRefusal::Cpus {
                 wanted: needs.total_cpus(),
             }),

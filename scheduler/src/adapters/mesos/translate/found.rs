@@ -78,7 +78,8 @@ impl Known<'_> {
                 .tasks
                 .iter()
                 .find(|task| reservation(task) == Some(id.clone()));
-            if let Some([client, peer]) = used_by.and_then(ports) {
+            if let Some([Some(client), Some(peer), metrics]) = used_by.and_then(ports) {
+                place.placement.needs.metrics_port = metrics;
                 place.placement.needs.client_port = client;
                 place.placement.needs.peer_port = peer;
             }
@@ -155,13 +156,13 @@ fn task(task: &v1::Task) -> Option<TaskFound> {
 }
 
 /// The ports for clients and for peers.
-fn ports(task: &v1::Task) -> Option<[u16; 2]> {
+fn ports(task: &v1::Task) -> Option<[Option<u16>; 3]> {
     let ports = &task.discovery.as_ref()?.ports.as_ref()?.ports;
     let named = |name: &str| {
         let port = ports.iter().find(|it| it.name.as_deref() == Some(name))?;
         u16::try_from(port.number).ok()
     };
-    Some([named("api")?, named("peer")?])
+    Some(["api", "peer", "metrics"].map(named))
 }
 
 /// An agent, as far as the master knows it.

@@ -44,14 +44,17 @@ fn port_mappings(
     network: &VirtualNetwork,
     order: &LaunchOrder,
 ) -> Vec<v1::network_info::PortMapping> {
-    let ports = [order.spec.client_port, order.spec.peer_port].map(u32::from);
+    let ports = [order.spec.client_port, order.spec.peer_port]
+        .into_iter()
+        .chain(order.spec.metrics_port)
+        .map(u32::from);
     let mapped = ports.map(|port| v1::network_info::PortMapping {
         host_port: port,
         container_port: port,
         protocol: Some("tcp".to_owned()),
     });
     if network.maps_ports {
-        mapped.to_vec()
+        mapped.collect()
     } else {
         Vec::new()
     }
@@ -76,7 +79,13 @@ pub(super) fn discovery(pod: PodIndex, order: &LaunchOrder) -> v1::DiscoveryInfo
         visibility: Visibility::Cluster.into(),
         name: Some(pod.task_name()),
         ports: Some(v1::Ports {
-            ports: vec![api, port(spec.peer_port, "peer", Visibility::Cluster)],
+            ports: [api, port(spec.peer_port, "peer", Visibility::Cluster)]
+                .into_iter()
+                .chain(
+                    spec.metrics_port
+                        .map(|number| port(number, "metrics", Visibility::Cluster)),
+                )
+                .collect(),
         }),
         ..Default::default()
     }

@@ -89,7 +89,10 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 }
 
 /// Options that the release before does not know. If it finds one of them, it drops all stored options.
-const NEW: [(&str, &str); 11] = [
+const NEW: [(&str, &str); 14] = [
+    ("etcd", "extra_flags"),
+    ("etcd", "metrics_port"),
+    ("etcd", "defragment_schedule"),
     ("scheduler", "cpus"),
     ("scheduler", "mem"),
     ("scheduler", "disk"),

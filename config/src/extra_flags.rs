@@ -1,0 +1,183 @@
+//! `etcd.extra_flags`: parses the spellings that people bring, and refuses what the scheduler owns.
+
+use std::fmt;
+
+use crate::load::of_etcd::instead_of_flag;
+
+/// Their values have commas, at which DC/OS and the environment split a list.
+const LIST_VALUED: [&str; 6] = [
+    "auth-token",
+    "cipher-suites",
+    "client-cert-allowed-hostname",
+    "cors",
+    "feature-gates",
+    "host-whitelist",
+];
+
+/// Always on, as flags of etcd 3.5 and as feature gates of later versions.
+const SAFEGUARDS: [&str; 4] = [
+    "initial-corrupt-check",
+    "stop-grpc-service-on-defrag",
+    "InitialCorruptCheck",
+    "StopGRPCServiceOnDefrag",
+];
+
+/// One flag. It is displayed as one argument, so it cannot take the next one as its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flag {
+    name: String,
+    value: String,
+}
+
+impl fmt::Display for Flag {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "--{}={}", self.name, self.value)
+    }
+}
+
+/// Accepts `--name=value`, `--name value`, `name=value` and `ETCD_NAME=value`.
+#[must_use]
+pub fn parse(items: &[String]) -> Vec<Flag> {
+    let mut flags = Vec::<Flag>::new();
+    let lines = items.join("\n").replace(" --", "\n--");
+    for item in lines.lines().map(str::trim).filter(|item| !item.is_empty()) {
+        if let Some(last) = flags.last_mut()
+            && last.continues_with(item)
+        {
+            last.value = format!("{},{item}", last.value);
+            continue;
+        }
+        let (name, value) = item.split_once(['=', ' ']).unwrap_or((item, "true"));
+        let name = name.trim_start_matches('-').trim_start_matches("ETCD_");
+        flags.push(Flag {
+            name: name.to_ascii_lowercase().replace('_', "-"),
+            value: value.to_owned(),
+        });
+    }
+    flags
+}
+
+impl Flag {
+    fn continues_with(&self, item: &str) -> bool {
+        if !LIST_VALUED.contains(&self.name.as_str())
+            || item.starts_with('-')
+            || item.starts_with("ETCD_")
+        {
+            return false;
+        }
+        item.split_once('=')
+            .is_none_or(|(key, _)| match self.name.as_str() {
+                "auth-token" => {
+                    ["pub-key", "priv-key", "sign-method", "ttl"].contains(&key)
+                }
+                "feature-gates" => key.starts_with(char::is_uppercase),
+                _ => false,
+            })
+    }
+
+    /// Why it is refused, and what to do instead.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let name = self.name.trim_start_matches("experimental-");
+        if name.is_empty()
+            || !name
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || letter == '-')
+        {
+            return Err(format!(
+                "{:?} is not the name of a flag. Write --name=value",
+                self.name
+            ));
+        }
+        let gates = self
+            .value
+            .split(',')
+            .filter(|_| name == "feature-gates")
+            .filter_map(|gate| gate.split_once('='));
+        let mut switches = gates.chain([(name, self.value.as_str())]);
+        if let Some((safeguard, _)) = switches.find(|(switch, value)| {
+            SAFEGUARDS.contains(&switch.trim()) && value.trim() != "true"
+        }) {
+            return Err(format!(
+                "{safeguard} protects the data and the clients, and cannot be disabled"
+            ));
+        }
+        instead_of_flag(name, &self.value).map_or(Ok(()), |instead| {
+            Err(format!("--{} cannot be passed on: {instead}", self.name))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_means_the_same_after_it_was_split_at_commas() {
+        let items = [
+            "cipher-suites=A,B",
+            "log-level debug",
+            "--feature-gates=InitialCorruptCheck=true,X=false --enable-pprof",
+            "ETCD_AUTH_TOKEN=jwt,ttl=5m",
+            "cors=$(id)",
+        ];
+        let expected = [
+            "--cipher-suites=A,B",
+            "--log-level=debug",
+            "--feature-gates=InitialCorruptCheck=true,X=false",
+            "--enable-pprof=true",
+            "--auth-token=jwt,ttl=5m",
+            "--cors=$(id)",
+        ];
+        let items = items
+            .map(|item| item.replace("log-level", "-log-level"))
+            .to_vec();
+        for items in [
+            items.join(",").split(',').map(str::to_owned).collect(),
+            items,
+        ] {
+            let flags = parse(&items);
+            assert_eq!(
+                flags.iter().map(Flag::to_string).collect::<Vec<_>>(),
+                expected
+            );
+            assert_eq!(flags.iter().try_for_each(Flag::validate), Ok(()));
+        }
+    }
+
+    #[test]
+    fn flags_that_the_scheduler_owns_are_refused_in_every_spelling() {
+        for (name, advice) in [
+            ("name", "node.count"),
+            ("listen-peer-urls", "etcd.peer_port"),
+            ("listen-metrics-urls", "etcd.metrics_port"),
+            ("data-dir", "node.disk"),
+            ("wal-dir", "MOUNT"),
+            ("initial-cluster-token", "etcd.initial_cluster_token"),
+            ("snapshot-count", "etcd.snapshot_count"),
+            ("client-cert-auth", "etcd.client_cert_auth"),
+            ("unsafe-no-fsync", "fsync"),
+            ("force-new-cluster", "reseed"),
+            ("config-file", "options file"),
+            ("log-outputs", "executor"),
+            ("initial-corrupt-check", "cannot be disabled"),
+        ] {
+            let variable = format!("ETCD_{}=0", name.to_uppercase().replace('-', "_"));
+            for item in [
+                variable,
+                format!("{name}=0"),
+                format!("-{name} 0"),
+                format!("--experimental-{name}=0"),
+                format!("--metrics=basic --{name}=0"),
+            ] {
+                let error = parse(&[item])
+                    .iter()
+                    .try_for_each(Flag::validate)
+                    .unwrap_err();
+                assert!(error.contains(advice), "{error}");
+            }
+        }
+        for item in ["--", "feature-gates=X=true,InitialCorruptCheck=false"] {
+            assert!(parse(&[item.to_owned()])[0].validate().is_err(), "{item}");
+        }
+    }
+}

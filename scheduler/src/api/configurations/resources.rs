@@ -1,0 +1,79 @@
+//! Checks the files and stores that an update names, before it is accepted.
+
+use std::time::Duration;
+
+use etcd_config::Options;
+use tokio::time::timeout;
+
+use crate::adapters::secrets;
+use crate::controllers::workers::probe_store;
+
+/// A client waits 30 s for the answer.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Returns the first changed option whose file or store cannot be read, and why.
+pub(super) async fn validate(
+    options: &Options,
+    changed: &[&str],
+) -> Result<(), (&'static str, String)> {
+    // Only the next scheduler has the new account, and so access to its secrets.
+    if changed
+        .iter()
+        .any(|option| option.starts_with("service.service_account"))
+    {
+        return Ok(());
+    }
+    let etcd = &options.etcd;
+    for (option, place) in [
+        ("etcd.root_password", &etcd.root_password),
+        ("etcd.tls_ca_certificate", &etcd.tls_ca_certificate),
+        ("etcd.tls_ca_key", &etcd.tls_ca_key),
+        ("etcd.tls_ca_key_uri", &etcd.tls_ca_key_uri),
+        ("backup.credentials", &options.backup.credentials),
+    ] {
+        if let Some(place) = place
+            && changed.contains(&option)
+        {
+            check(option, secrets::read(place)).await?;
+        }
+    }
+    match ["backup.store", "backup.credentials"]
+        .into_iter()
+        .find(|option| changed.contains(option))
+    {
+        Some(option) => check(option, probe_store(options)).await,
+        None => Ok(()),
+    }
+}
+
+async fn check<T>(
+    option: &'static str,
+    read: impl Future<Output = Result<T, impl ToString>>,
+) -> Result<(), (&'static str, String)> {
+    let cause = match timeout(TIMEOUT, read).await {
+        Ok(Ok(_)) => return Ok(()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no answer within {TIMEOUT:?}"),
+    };
+    Err((option, format!("{option} cannot be used: {cause}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_what_has_changed_must_be_readable() {
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("missing");
+        let mut options = Options::default();
+        options.backup.store = Some(format!("file://{}", missing.display()));
+        options.etcd.root_password = Some(missing.display().to_string());
+        for option in ["backup.store", "etcd.root_password"] {
+            assert_eq!(validate(&options, &[option]).await.unwrap_err().0, option);
+        }
+        validate(&options, &["node.count"]).await.unwrap();
+        std::fs::create_dir(missing).unwrap();
+        validate(&options, &["backup.store"]).await.unwrap();
+    }
+}
