@@ -211,3 +211,14 @@ impl Staging {
         }
     }
 }
+
+/// `POST /v1/v2-keys`: a key or directory of etcd's v2 API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct V2Node {
+    /// Its path, which starts with a slash.
+    pub key: String,
+    /// `None` for a directory.
+    pub value: Option<String>,
+    /// The seconds until it expires.
+    pub ttl: Option<i64>,
+}

@@ -12,6 +12,7 @@ mod history;
 mod key_lines;
 mod keys;
 mod logs;
+mod migrate;
 mod operation;
 mod partial_restore;
 mod plain;
@@ -115,6 +116,7 @@ pub(crate) async fn carry_out(
             let restore = client()?.read(&Request::of(given)).await?;
             output.data(&restore, partial_restore::drawn)
         }
+        "migrate" => Box::pin(migrate::run(&client()?, given, waiting, output)).await,
         "usage" => usage::show(&client()?, given, output).await,
         "reseed" => restore::reseed(&client()?, given, output).await,
         "snapshot save" => snapshot::save(client, given, output).await,

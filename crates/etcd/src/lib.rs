@@ -6,6 +6,7 @@
 //! * [`maintenance`] and [`snapshot`]: what that client can do for a member's database,
 //!   including a copy of it.
 //! * [`watching`]: every change of its keys, as etcd stores it.
+//! * [`external`]: access to a cluster that this project does not run.
 //! * [`pages`]: what such a copy says about itself.
 //! * [`program`]: the version of a program, and its checksum.
 //! * [`known_bugs`]: which bugs of a version can lose data.
@@ -18,6 +19,7 @@
 pub mod counters;
 pub mod data_dir;
 mod error;
+pub mod external;
 mod holding;
 pub mod identity;
 pub mod known_bugs;

@@ -6,11 +6,13 @@
 //! unreachable.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{Channel, Client, ConnectOptions, GetOptions, MemberAddOptions};
 use etcd_launch::spec::bare_host;
 use etcd_launch::verification::Content;
+use rustls::client::danger::ServerCertVerifier;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use crate::EtcdError;
@@ -217,31 +219,58 @@ impl MemberClient {
         limits: CallLimits,
         verification: Verification,
     ) -> Result<Self, EtcdError> {
+        Self::validate_scheme(client_url, tls.is_some())?;
+        let mut secure = None;
+        if let Some(files) = tls {
+            let known = trust::verifier(&read_pem(&files.ca).await?, verification)
+                .map_err(|detail| EtcdError::BadEndpoint {
+                    endpoint: client_url.to_owned(),
+                    detail,
+                })?;
+            secure = Some((known, files.identity.as_ref()));
+        }
+        Box::pin(Self::open(
+            client_url,
+            secure,
+            limits,
+            ConnectOptions::new(),
+        ))
+        .await
+    }
+
+    /// On a mismatch, the library would silently use the other scheme.
+    fn validate_scheme(client_url: &str, has_tls: bool) -> Result<(), EtcdError> {
+        let detail = match (client_url.split_once("://"), has_tls) {
+            (Some(("http", _)), false) | (Some(("https", _)), true) => return Ok(()),
+            (Some(("http" | "https", _)), _) => {
+                "https:// goes with tls files, http:// without"
+            }
+            _ => "expected http:// or https://",
+        };
+        Err(EtcdError::BadEndpoint {
+            endpoint: client_url.to_owned(),
+            detail: detail.to_owned(),
+        })
+    }
+
+    pub(crate) async fn open(
+        client_url: &str,
+        tls: Option<(Arc<dyn ServerCertVerifier>, Option<&ClientIdentity>)>,
+        limits: CallLimits,
+        options: ConnectOptions,
+    ) -> Result<Self, EtcdError> {
         let bad_endpoint = |detail: String| EtcdError::BadEndpoint {
             endpoint: client_url.to_owned(),
             detail,
         };
-        let needs_tls = match client_url.split_once("://") {
-            Some(("http", _)) => false,
-            Some(("https", _)) => true,
-            _ => return Err(bad_endpoint("expected http:// or https://".to_owned())),
-        };
-        // In these cases the library would silently use the other scheme.
-        if needs_tls != tls.is_some() {
-            return Err(bad_endpoint(
-                "https:// goes with tls files, http:// without".to_owned(),
-            ));
-        }
+        Self::validate_scheme(client_url, tls.is_some())?;
         let mut transport = Endpoint::from_shared(client_url.to_owned())
             .map_err(|error| bad_endpoint(error.to_string()))?
             .connect_timeout(limits.connect);
-        let client = if let Some(files) = tls {
-            let authorities = read_pem(&files.ca).await?;
-            let known =
-                trust::verifier(&authorities, verification).map_err(bad_endpoint)?;
+        let client = if let Some((known, identity)) = tls {
             let config = ClientTlsConfig::new()
                 .domain_name(bare_host(transport.uri().host().unwrap_or_default()));
-            let config = match &files.identity {
+            let config = match identity {
                 Some(own) => {
                     let certificate = read_pem(&own.certificate).await?;
                     let key = read_pem(&own.key).await?;
@@ -252,9 +281,10 @@ impl MemberClient {
             transport = transport
                 .tls_config_with_verifier(config, known)
                 .map_err(|error| bad_endpoint(error.to_string()))?;
-            Client::from_channel(Channel::Tonic(transport.connect_lazy()), None).await
+            Client::from_channel(Channel::Tonic(transport.connect_lazy()), Some(options))
+                .await
         } else {
-            let options = ConnectOptions::new().with_connect_timeout(limits.connect);
+            let options = options.with_connect_timeout(limits.connect);
             Client::connect([client_url], Some(options)).await
         };
         let client = client.map_err(|error| bad_endpoint(error.to_string()))?;
@@ -530,7 +560,7 @@ fn byte_count(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }
 
-async fn read_pem(path: &Path) -> Result<Vec<u8>, EtcdError> {
+pub(crate) async fn read_pem(path: &Path) -> Result<Vec<u8>, EtcdError> {
     tokio::fs::read(path)
         .await
         .map_err(|source| EtcdError::TlsFile {

@@ -10,7 +10,9 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use rustls::crypto::aws_lc_rs;
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{
@@ -18,12 +20,14 @@ use rustls::{
 };
 
 use crate::TlsFiles;
+use crate::member::ClientIdentity;
 
 #[derive(Debug)]
 struct Known {
     certificates: Vec<CertificateDer<'static>>,
-    signed: Arc<WebPkiServerVerifier>,
-    verification: Verification,
+    /// `None` accepts every certificate.
+    signed: Option<Arc<WebPkiServerVerifier>>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 /// Whether a client checks the certificate of the server.
@@ -53,13 +57,17 @@ pub(crate) fn verifier(
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates.iter().cloned());
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let signed = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-        .build()
+    let algorithms = provider.signature_verification_algorithms;
+    let signed = (verification == Verification::Required)
+        .then(|| {
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()
+        })
+        .transpose()
         .map_err(|error| error.to_string())?;
     Ok(Arc::new(Known {
         certificates,
         signed,
-        verification,
+        algorithms,
     }))
 }
 
@@ -67,13 +75,20 @@ pub(crate) fn verifier(
 /// used.
 pub async fn client_config(files: &TlsFiles) -> Option<ClientConfig> {
     let known = in_certificates(&tokio::fs::read(&files.ca).await.ok()?).ok()?;
+    client_config_with(known, files.identity.as_ref()).await
+}
+
+pub(crate) async fn client_config_with(
+    known: Arc<dyn ServerCertVerifier>,
+    identity: Option<&ClientIdentity>,
+) -> Option<ClientConfig> {
     let config =
         ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .ok()?
             .dangerous()
             .with_custom_certificate_verifier(known);
-    let Some(own) = &files.identity else {
+    let Some(own) = identity else {
         return Some(config.with_no_client_auth());
     };
     let pem = tokio::fs::read(&own.certificate).await.ok()?;
@@ -92,12 +107,14 @@ impl ServerCertVerifier for Known {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.verification == Verification::Skipped
-            || self.certificates.iter().any(|known| known == end_entity)
-        {
+        let Some(signed) = self
+            .signed
+            .as_ref()
+            .filter(|_| self.certificates.iter().all(|known| known != end_entity))
+        else {
             return Ok(ServerCertVerified::assertion());
-        }
-        self.signed.verify_server_cert(
+        };
+        signed.verify_server_cert(
             end_entity,
             intermediates,
             server_name,
@@ -112,8 +129,7 @@ impl ServerCertVerifier for Known {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed
-            .verify_tls12_signature(message, certificate, signature)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -122,11 +138,10 @@ impl ServerCertVerifier for Known {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed
-            .verify_tls13_signature(message, certificate, signature)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }

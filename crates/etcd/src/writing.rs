@@ -7,6 +7,23 @@ use etcd_keys::restoring::Write;
 use crate::{EtcdError, MemberClient};
 
 impl MemberClient {
+    /// Grants a lease, and returns its ID.
+    ///
+    /// # Errors
+    ///
+    /// Any refusal of etcd.
+    pub async fn grant_lease(&self, seconds: i64) -> Result<i64, EtcdError> {
+        let mut leases = self.client.lease_client();
+        Ok(self
+            .bounded(
+                "lease grant",
+                self.limits.quorum,
+                leases.grant(seconds, None),
+            )
+            .await?
+            .id())
+    }
+
     /// Carries out all writes, or none of them and says why.
     ///
     /// # Errors

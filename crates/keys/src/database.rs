@@ -126,6 +126,11 @@ impl Database {
         self.tree.contents.live_bytes
     }
 
+    /// Whether authentication is enabled.
+    pub fn has_auth(&self) -> bool {
+        self.tree.contents.has_users
+    }
+
     /// For how many seconds a lease was granted, if it exists.
     pub fn lease(&self, id: i64) -> Option<i64> {
         let found = self.leases.binary_search_by_key(&id, |(id, _)| *id);

@@ -21,6 +21,7 @@ mod database;
 mod growth;
 pub mod history;
 pub mod looks;
+pub mod migration;
 pub mod pages;
 mod reading;
 pub mod report;

@@ -48,6 +48,7 @@ mod standbys;
 mod state;
 pub(crate) mod status;
 mod token_keys;
+mod v2_keys;
 
 use std::sync::{Arc, OnceLock};
 
@@ -138,6 +139,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .merge(debug::routes())
         .merge(reservations::routes())
         .merge(backups::routes())
+        .merge(v2_keys::routes())
         .merge(keys::routes())
         .merge(web_ui)
         .get("/v1/endpoints", endpoints::list)

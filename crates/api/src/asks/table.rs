@@ -7,7 +7,7 @@ use super::Sent::{List, ValueOf, Variable};
 use super::argument::{flag, option, parameter, word};
 use super::{Argument, Ask, Typed, api, ask};
 use crate::agents::Agent;
-use crate::backups::{Backup, BackupList, RestoreCheck};
+use crate::backups::{Backup, BackupList, RestoreCheck, V2Node};
 use crate::configurations::{ConfigurationDiff, ConfigurationOptions};
 use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
 use crate::diagnostic::Diagnostic;
@@ -316,6 +316,25 @@ pub static ASKS: &[Ask] = {
         .answers(&[KEY_LINES, gives::<PartialRestore>("202", "Without `dry_run`: the restore that has begun."),
             BAD_QUERY, NO_BACKUP, refuses("409", "Another restore is in progress, or this is another cluster."),
             NO_STORE]),
+    ask("migrate", "Replace this service's data with a copy of another etcd cluster's.\n\n\
+            Keys, revisions, leases, users and roles of etcd 3.3 and later are copied, and compared afterwards. The \
+            source is not changed. Exit code 1 if it took a write meanwhile: stop its clients, and repeat the command.")
+        .with(&[option("from", "URL", "The client URL of one of the source's members.").required(true),
+            option("cacert", "FILE", "The CA of the source's certificate.").of(File),
+            option("cert", "FILE", "A client certificate for the source.").of(File).needs("key"),
+            option("key", "FILE", "Its private key.").of(File).needs("cert"),
+            flag("insecure-skip-tls-verify", "Accept any certificate of the source.").excludes("cacert"),
+            option("user", "NAME[:PASSWORD]", "A user of the source with the role root."),
+            option("password", "PASSWORD", "Its password. Other users of this machine can see it, so prefer \
+                ETCDCTL_PASSWORD.").of(Text).needs("user"),
+            option("v2-prefix", "PREFIX", "Copy keys of the v2 API to v3 keys below this prefix."),
+            flag("skip-v2", "Leave out the keys of the v2 API.").excludes("v2-prefix"),
+            DRY_RUN, YES]),
+    api("Create keys that were read from a v2 API. Existing keys are not overwritten.").at(Post, "/v1/v2-keys", Writers)
+        .takes(json::<Vec<V2Node>>())
+        .with(&[parameter("prefix", Text, "Create v3 keys below it, and no directories. Without it, the v2 API is used.")])
+        .answers(&[gives::<Message>("200", "All were created."), says("400", "The body is wrong."),
+            refuses("409", "A key exists, or no member takes it.")]),
     ask("partial-restore", "Show or stop what `restore --prefix` does."),
     ask("partial-restore status", "Show how far the newest partial restore is, and the keys that it left out.")
         .at(Get, "/v1/partial-restore", Writers).answers(PARTIAL_RESTORE),

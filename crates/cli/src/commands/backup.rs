@@ -217,6 +217,15 @@ pub(crate) async fn import(
     is_plain_copy: bool,
 ) -> Result<Backup, Failure> {
     let (data, length) = open(from, is_plain_copy).await?;
+    upload(client, data, length, is_plain_copy).await
+}
+
+pub(crate) async fn upload(
+    client: &Client,
+    data: reqwest::Body,
+    length: Option<u64>,
+    is_plain_copy: bool,
+) -> Result<Backup, Failure> {
     let request = Request::post(&["v1", "backups", "import"]);
     let request = request.with("bytes", length);
     let request = request.with("plain_copy", is_plain_copy.then_some("true"));
@@ -460,7 +469,7 @@ fn ranges(ranges: &[RecoveryRange], paint: Paint) -> String {
         .iter()
         .filter_map(|it| Some(format!("{}.\n", it.gap.as_ref()?)));
     format!(
-        "\nRestorable with --at or --revision:\n{table}{}",
+        "\nRestorable with --at or --at-revision:\n{table}{}",
         gaps.collect::<String>()
     )
 }

@@ -8,11 +8,13 @@ use etcd_api::asks::Given;
 use etcd_api::keys::{KeyLine, NOW, ShownKey, size};
 use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Scratch, Wanted, looks, text};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 
 use super::backup::resolve;
+use crate::client::Client;
 use crate::client::request::Request;
-use crate::client::{Client, Download};
 use crate::commands::backup::is_elsewhere;
 use crate::commands::key_lines;
 use crate::failure::Failure;
@@ -105,23 +107,32 @@ fn without_other(given: &Given) -> Given {
 }
 
 /// A download, for a thread that may wait.
-struct Downloaded(Download, Cursor<Vec<u8>>);
+pub(crate) struct Downloaded(
+    BoxStream<'static, Result<Vec<u8>, Failure>>,
+    Cursor<Vec<u8>>,
+);
+
+impl Downloaded {
+    pub(crate) fn new(pieces: BoxStream<'static, Result<Vec<u8>, Failure>>) -> Self {
+        Downloaded(pieces.fuse().boxed(), Cursor::default())
+    }
+}
 
 impl Read for Downloaded {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.1.fill_buf()?.is_empty()
             && let Some(piece) = Handle::current()
-                .block_on(self.0.piece())
+                .block_on(self.0.try_next())
                 .map_err(io::Error::other)?
         {
-            self.1 = Cursor::new(piece.as_ref().to_vec());
+            self.1 = Cursor::new(piece);
         }
         self.1.read(into)
     }
 }
 
 /// The keys of a file, or of what it is compared with.
-async fn read(
+pub(crate) async fn read(
     client: impl Fn() -> Result<Client, Failure>,
     name: &str,
     wanted: &Wanted,
@@ -136,8 +147,22 @@ async fn read(
             id => Request::get(&["v1", "backups", id, "archive"]),
         };
         let download = client()?.download(&request).await?;
-        Box::new(Downloaded(download, Cursor::default()))
+        let pieces = futures_util::stream::try_unfold(download, async |mut download| {
+            let piece = download.piece().await?.map(|piece| piece.as_ref().to_vec());
+            Ok(piece.map(|piece| (piece, download)))
+        });
+        Box::new(Downloaded::new(pieces.boxed()))
     };
+    parse(data, &shown, wanted).await
+}
+
+/// Reads a snapshot or archive on another thread.
+pub(crate) async fn parse(
+    data: impl Read + Send + 'static,
+    name: &str,
+    wanted: &Wanted,
+) -> Result<Database, Failure> {
+    let cannot = |why: &dyn std::fmt::Display| format!("cannot read {name}: {why}");
     let scratch = Scratch {
         directory: std::env::temp_dir(),
         stays_free: STAYS_FREE,

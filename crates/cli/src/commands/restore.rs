@@ -137,10 +137,13 @@ pub(crate) async fn restore(
         true => import(client, wanted, false).await?.id,
         false => id,
     };
-    let request = Request::of(&given.clone().with("backup", &id));
-    waiting.operation = Operation::next_restore(&client.read(&status_request()).await?);
-    let told: Message = client.read(&request).await?;
-    until_members_stop(client, &id, waiting.operation.clone(), output).await?;
+    let told = start(
+        client,
+        &given.clone().with("backup", &id),
+        &mut waiting,
+        output,
+    )
+    .await?;
     output.data(&told, |_| {
         format!(
             "The members are being restored from backup {id}. See the progress with `plan watch restore`."
@@ -153,6 +156,26 @@ pub(crate) async fn restore(
         kept.for_each(|it| eprintln!("warning: {it}"));
     }
     Ok(())
+}
+
+/// Starts the restore of a stored backup, and returns once the members stop for it.
+pub(crate) async fn start(
+    client: &Client,
+    given: &Given,
+    waiting: &mut Waiting,
+    output: &Output,
+) -> Result<Message, Failure> {
+    waiting.plan = given.ask.plan;
+    waiting.operation = Operation::next_restore(&client.read(&status_request()).await?);
+    let told = client.read(&Request::of(given)).await?;
+    until_members_stop(
+        client,
+        given.text("backup"),
+        waiting.operation.clone(),
+        output,
+    )
+    .await?;
+    Ok(told)
 }
 
 /// Deletes the data that could not be saved after a restore, after a confirmation.

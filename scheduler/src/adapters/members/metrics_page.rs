@@ -8,6 +8,15 @@ use crate::adapters::members::tls::for_url;
 
 /// The metrics of a member, where it shows them.
 pub(crate) async fn read(url: &str, within: Duration) -> Option<String> {
+    let request = http_client(url, within)
+        .await?
+        .get(format!("{url}/metrics"));
+    let answer = request.send().await.ok()?.error_for_status().ok()?;
+    answer.text().await.ok()
+}
+
+/// For HTTP requests to a member. `None` if the scheduler's certificate cannot be used.
+pub(crate) async fn http_client(url: &str, within: Duration) -> Option<reqwest::Client> {
     let client = reqwest::Client::builder().no_proxy().timeout(within);
     let client = match for_url(url) {
         Some(files) => {
@@ -16,9 +25,7 @@ pub(crate) async fn read(url: &str, within: Duration) -> Option<String> {
         // Reading the authorities of the host would cost more than all else.
         None => client.tls_certs_only([]),
     };
-    let request = client.build().ok()?.get(format!("{url}/metrics"));
-    let answer = request.send().await.ok()?.error_for_status().ok()?;
-    answer.text().await.ok()
+    client.build().ok()
 }
 
 /// All values of a histogram since the start of etcd.

@@ -1,0 +1,184 @@
+//! The source's keys of the v2 API, which no snapshot has.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Instant;
+
+use etcd_admin::MemberClient;
+use etcd_api::asks::Given;
+use etcd_api::backups::V2Node;
+use etcd_keys::migration::Findings;
+use serde::Deserialize;
+
+use super::source::Source;
+use crate::client::Client;
+use crate::client::request::Request;
+use crate::failure::Failure;
+
+/// A batch is one transaction, within etcd's default limits.
+const BATCH_KEYS: usize = 100;
+const BATCH_BYTES: usize = 512 << 10;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Node {
+    key: String,
+    value: Option<String>,
+    ttl: Option<i64>,
+    modified_index: u64,
+    nodes: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Tree {
+    node: Node,
+}
+
+enum Destination {
+    /// The source has no v2 API.
+    NotServed,
+    Skipped,
+    V2,
+    V3Prefix(String),
+}
+
+pub(super) struct Keys {
+    destination: Destination,
+    /// Directories sort before their keys. Each has the seconds until it or a directory above it expires.
+    nodes: BTreeMap<String, (Node, Option<i64>)>,
+    read_at: Instant,
+}
+
+impl Keys {
+    pub(super) async fn read(source: &Source, given: &Given) -> Result<Self, Failure> {
+        let mut keys = Keys {
+            destination: Destination::Skipped,
+            nodes: BTreeMap::new(),
+            read_at: Instant::now(),
+        };
+        if given.is("skip-v2") {
+            return Ok(keys);
+        }
+        let Some(json) = source.v2_tree().await? else {
+            return Ok(Keys {
+                destination: Destination::NotServed,
+                ..keys
+            });
+        };
+        let tree: Tree = serde_json::from_slice(&json).map_err(|error| {
+            Failure::NotDone(format!("cannot parse the source's v2 keys: {error}"))
+        })?;
+        keys.destination = given.get("v2-prefix").map_or(Destination::V2, |prefix| {
+            Destination::V3Prefix(format!("{}/", prefix.trim_end_matches('/')))
+        });
+        keys.insert(tree.node.nodes, None);
+        Ok(keys)
+    }
+
+    fn insert(&mut self, nodes: Vec<Node>, directory_ttl: Option<i64>) {
+        for mut node in nodes {
+            let lifetime = node.ttl.into_iter().chain(directory_ttl).min();
+            self.insert(std::mem::take(&mut node.nodes), lifetime);
+            self.nodes.insert(node.key.clone(), (node, lifetime));
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.nodes
+            .values()
+            .filter(|(node, _)| node.value.is_some())
+            .count()
+    }
+
+    /// Why they have no place in the service.
+    pub(super) async fn obstacle(
+        &self,
+        source: &MemberClient,
+        service_has_v2: bool,
+    ) -> Result<Option<String>, Failure> {
+        Ok(match &self.destination {
+            _ if self.nodes.is_empty() => None,
+            Destination::V2 if !service_has_v2 => Some("The source has v2 keys. Add --v2-prefix or --skip-v2, or with etcd 3.5 set etcd.enable_v2".to_owned()),
+            Destination::V3Prefix(prefix) if source.has_prefix(prefix).await? => Some(format!("The source has v3 keys below {prefix}. Choose another --v2-prefix")),
+            _ => None,
+        })
+    }
+
+    fn remaining(&self, ttl: Option<i64>) -> Option<i64> {
+        Some(ttl? - self.read_at.elapsed().as_secs().cast_signed())
+    }
+
+    pub(super) async fn copy(&self, client: &Client) -> Result<(), Failure> {
+        let prefix = match &self.destination {
+            Destination::V3Prefix(prefix) => Some(prefix),
+            _ => None,
+        };
+        let mut nodes = self
+            .nodes
+            .values()
+            .filter(|(_, lifetime)| {
+                self.remaining(*lifetime).is_none_or(|seconds| seconds > 0)
+            })
+            .peekable();
+        while nodes.peek().is_some() {
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            while let Some((node, lifetime)) = nodes.next_if(|(node, _)| {
+                bytes += node.key.len() + node.value.as_ref().map_or(0, String::len);
+                batch.is_empty() || batch.len() < BATCH_KEYS && bytes <= BATCH_BYTES
+            }) {
+                let ttl = self.remaining(if prefix.is_some() {
+                    *lifetime
+                } else {
+                    node.ttl
+                });
+                batch.push(V2Node {
+                    key: node.key.clone(),
+                    value: node.value.clone(),
+                    ttl: ttl.map(|seconds| seconds.max(1)),
+                });
+            }
+            client
+                .ask(
+                    &Request::post(&["v1", "v2-keys"])
+                        .with("prefix", prefix)
+                        .with_body(serde_json::json!(batch)),
+                )
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Adds what was written or deleted until a later reading.
+    pub(super) fn add_changes(&self, later: &Keys, findings: &mut Findings) {
+        let written = later.nodes.iter().filter(|(key, (node, _))| {
+            self.nodes
+                .get(*key)
+                .is_none_or(|(before, _)| before.modified_index != node.modified_index)
+        });
+        // TTLs are rounded up.
+        let deleted = self.nodes.iter().filter(|(key, (_, lifetime))| {
+            !later.nodes.contains_key(*key)
+                && self.remaining(*lifetime).is_none_or(|seconds| seconds > 1)
+        });
+        written
+            .chain(deleted)
+            .for_each(|(key, _)| findings.add(format!("{key} (v2)")));
+    }
+}
+
+impl fmt::Display for Keys {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let destination = match &self.destination {
+            Destination::NotServed => return formatter.write_str("none are served. Before 3.6, etcd may keep some until it runs with --enable-v2"),
+            Destination::Skipped => return formatter.write_str("skipped"),
+            Destination::V2 => "to the v2 API".to_owned(),
+            Destination::V3Prefix(prefix) => format!("to v3 keys below {prefix}, without empty directories"),
+        };
+        write!(
+            formatter,
+            "{}, {destination}. Hidden keys (_NAME) cannot be listed, and are not copied",
+            self.count()
+        )
+    }
+}
