@@ -257,8 +257,10 @@ static void appoint_itself(Opaque* master, Opaque detector) {
       {"acls", "authorizer", "modules", "modules_dir", "hooks", "firewall_rules",
        "resource_estimator", "qos_controller", "secret_resolver", "jwt_secret_key",
        "csi_plugin_config_dir", "http_executor_domain_sockets", "volume_gid_range",
-       "agent_subsystems", "master_detector", "advertise_ip", "advertise_port",
+       "agent_subsystems", "master_detector", "advertise_port",
        "ip_discovery_command", "logging_level", "log_dir", "quiet"});
+  const OptionalString advertised = flag(argc, argv, "advertise_ip");
+  if (advertised.given()) setenv("LIBPROCESS_ADVERTISE_IP", advertised.value.c_str(), true);
   start_libprocess(argc, argv, "5051", "slave(1)", "mesos-agent");
 
   Opaque fetcher = object(), garbage_collector = object(), updates = object();
