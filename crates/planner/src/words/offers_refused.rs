@@ -81,8 +81,11 @@ impl fmt::Display for PortCause {
 }
 
 impl PortCause {
-    fn remedy(&self, [first, second]: [u16; 2]) -> Option<String> {
+    fn remedy(&self, port: u16, [first, second]: [u16; 2]) -> Option<String> {
         match self {
+            PortCause::NotThere if ![first, second].contains(&port) => Some(format!(
+                "Add port {port} to the agents' `--resources`, or change etcd.metrics_port"
+            )),
             PortCause::NotThere => Some(format!(
                 "Add ports {first} and {second} to the agents' `--resources`"
             )),
@@ -133,7 +136,7 @@ impl fmt::Display for OffersRefused {
         f.write_str(&all.join("; "))?;
         let causes = self.ports.keys();
         let remedies: BTreeSet<String> = causes
-            .filter_map(|(_, cause)| cause.remedy(self.needed))
+            .filter_map(|(port, cause)| cause.remedy(*port, self.needed))
             .collect();
         for remedy in &remedies {
             write!(f, ". {remedy}")?;
