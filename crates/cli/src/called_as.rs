@@ -45,7 +45,7 @@ impl Call {
         let file = Path::new(&program).file_name().unwrap_or_default();
         let own = file
             .to_str()
-            .and_then(|name| name.strip_prefix(FILE_PREFIX))
+            .and_then(|name| name.trim_end_matches(".exe").strip_prefix(FILE_PREFIX))
             .unwrap_or(USUAL_MODULE);
         let module = arguments
             .first()

@@ -11,6 +11,7 @@ pub(crate) mod utc;
 
 use std::io::{self, IsTerminal, Write};
 
+#[cfg(unix)]
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -95,7 +96,10 @@ impl Output {
     /// The standard output of this process; `no_color` and `term` are variables.
     pub(crate) fn standard(no_color: Option<&str>, term: Option<&str>) -> Self {
         let is_terminal = io::stdout().is_terminal();
-        let redraws = is_terminal && term != Some("dumb");
+        // On Windows, asking enables escape sequences.
+        let has_escapes =
+            cfg!(unix) || console::Term::stdout().features().colors_supported();
+        let redraws = is_terminal && has_escapes && term != Some("dumb");
         let paint = if redraws && no_color.is_none() {
             Paint::Colours
         } else {
@@ -140,11 +144,17 @@ impl Output {
     }
 
     /// Whether the reader of a pipe has gone, as `grep -m 1` does. Otherwise only a write tells.
+    #[cfg(unix)]
     pub(crate) fn is_closed(&self) -> bool {
         let out = io::stdout();
         let mut asked = [PollFd::new(&out, PollFlags::empty())];
         let answered = poll(&mut asked, Some(&Timespec::default()));
         answered.is_ok() && asked[0].revents().contains(PollFlags::ERR)
+    }
+
+    #[cfg(not(unix))]
+    pub(crate) fn is_closed(&self) -> bool {
+        false
     }
 
     /// Writes text as it is, at once.

@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+
 use std::path::Path;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
+use etcd_keys::positioned::FileExt;
 use etcd_launch::{EtcdVersion, Sha256};
 
 /// A program that takes longer to tell its version is no etcd.
@@ -19,6 +20,7 @@ const VERSION_LIMIT: Duration = Duration::from_secs(10);
 ///
 /// Why it does not run, for example because it lacks a library.
 pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
+    const ENOEXEC: i32 = 8;
     let mut command = tokio::process::Command::new(etcd);
     command.arg("--version").env_clear().kill_on_drop(true);
     let output = async {
@@ -35,7 +37,13 @@ pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
     let output = tokio::time::timeout(VERSION_LIMIT, output)
         .await
         .map_err(|_| format!("`--version` gave no answer within {VERSION_LIMIT:?}"))?
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| match error.raw_os_error() {
+            Some(ENOEXEC) => format!(
+                "{error}: it is not a binary for this host's architecture, {}",
+                std::env::consts::ARCH
+            ),
+            _ => error.to_string(),
+        })?;
     if output.status.success() {
         let text = String::from_utf8_lossy(&output.stdout);
         return Ok(EtcdVersion::from_program_output(&text));

@@ -23,6 +23,7 @@ pub mod history;
 pub mod looks;
 pub mod migration;
 pub mod pages;
+pub mod positioned;
 mod reading;
 pub mod report;
 pub mod restoring;

@@ -1,10 +1,12 @@
 //! Temporary files. They have no name, so no crash leaves data behind.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+
 use std::path::PathBuf;
+
+use crate::positioned::FileExt;
 
 const WRITTEN_AT_ONCE: usize = 256 << 10;
 
@@ -68,14 +70,17 @@ impl Tape {
             Some(file) => file,
             none => none.insert(self.scratch.file()?),
         };
-        let disk = rustix::fs::fstatvfs(&*file)?;
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < self.scratch.stays_free {
+        #[cfg(unix)]
+        if rustix::fs::fstatvfs(&*file)
+            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))?
+            < self.scratch.stays_free
+        {
             let limit = self.scratch.stays_free >> 20;
             return Err(io::Error::other(format!(
                 "less than {limit} MB are free. Free up disk space, or name a longer prefix"
             )));
         }
-        file.write_all(&self.rest)?;
+        file.write_all_at(&self.rest, self.in_file)?;
         self.in_file += self.rest.len() as u64;
         self.rest.clear();
         Ok(())

@@ -49,7 +49,8 @@ fn read(file: &Path) -> Option<Table> {
 fn file(environment: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
     let directory = match environment("DCOS_DIR") {
         Some(directory) => PathBuf::from(directory),
-        None => Path::new(&environment("HOME")?).join(".dcos"),
+        None => Path::new(&environment("HOME").or_else(|| environment("USERPROFILE"))?)
+            .join(".dcos"),
     };
     let clusters = fs::read_dir(directory.join("clusters"))
         .into_iter()

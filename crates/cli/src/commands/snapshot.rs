@@ -3,15 +3,13 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use etcd_api::asks::Given;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
+use tempfile::TempPath;
 
 use crate::client::request::Request;
 use crate::client::{Client, Download};
@@ -124,8 +122,8 @@ pub(crate) fn cannot_write(target: &Path, why: io::Error) -> Failure {
 #[derive(Debug)]
 pub(crate) struct Part<'a> {
     to: &'a Given,
-    path: PathBuf,
     pub(crate) file: File,
+    path: TempPath,
 }
 
 impl<'a> Part<'a> {
@@ -142,14 +140,14 @@ impl<'a> Part<'a> {
         let mut hidden = OsString::from(".");
         hidden.push(name);
         hidden.push(format!(".{}.part", std::process::id()));
-        let path = target.with_file_name(hidden);
-        let file = File::options()
-            .write(true)
-            .create_new(true)
-            // Only its owner may read the cluster's data.
-            .mode(0o600)
-            .open(&path)
-            .map_err(|why| cannot_write(&path, why))?;
+        // Only its owner may read a temporary file.
+        let created = tempfile::Builder::new()
+            .prefix(&hidden)
+            .rand_bytes(0)
+            .tempfile_in(directory_of(target));
+        let (file, path) = created
+            .map_err(|why| cannot_write(target, why))?
+            .into_parts();
         Ok(Part { to, path, file })
     }
 
@@ -163,36 +161,36 @@ impl<'a> Part<'a> {
         let (target, force) = (self.to.file("file"), self.to.is("force"));
         let cannot = |why: io::Error| cannot_write(target, why);
         self.file.sync_all().map_err(cannot)?;
-        if force {
-            fs::rename(&self.path, target).map_err(cannot)?;
+        drop(self.file);
+        let renamed = if force {
+            self.path.persist(target)
         } else {
-            match renameat_with(CWD, &self.path, CWD, target, RenameFlags::NOREPLACE) {
-                // Another process created the file meanwhile.
-                Err(Errno::EXIST) => return Err(exists(target)),
-                // Some file systems cannot check and rename in one step.
-                Err(Errno::INVAL | Errno::NOSYS)
-                    if fs::symlink_metadata(target).is_err() =>
-                {
-                    fs::rename(&self.path, target).map_err(cannot)?;
-                }
-                renamed => renamed.map_err(|why| cannot(why.into()))?,
-            }
-        }
-        let directory = match target.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
+            self.path.persist_noclobber(target)
         };
-        let directory = File::open(directory).map_err(cannot)?;
-        directory.sync_all().map_err(cannot)?;
+        match renamed {
+            Ok(()) => {}
+            // Another process created the file meanwhile.
+            Err(_) if !force && fs::symlink_metadata(target).is_ok() => {
+                return Err(exists(target));
+            }
+            // Some file systems cannot check and rename in one step.
+            Err(failed) => failed
+                .path
+                .persist(target)
+                .map_err(|failed| cannot(failed.error))?,
+        }
+        #[cfg(unix)]
+        File::open(directory_of(target))
+            .and_then(|directory| directory.sync_all())
+            .map_err(cannot)?;
         Ok(target.display().to_string())
     }
 }
 
-impl Drop for Part<'_> {
-    fn drop(&mut self) {
-        // Fails after the file was renamed, which is fine.
-        let _ = fs::remove_file(&self.path);
-    }
+fn directory_of(file: &Path) -> &Path {
+    file.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }
 
 /// Checksums of the database and of the whole file. Checked here, because data can be

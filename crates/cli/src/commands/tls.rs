@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write;
+#[cfg(unix)]
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -158,7 +159,12 @@ fn write_all(directory: &Path, files: &[(&PathBuf, &str, u32)]) -> Result<(), Fa
     fs::create_dir_all(directory).map_err(|why| cannot_write(directory, why))?;
     for (path, text, mode) in files {
         let mut options = fs::File::options();
-        options.write(true).create(true).truncate(true).mode(*mode);
+        options.write(true).create(true).truncate(true);
+        #[cfg(unix)]
+        options.mode(*mode);
+        // There, a file inherits the permissions of its directory.
+        #[cfg(not(unix))]
+        let _ = mode;
         let written = options
             .open(path)
             .and_then(|mut file| file.write_all(text.as_bytes()));

@@ -124,7 +124,7 @@ impl Screen {
     ) -> Result<(), Failure> {
         match self {
             Screen::Live { last, rows } => {
-                let size = Size::of(std::io::stdout());
+                let size = Size::of(&console::Term::stdout());
                 let plain = tree::plan(name, plan, Paint::Plain) + progress;
                 let painted = tree::plan(name, plan, output.paint)
                     + &output.paint.tone(Tone::Faint, progress);

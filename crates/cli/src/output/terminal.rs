@@ -1,7 +1,8 @@
 //! What needs somebody at a terminal: a question, and a line that moves.
 
 use std::io::{self, IsTerminal, Write};
-use std::os::fd::AsFd;
+
+use console::Term;
 
 use crate::failure::Failure;
 
@@ -14,12 +15,8 @@ pub(crate) struct Size {
 
 impl Size {
     /// The size of a terminal.
-    pub(crate) fn of(screen: impl AsFd) -> Self {
-        let known = rustix::termios::tcgetwinsize(screen)
-            .ok()
-            .filter(|size| size.ws_col > 0 && size.ws_row > 0);
-        // The classic size, for terminals that do not report theirs.
-        let (columns, rows) = known.map_or((80, 24), |it| (it.ws_col, it.ws_row));
+    pub(crate) fn of(screen: &Term) -> Self {
+        let (rows, columns) = screen.size();
         Size {
             columns: columns.into(),
             rows: rows.into(),
@@ -51,13 +48,13 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
 
 /// One line on the screen that the next one replaces.
 pub(crate) fn progress(text: &str) {
-    let mut screen = io::stderr();
-    if screen.is_terminal() {
+    let mut screen = Term::stderr();
+    if screen.is_term() {
         // Of a line that wraps, only the last row could be replaced.
         let room = Size::of(&screen).columns - 1;
         let text: String = text.chars().take(room).collect();
         // A screen that cannot be written to misses nothing.
-        let _ = write!(screen, "\r\x1b[K{text}");
+        let _ = screen.clear_line().and_then(|()| write!(screen, "{text}"));
         let _ = screen.flush();
     }
 }

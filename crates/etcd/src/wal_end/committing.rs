@@ -6,10 +6,11 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+
 use std::path::Path;
 
 use crc_fast::Digest;
+use etcd_keys::positioned::FileExt;
 
 use super::{HardState, log_end, read_records};
 use crate::EtcdError;

@@ -8,11 +8,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+
 use std::path::Path;
 
 use crc_fast::{CrcAlgorithm, checksum};
 use etcd_keys::pages::{APPLIED_INDEX_KEY, Pages};
+use etcd_keys::positioned::FileExt;
 use prost::Message;
 
 use super::committing::{frame, numbers};

@@ -2,12 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::FileExt;
 
 use super::{
     BRANCH, BUCKET, ELEMENT, HEADER, LEAF, LONGEST_PAGE, MAGIC, META, Meta, checksum,
     elements, pair, u16_at, u32_at, u64_at,
 };
+use crate::positioned::FileExt;
 
 const PAGE: usize = 4096;
 const META_KIND: u16 = 4;

@@ -1,0 +1,32 @@
+//! Reads and writes at an offset, also on Windows.
+
+#[cfg(not(unix))]
+use std::io::{self, Read, Seek, SeekFrom, Write};
+#[cfg(unix)]
+pub use std::os::unix::fs::FileExt;
+
+/// Like Unix's trait, but it moves the cursor.
+#[cfg(not(unix))]
+#[expect(missing_docs, reason = "see std::os::unix::fs::FileExt")]
+pub trait FileExt {
+    fn at(&self, offset: u64) -> io::Result<&std::fs::File>;
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.at(offset)?.read(buffer)
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.at(offset)?.read_exact(buffer)
+    }
+
+    fn write_all_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
+        self.at(offset)?.write_all(buffer)
+    }
+}
+
+#[cfg(not(unix))]
+impl FileExt for std::fs::File {
+    fn at(mut self: &Self, offset: u64) -> io::Result<&Self> {
+        self.seek(SeekFrom::Start(offset)).map(|_| self)
+    }
+}
