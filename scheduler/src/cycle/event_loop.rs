@@ -1,7 +1,7 @@
 //! The event loop: the single owner of the model. A turn takes in events, and then goes
 //! through the steps of [`cycle`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -140,6 +140,8 @@ pub struct EventLoop {
     wiring: Wiring,
     /// Acknowledgements to be sent once the record is stored.
     acknowledgements: Vec<MesosJob>,
+    /// Agents on which the last executor could not run. A task's status does not have the exit code.
+    wrong_architecture: BTreeSet<String>,
     /// To be given once the record is stored.
     answers: Vec<Answer>,
     /// Offers that came before the master's list of agents.
@@ -162,6 +164,7 @@ impl EventLoop {
             version,
             wiring,
             acknowledgements: Vec::new(),
+            wrong_architecture: BTreeSet::new(),
             answers: Vec::new(),
             early_offers: Vec::new(),
             refused_certificates: Refusals::default(),

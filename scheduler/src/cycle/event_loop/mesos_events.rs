@@ -14,6 +14,7 @@ use tracing::{debug, info, warn};
 
 use super::{EventLoop, LoopError};
 use crate::adapters::mesos::executor_messages::{self, Told};
+use crate::adapters::mesos::translate::tasks::WRONG_ARCHITECTURE;
 use crate::adapters::mesos::translate::{agents, offers, operations, statuses};
 use crate::controllers::certificates::{Certificates, NoCertificates};
 use crate::cycle::effects::MesosJob;
@@ -247,6 +248,11 @@ impl EventLoop {
             status = failure.status.unwrap_or_default(),
             "Mesos reports that an agent or executor has terminated"
         );
+        if failure.status == Some(WRONG_ARCHITECTURE.0 << 8) {
+            self.wrong_architecture.insert(agent.clone());
+        } else {
+            self.wrong_architecture.remove(&agent);
+        }
         self.apply(Event::Failure {
             agent_id: AgentId(agent),
             executor_id: executor.map(ExecutorId),
@@ -277,7 +283,15 @@ impl EventLoop {
             {
                 self.wiring.journal.note_restart(pod, why, clock::now());
             }
-        } else if let Some(translated) = statuses::status(status) {
+        } else if let Some(mut translated) = statuses::status(status) {
+            if status.reason() == v1::task_status::Reason::ExecutorTerminated
+                && status
+                    .agent_id
+                    .as_ref()
+                    .is_some_and(|agent| self.wrong_architecture.contains(&agent.value))
+            {
+                WRONG_ARCHITECTURE.1.clone_into(&mut translated.words);
+            }
             let words = &translated.words;
             info!(task = status.task_id.value, %words, "task status");
             self.wiring.backups.note_status(status);

@@ -91,6 +91,24 @@ fn executor(
     }
 }
 
+/// The launch command's exit code if the agent cannot run the executor, and its message.
+pub(crate) const WRONG_ARCHITECTURE: (i32, &str) = (
+    71,
+    "the agent has another CPU architecture than the executor. \
+     Exclude such agents with node.placement_constraint, or install the release for their architecture",
+);
+
+/// Byte 18 of an ELF file is its machine. An agent may still have an emulator for another one.
+fn architecture_check() -> String {
+    let (code, message) = WRONG_ARCHITECTURE;
+    format!(
+        "machine() {{ od -An -j18 -N1 \"$1\"; }}; \
+         [ \"$(machine {EXECUTOR_FILE})\" = \"$(machine /bin/sh)\" ] || \
+         [ \"$(head -c 4 {EXECUTOR_FILE} | tail -c 3)\" != ELF ] || \
+         ./{EXECUTOR_FILE} --version >/dev/null 2>&1 || {{ echo '{message}' >&2; exit {code}; }}; "
+    )
+}
+
 /// The shell is Mesos' own way to start anything; it only checks that what was
 /// fetched is what we meant, and then becomes the executor.
 fn command(fetch: &Fetch) -> v1::CommandInfo {
@@ -108,7 +126,10 @@ fn command(fetch: &Fetch) -> v1::CommandInfo {
     v1::CommandInfo {
         uris: fetch.uris.iter().map(fetcher_uri).collect(),
         shell: Some(true),
-        value: Some(format!("{checks}exec ./{EXECUTOR_FILE}")),
+        value: Some(format!(
+            "{checks}{}exec ./{EXECUTOR_FILE}",
+            architecture_check()
+        )),
         ..Default::default()
     }
 }
