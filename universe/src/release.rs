@@ -69,10 +69,15 @@ const PROGRAMS: [(&str, &str); 3] = [
     ("dcos-etcd", "@cli-sha256@"),
 ];
 
+/// The CLI for the package's other slots. Each is optional, in a directory with the slot's name.
+const OTHER_CLIS: [(&str, &str); 2] =
+    [("darwin", "dcos-etcd"), ("windows", "dcos-etcd.exe")];
+
 /// What a release is built from.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Parts {
-    /// Directory with etcd-scheduler, etcd-executor and dcos-etcd.
+    /// Directory with etcd-scheduler, etcd-executor and dcos-etcd. It may also have darwin/dcos-etcd and
+    /// windows/dcos-etcd.exe.
     #[arg(long, default_value = "target/x86_64-unknown-linux-gnu/release")]
     pub programs: PathBuf,
     /// Release archive of etcd, such as etcd-v3.6.6-linux-amd64.tar.gz.
@@ -173,7 +178,7 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
         ("@etcd-version@", parts.etcd_version.clone()),
     ];
     let mut sums = String::new();
-    let mut add = |path: &Path, name: &'static str| {
+    let mut add = |path: &Path| {
         let bytes = fs::read(path).map_err(file_error(path))?;
         let file = path.file_name().unwrap_or_default();
         let sum = hex::encode(Sha256::digest(&bytes));
@@ -183,13 +188,24 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
         fs::copy(path, &copy).map_err(file_error(&copy))?;
         // Writing to a string cannot fail.
         let _ = writeln!(sums, "{sum}  {sum}/{}", file.display());
-        names.push((name, sum));
-        Ok::<(), ReleaseError>(())
+        Ok::<_, ReleaseError>(sum)
     };
     for (program, name) in PROGRAMS {
-        add(&parts.programs.join(program), name)?;
+        names.push((name, add(&parts.programs.join(program))?));
     }
-    add(&parts.etcd, "@etcd-sha256@")?;
+    names.push(("@etcd-sha256@", add(&parts.etcd)?));
+    let mut resource: Value = serde_json::from_str(RESOURCE)?;
+    for (slot, file) in OTHER_CLIS {
+        let path = parts.programs.join(slot).join(file);
+        if path.exists() {
+            let sum = add(&path)?;
+            resource["cli"]["binaries"][slot]["x86-64"] = json!({
+                "contentHash": [{"algo": "sha256", "value": sum}],
+                "kind": "executable",
+                "url": format!("@url@/{sum}/{file}"),
+            });
+        }
+    }
     let archive = parts.etcd.file_name().unwrap_or_default();
     names.push(("@etcd-file@", archive.to_string_lossy().into_owned()));
 
@@ -202,7 +218,7 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
     let texts = [
         filled(PACKAGE),
         format!("{:#}\n", schema::schema()),
-        filled(RESOURCE),
+        filled(&format!("{resource:#}\n")),
         filled(&template()),
     ];
     let number = release_version(VERSION);

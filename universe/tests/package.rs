@@ -415,3 +415,27 @@ fn options_of_the_original_package() {
         check(json!({"service": service, "etcd": etcd}), None);
     }
 }
+
+#[test]
+fn binaries_for_macos_and_windows_fill_their_slots() {
+    let directory = tempfile::tempdir().unwrap();
+    let slots = [("darwin", "dcos-etcd"), ("windows", "dcos-etcd.exe")];
+    for (slot, file) in slots {
+        let folder = directory.path().join("programs").join(slot);
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join(file), slot).unwrap();
+    }
+    let package = package_in(&directory);
+    for (slot, file) in slots {
+        let binary = &package.0["resource"]["cli"]["binaries"][slot]["x86-64"];
+        let path = format!(
+            "{}/{file}",
+            binary["contentHash"][0]["value"].as_str().unwrap()
+        );
+        assert_eq!(binary["url"], format!("http://10.0.0.1/etcd/{path}"));
+        assert_eq!(
+            fs::read_to_string(directory.path().join("out").join(path)).unwrap(),
+            slot
+        );
+    }
+}
