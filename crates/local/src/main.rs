@@ -71,6 +71,8 @@ fn run(command: Do) -> anyhow::Result<()> {
             setup::machine::ensure(&cache, &say)?;
             programs::ensure(&cache, &say)?;
             let etcd = setup::etcd::ensure(&cache, None, &say)?;
+            // `up` works without it, and says so.
+            let _ = setup::python::dcos_client(&cache, &say);
             if for_tests {
                 setup::machine::ensure_age(&cache, &say)?;
                 if mesos::Isolation::Linux.check().is_ok() {

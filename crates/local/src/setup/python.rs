@@ -47,9 +47,11 @@ const PYMESOS: Packages = Packages {
 /// The `dcos` client names versions that Python 3.11 cannot install. It works with newer
 /// ones, if the names are there that Python 3.10 has removed.
 const DCOS_CLIENT: Packages = Packages {
-    directory: "dcoscli-0.6.1-1",
+    directory: "dcoscli-0.6.1-2",
     what: "the dcos client",
     steps: &[
+        // From Python 3.12 on, only this has pkg_resources and distutils.
+        &["setuptools==75.8.0"],
         &[
             "dcos==0.6.1",
             "dcoscli==0.6.1",
