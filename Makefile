@@ -12,7 +12,7 @@ SECONDS ?= 600
 SEEDS   ?= 10000
 RUNS    ?= 20
 
-.PHONY: help protoc build setup up down status build-tests setup-tests test test-system test-long steady \
+.PHONY: help platform dist cli-macos protoc build setup up down status build-tests setup-tests test test-system test-long steady \
 	simulation chaos fuzz lint deny release packages bench pictures
 
 help:
@@ -24,9 +24,12 @@ help:
 	@echo 'make down [CLEAN=1]                         stops everything; with CLEAN=1 deletes everything that make up created'
 	@echo 'make test [T=NAME]                          the quick tests, or those with this in their names'
 	@echo 'make test-system | test-long [T=NAME]       the other tiers: see docs/development/testing.md'
-	@echo 'make setup | build | steady | simulation | chaos | fuzz | lint | deny | release | packages | bench | pictures'
+	@echo 'make setup | build | steady | simulation | chaos | fuzz | lint | deny | release | packages | dist | bench | pictures'
 
-protoc:
+platform:
+	@crates/local/check-platform
+
+protoc: platform
 	@[ -e $(LOCAL) ] || echo 'First build: 6 to 11 minutes on 2 cores; later builds take seconds.'
 	@crates/local/install-protoc
 
@@ -72,7 +75,7 @@ test: build-tests
 test-system: setup-tests
 	@tests/run system $(T)
 
-test-long: setup-tests
+test-long: setup-tests $(if $(T),$(findstring dist,$(T)),dist)
 	@tests/run long $(T)
 
 # Only an unstable flag of Rust's tests changes their order.
@@ -105,12 +108,19 @@ lint:
 deny:
 	$(CARGO) deny check
 
-# A program is linked at its own level of optimisation. Below 3, zlib-rs gets no vector instructions
-# there, and a backup takes half as long again. The scheduler's library stays small.
+# Cargo's own files there are hard links, which must not be written through.
 release: protoc
-	$(CARGO) build --release -p etcd-executor -p dcos-etcd -p etcd-universe
-	$(CARGO) rustc --release -p etcd-scheduler --bin etcd-scheduler -- -C opt-level=3
-	packages/licenses etcd-scheduler etcd-executor dcos-etcd >$(RELEASE)/THIRD-PARTY-LICENSES
+	packages/compile linux-amd64
+	mkdir -p $(RELEASE)
+	cp -r --remove-destination target/platforms/linux-amd64/. $(RELEASE)
+
+dist: protoc
+	packages/dist
+
+# On a Mac with protoc. The DC/OS package has a slot only for x86-64.
+cli-macos:
+	rustup target add x86_64-apple-darwin
+	$(CARGO) build --locked --release -p dcos-etcd --target x86_64-apple-darwin
 
 packages: release
 	packages/build $(RELEASE) target/packages
