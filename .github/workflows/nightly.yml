@@ -1,0 +1,23 @@
+name: Nightly
+on:
+  schedule:
+    - cron: 17 2 * * *
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  long:
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    container:
+      image: rust:bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/rust
+      - uses: mamba-org/setup-micromamba@v2
+      - run: cargo install --locked cargo-deny
+      # It ends with make deny.
+      - run: git config --global --add safe.directory "$PWD" && make test-long
