@@ -14,6 +14,7 @@ pub struct Machine {
     root: PathBuf,
     network: String,
     lease: Lease,
+    program: PathBuf,
 }
 
 impl Machine {
@@ -27,6 +28,7 @@ impl Machine {
             root: std::env::temp_dir().join(name),
             network: format!("{a}.{b}.{c}"),
             lease,
+            program: programs::own_program("etcd-local")?,
         })
     }
 
@@ -37,13 +39,21 @@ impl Machine {
         self
     }
 
+    /// Runs the scheduler, executor and CLI of another directory, into which `etcd-local` is copied.
+    pub fn with_programs_in(mut self, directory: &Path) -> Result<Self> {
+        let copy = directory.join("etcd-local");
+        etcd_local::write_program(&copy, std::fs::read(&self.program)?)?;
+        self.program = copy;
+        Ok(self)
+    }
+
     /// The directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
     fn run(&self, words: &[&str]) -> Result<Output> {
-        let mut command = Command::new(programs::own_program("etcd-local")?);
+        let mut command = Command::new(&self.program);
         command.args(words).arg("--root").arg(&self.root);
         Ok(command.output()?)
     }

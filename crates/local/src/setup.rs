@@ -8,6 +8,7 @@ pub mod browser;
 pub mod debian;
 pub mod etcd;
 pub mod machine;
+pub mod original_etcd;
 pub(crate) mod own_programs;
 pub mod prometheus;
 pub mod python;

@@ -88,9 +88,12 @@ fn enable_tls(shell: &Shell) {
 
 #[test]
 fn install_replace_update_tls_scale_backup_restore() {
-    let machine = Machine::new("etcd mission").unwrap();
+    run_on(&Machine::new("etcd mission").unwrap());
+}
+
+pub(crate) fn run_on(machine: &Machine) {
     machine.up(&["--no-install", "--agents", "5"]).unwrap();
-    let shell = Shell::new(&machine);
+    let shell = Shell::new(machine);
     shell.run_from_readme("dcos package install etcd --yes");
     shell.run_from_readme("dcos etcd plan watch deploy");
     let members = shell.run("dcos task exec etcd-0-node etcdctl member list");

@@ -20,7 +20,18 @@ const COPY_LIMIT: Duration = Duration::from_secs(300);
 /// Makes a minimal Debian in a directory that does not exist yet. Blocks: the first time it is
 /// downloaded, some 60 MB.
 pub fn root(cache: &Path, directory: &Path, progress: &dyn Fn(&str)) -> Result<()> {
-    let kept = cache.join(format!("debian-{RELEASE}"));
+    root_of(RELEASE, &[], cache, directory, progress)
+}
+
+/// The same for any release, with further packages.
+pub fn root_of(
+    release: &str,
+    packages: &[&str],
+    cache: &Path,
+    directory: &Path,
+    progress: &dyn Fn(&str),
+) -> Result<()> {
+    let kept = cache.join([&["debian", release], packages].concat().join("-"));
     let log = cache.join("debian.log");
     let lock = cache.join("debian.lock");
     let is_there = || kept.is_dir();
@@ -29,7 +40,10 @@ pub fn root(cache: &Path, directory: &Path, progress: &dyn Fn(&str)) -> Result<(
         progress("downloading a Debian to test packages in");
         let unfinished = fresh_directory(&cache.join("debian-unfinished"))?;
         let mut make = Command::new(TOOL);
-        make.args(["--variant=minbase", RELEASE]).arg(&unfinished);
+        make.args(
+            (!packages.is_empty()).then(|| format!("--include={}", packages.join(","))),
+        );
+        make.args(["--variant=minbase", release]).arg(&unfinished);
         run(make, "make a Debian", INSTALL_LIMIT, &log)?;
         fs::rename(&unfinished, &kept).or_cannot("move", &unfinished)
     })?;

@@ -56,6 +56,19 @@ pub fn ensure_jq_and_curl(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()>
     ensure_programs(&[("jq", "jq"), ("curl", "curl")], scratch, progress)
 }
 
+/// Installs what runs binaries for arm64 and Windows. Neither registers itself with the kernel.
+pub fn ensure_emulators(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
+    ensure_programs(
+        &[
+            ("qemu-aarch64", "qemu-user"),
+            ("wine", "wine"),
+            ("/usr/lib/wine/wine64", "wine64"),
+        ],
+        scratch,
+        progress,
+    )
+}
+
 /// Installs what gives hosts and containers networks of their own.
 pub fn ensure_networks(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
     let plugin = format!("{PLUGINS}/bridge");

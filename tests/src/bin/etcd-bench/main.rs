@@ -16,6 +16,7 @@
 //! | the DC/OS package and the command line | `package.rs` |
 //! | what backups cost, and by hand | `backups.rs` |
 //! | a restore, and by hand | `restore.rs` |
+//! | a migration, and by hand | `migration.rs` |
 //! | the continuous backup, and a replay into etcd | `continuous.rs` |
 //! | `usage` and `backup diff` of one million keys | `keys.rs` |
 //! | what TLS costs, and the exchange of the authorities | `secure.rs` |
@@ -34,6 +35,7 @@ mod fresh_clone;
 mod gaps;
 mod growth;
 mod keys;
+mod migration;
 mod package;
 mod replacement;
 mod requests;
@@ -67,7 +69,7 @@ pub(crate) struct Build {
 }
 
 /// The groups of a whole run, in its order.
-const GROUPS: [&str; 17] = [
+const GROUPS: [&str; 18] = [
     "start",
     "memory",
     "scheduler",
@@ -79,6 +81,7 @@ const GROUPS: [&str; 17] = [
     "rolling-update",
     "backups",
     "restore",
+    "migration",
     "continuous",
     "keys",
     "tls",
@@ -88,7 +91,7 @@ const GROUPS: [&str; 17] = [
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 8] = [
+const DOCUMENTED: [&str; 9] = [
     "start",
     "memory",
     "sizes",
@@ -96,6 +99,7 @@ const DOCUMENTED: [&str; 8] = [
     "rolling-update",
     "backups",
     "restore",
+    "migration",
     "continuous",
 ];
 
@@ -135,6 +139,7 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
         "gaps" => Box::pin(gaps::rows()).await,
         "rolling-update" => Box::pin(rolling_update::rows(rounds()?)).await,
         "backups" => backups::rows(quickest).await,
+        "migration" => Box::pin(migration::rows(quickest)).await,
         "restore" => restore::rows(quickest).await,
         "continuous" => Box::pin(continuous::rows(quickest)).await,
         "keys" => Box::pin(keys::rows()).await,

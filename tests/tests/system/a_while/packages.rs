@@ -22,10 +22,11 @@ const TOKENS: &str = "/etc/etcd-mesos/tokens";
 struct Debian(PathBuf);
 
 impl Debian {
-    fn new(directory: PathBuf) -> Self {
+    fn new(release: &str, packages: &[&str], directory: PathBuf) -> Self {
         let cache = etcd_local::cache_directory().unwrap();
         let say = |step: &str| eprintln!("{step}");
-        etcd_local::setup::debian::root(&cache, &directory, &say).unwrap();
+        etcd_local::setup::debian::root_of(release, packages, &cache, &directory, &say)
+            .unwrap();
         // What an operator unpacks there.
         let etcd = directory.join("opt/etcd");
         fs::create_dir_all(&etcd).unwrap();
@@ -157,7 +158,7 @@ impl Installed {
         let cluster = LocalCluster::start(ClusterOptions::with_agents(3))
             .await
             .unwrap();
-        let debian = Debian::new(cluster.root().join("debian"));
+        let debian = Debian::new("bookworm", &[], cluster.root().join("debian"));
         debian.build(previous, Some(VERSIONS[0]));
         debian.build(&programs::own_directory().unwrap(), None);
         debian.install(VERSIONS[0], "");
@@ -247,4 +248,50 @@ async fn from_the_previous_release_and_back() {
     let testimony = witness.finish().await.unwrap();
     println!("{}", testimony.summary());
     testimony.check().unwrap();
+}
+
+/// A static glibc crashed in the NSS module of this package.
+#[tokio::test]
+async fn those_of_make_dist_resolve_names_on_debian_13() {
+    admission::wait_for_room();
+    let cluster = LocalCluster::start(ClusterOptions::with_agents(3))
+        .await
+        .unwrap();
+    let debian = Debian::new(
+        "trixie",
+        &["libnss-myhostname"],
+        cluster.root().join("debian"),
+    );
+    for package in ["etcd-mesos", "dcos-etcd"] {
+        let name = format!("{package}_{}_amd64.deb", VERSIONS[1]);
+        fs::copy(crate::dist::file(&name), debian.0.join("tmp").join(name)).unwrap();
+    }
+    debian.install(VERSIONS[1], "");
+    debian.succeed(&["grep", "myhostname", "/etc/nsswitch.conf"]);
+    let master = cluster.master_address();
+    let listen = cluster.lease().address(1, 8080);
+    fs::write(
+        debian.0.join("etc/hosts"),
+        format!(
+            "{} master.test\n{} scheduler.test\n",
+            master.ip(),
+            listen.ip()
+        ),
+    )
+    .unwrap();
+    fs::write(
+        debian.0.join("etc/resolv.conf"),
+        format!("nameserver {}\noptions timeout:1\n", cluster.lease().ip(99)),
+    )
+    .unwrap();
+    let edit = format!(
+        r#"s/127.0.0.1:5050/missing.test:5050", "master.test:{}/; s/127.0.0.1:8080/{listen}/"#,
+        master.port()
+    );
+    debian.succeed(&["sed", "-i", &edit, "/etc/etcd-mesos/options.json"]);
+    let scheduler = debian.start();
+    debian.wait_until_well("http://scheduler.test:8080").await;
+    let failed = debian.cli("http://missing.test:8080", &["status"]);
+    assert_eq!(failed.status.code(), Some(69), "{failed:?}");
+    scheduler.stop();
 }

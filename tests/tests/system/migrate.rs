@@ -1,0 +1,215 @@
+//! `migrate` from real clusters, with a comparison of its own through `etcdctl`.
+
+use etcd_tests::{Service, programs, tls};
+use serde_json::{Value, json};
+
+use crate::shell::Shell;
+use crate::stores::Server;
+
+/// `old` and `new` are `etcdctl` for the two clusters.
+const FILL: &str = "
+    old put /app/a 1; old put /app/a 2; old put /gone x; old del /gone
+    old put /lock held --lease $(old lease grant 3600 | cut -d ' ' -f 2)
+    old role add reader; old role grant-permission reader read /app/ --prefix
+    old user add alice:secret; old user grant-role alice reader";
+
+/// Runs `write` once the snapshot has been imported.
+fn migrate_with_late_write(shell: &Shell, command: &str, write: &str) -> Value {
+    let script = format!(
+        "({command} --json >report && echo 0 || echo $?) >code &
+        until dcos-etcd backup list | grep -q 'complete.*import' || [ -s code ]; do sleep 0.05; done
+        {{ {write}; }} >/dev/null; wait; grep -qx 1 code; cat report"
+    );
+    serde_json::from_str(&shell.run(&script)).unwrap()
+}
+
+fn assert_equal(shell: &Shell) {
+    for query in [
+        "get --prefix / -w json | jq -c .kvs",
+        "lease list",
+        "user get alice",
+        "role get reader",
+    ] {
+        assert_eq!(
+            shell.run(&format!("new {query}")),
+            shell.run(&format!("old {query}")),
+            "{query}"
+        );
+    }
+}
+
+async fn start(mut service: Service) -> (Service, String) {
+    service.set_option("node", "count", json!(1));
+    service.start_scheduler(None).unwrap();
+    let url = service.wait_until_healthy().await.unwrap().pods[0]
+        .client_url
+        .clone()
+        .unwrap();
+    (service, url)
+}
+
+/// Returns the client URL of a bare etcd too.
+async fn source(
+    service: &Service,
+    etcd: &std::path::Path,
+    scheme: &str,
+    flags: &str,
+) -> (Server, String) {
+    let address = service.cluster.lease().address(101, 2379);
+    let url = format!("{scheme}://{address}");
+    let flags = format!(
+        "--data-dir={}/source --listen-client-urls={url} --advertise-client-urls={url} --listen-peer-urls=http://{}:2380 {flags}",
+        service.root().display(),
+        address.ip()
+    );
+    (
+        Server::start(
+            etcd.join("etcd"),
+            &flags.split_whitespace().collect::<Vec<_>>(),
+            address.into(),
+        )
+        .await,
+        url,
+    )
+}
+
+#[tokio::test]
+async fn from_etcd_3_3_with_v2_keys() {
+    let mut service = Service::on_agents(1).await.unwrap();
+    service.set_option(
+        "scheduler",
+        "etcd_dir",
+        json!(programs::etcd_of("3.5").unwrap().dir),
+    );
+    let (service, new) = start(service).await;
+    let original = etcd_local::setup::original_etcd::ensure(
+        &etcd_local::cache_directory().unwrap(),
+        &|step| eprintln!("{step}"),
+    )
+    .unwrap();
+    let (_source, old) = source(&service, &original, "http", "").await;
+    let shell = Shell::for_service(
+        &service,
+        &format!(
+            r#"old() {{ etcdctl --endpoints {old} "$@"; }}; new() {{ etcdctl --endpoints {new} "$@"; }}"#
+        ),
+    );
+    shell.run(FILL);
+    let put_v2 = |key: &str, form: &str| {
+        format!("curl -fsS -X PUT {old}/v2/keys/{key} -d '{form}'")
+    };
+    for (key, form) in [
+        ("dir", "dir=true&ttl=3600"),
+        ("dir/a%20b", "value=x%26y"),
+        ("empty", "dir=true"),
+        ("plain", "value="),
+    ] {
+        shell.run(&put_v2(key, form));
+    }
+
+    let migrate = format!("dcos-etcd migrate --yes --from {old}");
+    let preview = shell.run(&format!("! {migrate} --dry-run"));
+    for fact in [
+        "etcd 3.3.12",
+        "Keys: 2 (1 leased)",
+        "Leases: 1",
+        "Users: 1",
+        "v2 keys: 2",
+        "--v2-prefix",
+    ] {
+        assert!(preview.contains(fact), "{preview}");
+    }
+    assert!(
+        shell
+            .run(&format!("! {migrate} 2>&1"))
+            .contains("--skip-v2")
+    );
+
+    let lease = shell.run("lease=$(old lease grant 3600 | cut -d ' ' -f 2); old put /session x --lease $lease >&2; echo -n $lease");
+    let writes = format!(
+        "old put /late x; old lease revoke {lease}; old role add late; {}",
+        put_v2("late", "value=x")
+    );
+    let report =
+        migrate_with_late_write(&shell, &format!("{migrate} --v2-prefix /v2"), &writes);
+    assert_eq!(
+        report["late"]["names"],
+        json!(["/late", "/late (v2)", "role late"])
+    );
+    assert_eq!([&report["expired"], &report["different"]["count"]], [1, 0]);
+    shell.run("new get '/v2/dir/a b' -w json | jq -e '.kvs[0] | .lease > 0 and (.value | @base64d) == \"x&y\"'");
+
+    shell.run("dcos-etcd update start --set etcd.enable_v2=true --wait");
+    assert!(shell.run(&migrate).contains(&format!("Endpoints: {new}")));
+    assert_equal(&shell);
+    let tree = |url| {
+        shell.run(&format!("curl -fsS '{url}/v2/keys?recursive=true' | jq -c '[.. | objects | [.key, .value, .dir, .ttl > 3000]] | sort'"))
+    };
+    assert_eq!(tree(&new), tree(&old));
+}
+
+#[tokio::test]
+async fn from_the_current_etcd_with_mtls_and_users() {
+    let mut service = Service::on_agents(1).await.unwrap();
+    tls::switch_on(&mut service);
+    service.set_option("etcd", "auth_enabled", json!(true));
+    let (service, new) = start(service).await;
+    let (ca, issuer) = tls::authority().unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate =
+        rcgen::CertificateParams::new([service.cluster.lease().ip(101).to_string()])
+            .unwrap()
+            .signed_by(&key, &issuer)
+            .unwrap();
+    let [ca, pem] = [
+        ("ca.crt", ca),
+        ("source.pem", certificate.pem() + &key.serialize_pem()),
+    ]
+    .map(|(name, text)| {
+        std::fs::write(service.root().join(name), text).unwrap();
+        service.root().join(name).display().to_string()
+    });
+    let flags = format!(
+        "--client-cert-auth --trusted-ca-file={ca} --cert-file={pem} --key-file={pem}"
+    );
+    let (_source, old) = source(
+        &service,
+        &programs::etcd_directory().unwrap(),
+        "https",
+        &flags,
+    )
+    .await;
+    let etcdctl = format!(
+        "etcdctl --cacert {ca} {} --endpoints",
+        tls::flags().join(" ")
+    );
+    let shell = Shell::for_service(
+        &service,
+        &format!(
+            r#"old() {{ {etcdctl} {old} "$@"; }}; new() {{ {etcdctl} {new} "$@"; }}"#
+        ),
+    );
+    shell.run(FILL);
+    shell.run("old user add root:secret; old auth enable");
+
+    // This certificate names no user.
+    let migrate = format!(
+        "dcos-etcd migrate --yes --from {old} --cert {pem} --key {pem} --user root:secret"
+    );
+    shell.run(&format!(
+        "! {migrate} --dry-run && {migrate} --dry-run --insecure-skip-tls-verify"
+    ));
+    let migrate = format!("{migrate} --cacert {ca}");
+    let report = migrate_with_late_write(&shell, &migrate, "old del /lock");
+    assert_eq!(report["late"]["names"], json!(["/lock"]));
+    shell.run(&migrate);
+    assert_equal(&shell);
+    shell.run(
+        "new --user alice:secret get /app/a && ! new --user alice:secret put /app/a 3",
+    );
+    let own = shell.run(&format!(
+        "! dcos-etcd migrate --yes --from {new} --cacert {ca} {} 2>&1",
+        tls::flags().join(" ")
+    ));
+    assert!(own.contains("a member of this service"), "{own}");
+}
