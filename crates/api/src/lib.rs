@@ -17,6 +17,7 @@ pub mod agents;
 pub mod asks;
 pub mod backup_id;
 pub mod backups;
+pub mod codes;
 pub mod configurations;
 pub mod debug;
 pub mod diagnostic;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use etcd_admin::update_against_bugs;
+use etcd_api::codes::DOCTOR_CODES;
 use etcd_api::doctor::Severity::{self, Serious, Warning};
 use etcd_api::doctor::{DoctorReport, Finding};
 use etcd_api::tls::LATE_DAYS;
@@ -45,6 +46,11 @@ impl Findings {
         text: &str,
         command: &str,
     ) {
+        debug_assert!(
+            DOCTOR_CODES.iter().any(|(known, fixed, _)| *known == code
+                && fixed.is_none_or(|fixed| fixed == severity)),
+            "{code} is not documented as {severity:?}"
+        );
         self.0.push(Finding {
             severity,
             code: code.to_owned(),
