@@ -404,6 +404,7 @@ impl Model {
             | Effect::Revive
             | Effect::Reconcile { .. }
             | Effect::TryRecipe { .. }
+            | Effect::Drain { .. }
             | Effect::RenewCertificates { .. }
             | Effect::AskVolume { .. }
             | Effect::ReconcileAll => {}
@@ -475,6 +476,7 @@ impl Model {
             Effect::MoveLeader { from, .. } => {
                 self.see(*from, |it| it.leader_move = Some(now));
             }
+            Effect::Drain { pod, .. } => self.see(*pod, |seen| seen.drained = Some(now)),
             Effect::TryRecipe { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
             }

@@ -194,6 +194,14 @@ pub fn mesos_call(
             let data = trials::request(id, program.as_ref(), what, source)?;
             Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
         }
+        Effect::Drain {
+            agent_id,
+            executor_id,
+            ..
+        } => {
+            let data = serde_json::to_vec(&SchedulerMessage::Drain)?;
+            Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
+        }
         Effect::RenewCertificates {
             agent_id,
             executor_id,

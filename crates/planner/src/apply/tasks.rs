@@ -351,7 +351,7 @@ impl Model {
         reached::write_down(self, now);
         self.see(index, |seen| {
             seen.forget_answers();
-            (seen.task, seen.leader_move) = (None, None);
+            (seen.task, seen.leader_move, seen.drained) = (None, None, None);
             (seen.disk_room, seen.silent_since, seen.health) = (None, None, None);
         });
         // Offers from before say nothing about a place that was in use.

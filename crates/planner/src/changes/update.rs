@@ -278,6 +278,14 @@ pub(crate) fn watch(draft: &mut Draft<'_>) {
             draft.seat_mut(index).wish.updating = None;
             continue;
         }
+        let settles = draft
+            .model
+            .seen(index)
+            .answering_since
+            .map(|since| since.plus(member_list::SETTLED_AFTER));
+        if let Some(time) = settles.filter(|time| *time > draft.now()) {
+            draft.wake_at(time);
+        }
         // A scheduler that was away has not seen the member fail.
         let session = draft.model.session().map(|it| it.since);
         let has_looked = session.is_some_and(|it| draft.now().since(it) >= LOOKS_FOR);

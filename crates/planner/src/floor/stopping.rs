@@ -147,6 +147,10 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
         if move_leader_away(draft, index) {
             return;
         }
+        if super::draining::is_in_progress(draft, index) {
+            draft.wait(index, WaitingReason::Stopping);
+            return;
+        }
     }
     stop_now(draft, index, cause);
 }

@@ -131,6 +131,15 @@ pub enum Effect {
         /// The jobs. Their URLs lack the scheduler's address.
         request: Box<VolumeRequest>,
     },
+    /// Tell an executor to take its member out of load balancers.
+    Drain {
+        /// The pod.
+        pod: PodIndex,
+        /// The pod's agent.
+        agent_id: AgentId,
+        /// The pod's executor.
+        executor_id: ExecutorId,
+    },
     /// Clear an alarm.
     Disarm {
         /// The alarm.
@@ -316,6 +325,7 @@ impl Effect {
             | Effect::Revive
             | Effect::Reconcile { .. }
             | Effect::TryRecipe { .. }
+            | Effect::Drain { .. }
             | Effect::RenewCertificates { .. }
             | Effect::AskVolume { .. }
             | Effect::ReconcileAll => false,
@@ -391,6 +401,7 @@ impl Effect {
             Effect::AskVolume { .. } => EffectKind::AskVolume,
             Effect::Disarm { .. } => EffectKind::Disarm,
             Effect::TryRecipe { .. } => EffectKind::TryRecipe,
+            Effect::Drain { .. } => EffectKind::Drain,
             Effect::Defragment { .. } => EffectKind::Defragment,
             Effect::Compact { .. } => EffectKind::Compact,
             Effect::TakeSnapshot { .. } => EffectKind::TakeSnapshot,
@@ -451,6 +462,8 @@ named! {
         Disarm = "disarm",
         /// An executor checks new options.
         TryRecipe = "try-recipe",
+        /// A member leaves load balancers before its stop.
+        Drain = "drain",
         /// A database is defragmented.
         Defragment = "defragment",
         /// Old revisions are compacted.
@@ -523,6 +536,7 @@ impl fmt::Display for Effect {
             Effect::RenewCertificates { pod, .. } => {
                 write!(f, "renew the certificates of {pod}")
             }
+            Effect::Drain { pod, .. } => write!(f, "drain {pod}"),
             Effect::AskVolume { pod, .. } => write!(f, "send the volume jobs of {pod}"),
             Effect::Disarm { alarm } => {
                 let (kind, member_id) = (alarm.kind.as_str(), alarm.member_id);

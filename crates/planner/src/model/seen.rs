@@ -54,6 +54,8 @@ pub struct Seen {
     pub certificates_refused: Option<String>,
     /// When the member was last told to hand over the leadership.
     pub leader_move: Option<Timestamp>,
+    /// When the task was told to leave load balancers before its stop.
+    pub drained: Option<Timestamp>,
 }
 
 impl Seen {

@@ -10,7 +10,7 @@ use etcd_launch::PodIndex;
 
 use super::trial::{self, Tried};
 use super::{Next, Procedure};
-use crate::floor::stopping;
+use crate::floor::{draining, stopping};
 use crate::health::{alarms, member_list, quorum};
 use crate::members::{newest_data, recipe};
 use crate::model::Model;
@@ -74,6 +74,9 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     } else if let Some(why) = obstacle(draft, index) {
         draft.wait(index, WaitingReason::WaitingForOthers { why });
         draft.wake_in(Duration::from_secs(1));
+        if tried == Tried::GoOn {
+            draining::begin_early(draft, index);
+        }
     } else if tried == Tried::GoOn
         && let Next::Restart(recipe) = procedure.prepare(draft, index)
     {
@@ -173,7 +176,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     });
     if let Some((busy, _)) = updating {
         return Some(cause!(
-            "waiting for {busy} to be healthy with the new options"
+            "waiting until {busy} has served for 5 s with the new options"
         ));
     }
     // A member that was not asked since the scheduler started is most likely healthy, and

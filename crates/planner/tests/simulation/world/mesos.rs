@@ -340,7 +340,9 @@ impl World {
                 }
                 Ok(())
             }
-            Effect::Disarm { .. } | Effect::SwitchAuthentication { .. } => Ok(()),
+            Effect::Drain { .. }
+            | Effect::Disarm { .. }
+            | Effect::SwitchAuthentication { .. } => Ok(()),
             Effect::TryRecipe {
                 agent_id,
                 id,

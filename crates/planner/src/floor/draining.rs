@@ -1,0 +1,61 @@
+//! Takes a member out of load balancers while the others settle, so that its stop need not wait for that.
+//!
+//! This only saves time. An executor that misses the message drains when it is told to stop, and one that is not
+//! stopped after all ends the drain by itself.
+
+use etcd_launch::{DRAIN_TIME, PodIndex};
+
+use crate::turn::draft::Draft;
+use crate::health::member_list::SETTLED_AFTER;
+use crate::health::quorum;
+use crate::model::effect::Effect;
+
+/// Drains the member that stops next during the last seconds of settling, once for each task.
+pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
+    let (model, now) = (draft.model, draft.now());
+    let voters = quorum::voters(&draft.record);
+    if voters.len() < 3
+        || !voters
+            .iter()
+            .all(|voter| quorum::is_healthy_voter_seen(model, *voter))
+    {
+        return;
+    }
+    let answering = voters
+        .iter()
+        .filter_map(|voter| model.seen(*voter).answering_since);
+    let Some(newest) = answering
+        .max()
+        .filter(|since| now.since(*since) < SETTLED_AFTER)
+    else {
+        return;
+    };
+    draft.wake_at(newest.plus(SETTLED_AFTER));
+    // By then, load balancers have the previous member again.
+    let begin = newest.plus(SETTLED_AFTER.saturating_sub(DRAIN_TIME));
+    if now < begin {
+        draft.wake_at(begin);
+    } else if model.seen(pod).drained.is_none()
+        && let Some(launch) = draft.seat(pod).running()
+    {
+        let (agent_id, executor_id) =
+            (launch.agent_id.clone(), launch.executor_id.clone());
+        draft.effects.push(Effect::Drain {
+            pod,
+            agent_id,
+            executor_id,
+        });
+    }
+}
+
+/// Whether an early drain needs more time. The executor of a drained member stops it at once.
+pub(super) fn is_in_progress(draft: &mut Draft<'_>, pod: PodIndex) -> bool {
+    let end = draft
+        .model
+        .seen(pod)
+        .drained
+        .map(|since| since.plus(DRAIN_TIME));
+    end.filter(|end| *end > draft.now())
+        .inspect(|end| draft.wake_at(*end))
+        .is_some()
+}
