@@ -22,6 +22,8 @@ use crate::state::published::Published;
 /// a round also begins when a launch or a task has changed.
 const ROUND_WHILE_BUSY: Duration = Duration::from_secs(1);
 
+/// Pause between rounds while a learner answers. It is promoted as soon as a round shows it in sync.
+const ROUND_WITH_LEARNER: Duration = Duration::from_millis(200);
 /// Time from such a change to the next round: others often follow it.
 const AFTER_A_CHANGE: Duration = Duration::from_millis(50);
 
@@ -61,7 +63,9 @@ pub async fn probe_members(
             let known = clients.remove(&pod).filter(is_usable);
             rounds.spawn(ask(pod, url, known, needs_entry));
         }
+        let mut answers = now.probes.values().flat_map(|probe| &probe.answer);
         let pause = match now.is_waiting() {
+            true if answers.any(|answer| answer.is_learner) => ROUND_WITH_LEARNER,
             true => ROUND_WHILE_BUSY,
             false => ROUND_AT_REST,
         };
