@@ -32,7 +32,7 @@ const WAITED_SECONDS: f64 = 1.0;
 pub struct Sample {
     /// When.
     pub at: Timestamp,
-    /// Healthy voters.
+    /// The fewest healthy voters since the sample before.
     pub healthy: u32,
     /// The size of the largest database, in bytes.
     pub database_bytes: u64,
@@ -50,6 +50,8 @@ pub struct History {
     samples: Mutex<VecDeque<Sample>>,
     /// What each member wrote to its log between the last two samples.
     written: Mutex<Writes>,
+    /// The fewest healthy voters since the last sample. `None` until all members have been probed.
+    fewest_healthy: Mutex<Option<u32>>,
 }
 
 type Writes = BTreeMap<PodIndex, Total>;
@@ -74,8 +76,33 @@ impl History {
     /// The same. The last one is of this picture.
     pub fn up_to(&self, now: &Published) -> Vec<Sample> {
         let mut samples = self.all();
-        samples.extend(is_known(now).then(|| sample(now, None)));
+        let (current, fewest) = (sample(now, None), *self.fewest_healthy());
+        let dip = fewest.filter(|fewest| *fewest < current.healthy);
+        samples.extend(dip.map(|healthy| Sample { healthy, ..current }));
+        samples.extend(self.is_known(now).then_some(current));
         samples
+    }
+    fn fewest_healthy(&self) -> std::sync::MutexGuard<'_, Option<u32>> {
+        self.fewest_healthy
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+    /// A scheduler that has just started knows nothing of the members.
+    fn is_known(&self, now: &Published) -> bool {
+        self.fewest_healthy().is_some() || !now.probes.is_empty()
+    }
+    /// An outage can be shorter than the time between two samples.
+    fn observe(&self, now: &Published) {
+        let mut fewest = self.fewest_healthy();
+        let is_probed = || {
+            now.record.cluster.is_formed()
+                && running_members(now)
+                    .iter()
+                    .all(|(pod, _)| now.probes.contains_key(pod))
+        };
+        if fewest.is_some() || is_probed() {
+            *fewest = Some(sample(now, None).healthy.min(fewest.unwrap_or(u32::MAX)));
+        }
     }
 
     /// How long a write to the log of a pod took of late, if its disk is slow.
@@ -93,9 +120,15 @@ impl History {
         written: Writes,
         requests_per_s: Option<u32>,
     ) {
+        let current = sample(now, slowest(&written));
+        let fewest = self
+            .fewest_healthy()
+            .as_mut()
+            .map(|fewest| std::mem::replace(fewest, current.healthy));
         self.note(Sample {
             requests_per_s,
-            ..sample(now, slowest(&written))
+            healthy: current.healthy.min(fewest.unwrap_or(u32::MAX)),
+            ..current
         });
         *self.written.lock().unwrap_or_else(PoisonError::into_inner) = written;
     }
@@ -110,10 +143,19 @@ impl History {
 
     /// Takes samples for as long as the event loop runs.
     pub async fn keep(self: Arc<Self>, published: PublishedReceiver) {
+        let mut changes = published.clone();
+        let observing = async {
+            while changes.changed().await.is_ok() {
+                self.observe(&changes.borrow_and_update());
+            }
+        };
+        tokio::join!(observing, self.take_samples(published));
+    }
+    async fn take_samples(&self, published: PublishedReceiver) {
         let mut before = Default::default();
         while published.has_changed().is_ok() {
             let now = Arc::clone(&published.borrow());
-            if is_known(&now) {
+            if self.is_known(&now) {
                 let totals = totals(&now).await;
                 let (writes, requests) = &before;
                 self.note_writes(
@@ -126,11 +168,6 @@ impl History {
             tokio::time::sleep(EVERY).await;
         }
     }
-}
-
-/// A scheduler that has just started knows nothing of the members.
-fn is_known(published: &Published) -> bool {
-    !published.probes.is_empty()
 }
 
 /// The sum of all members' rates.
@@ -196,6 +233,36 @@ fn sample(published: &Published, log_write_us: Option<u32>) -> Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
+    #[test]
+    fn an_outage_between_two_samples_is_in_the_second() {
+        let healthy = || {
+            let mut published =
+                crate::samples::published(&crate::samples::healthy_model());
+            published.healthy = (0..3).map(PodIndex).collect();
+            published
+        };
+        let (up, mut down) = (healthy(), healthy());
+        down.healthy.clear();
+        down.probes.clear();
+        let history = History::default();
+        let shown = || {
+            history
+                .up_to(&up)
+                .iter()
+                .map(|sample| sample.healthy)
+                .collect::<Vec<_>>()
+        };
+        // Before the first probes, nothing is known.
+        history.observe(&down);
+        history.observe(&up);
+        history.note_writes(&up, Writes::new(), None);
+        history.observe(&down);
+        history.observe(&up);
+        assert_eq!(shown(), [3, 0, 3]);
+        history.note_writes(&up, Writes::new(), None);
+        history.note_writes(&up, Writes::new(), None);
+        assert_eq!(shown(), [3, 0, 3, 3]);
+    }
     use crate::samples;
 
     #[test]

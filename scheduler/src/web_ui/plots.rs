@@ -12,7 +12,7 @@ use crate::told::history::Sample;
 /// Of the drawing, in units of its own.
 const WIDTH: u64 = 720;
 const HEIGHT: u64 = 48;
-/// Samples that are nearer than this are drawn as one.
+/// Of samples that are nearer than this, only the lowest and the highest are drawn.
 const STEP: u64 = 3;
 
 /// After this time without a sample, the line has a gap. The scheduler was away.
@@ -140,12 +140,23 @@ fn plot(
 fn path(values: &[(u64, u64)], highest: u64, longest_gap: u64) -> String {
     let mut path = String::new();
     let mut last = None;
-    for (place, value) in values {
+    let extremes = values
+        .chunk_by(|left, right| left.0 / STEP == right.0 / STEP)
+        .flat_map(|near| {
+            let (lowest, highest) = (
+                near.iter().map(|point| point.1).min(),
+                near.iter().map(|point| point.1).max(),
+            );
+            let mut kept: Vec<_> = near
+                .iter()
+                .filter(|point| [lowest, highest].contains(&Some(point.1)))
+                .collect();
+            kept.dedup_by_key(|point| point.1);
+            kept
+        });
+    for (place, value) in extremes {
         // Somebody may have set the clock back.
         let gap = last.map(|last| place.saturating_sub(last));
-        if gap.is_some_and(|gap| gap < STEP) {
-            continue;
-        }
         let height = HEIGHT - 2 - value * (HEIGHT - 4) / highest.max(1);
         let command = if gap.is_some_and(|gap| gap <= longest_gap) {
             'L'
@@ -167,5 +178,9 @@ mod tests {
         let values = [(0, 3), (1, 3), (4, 0), (300, 3), (303, 3)];
         assert_eq!(path(&values, 3, 6), "M0 2L4 46M300 2L303 2");
         assert_eq!(path(&[(0, 0)], 0, 6), "M0 46");
+    }
+    #[test]
+    fn a_short_dip_is_drawn() {
+        assert_eq!(path(&[(0, 3), (1, 0), (2, 3)], 3, 6), "M0 2L1 46L2 2");
     }
 }
