@@ -6,9 +6,13 @@ use maud::{Markup, html};
 use super::quantities::{copyable, with_code};
 
 pub(super) fn all(report: &DoctorReport) -> Markup {
+    let (serious, all) = (report.serious(), report.findings.len());
     html! {
-        section aria-labelledby="doctor" {
-            h2 #doctor { "Production check" }
+        details #doctor {
+            summary.mark.busy[serious > 0].idle[serious == 0] {
+                span.opens {} "Production check: "
+                @if all == 0 { "passed" } @else { (serious) " serious, " (all - serious) " minor" }
+            }
             ul.findings.panel {
                 @if report.findings.is_empty() { li { "No findings." } }
                 @for finding in &report.findings {

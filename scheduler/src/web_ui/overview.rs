@@ -36,7 +36,7 @@ pub(super) async fn show(
     let (span, plots) =
         plots::all(&state.history.up_to(&published), &events, status.at_ms);
     let content = html! {
-        (safety(&summary, &status, &state.backups, report.serious(), scope))
+        (safety(&summary, &status, &state.backups, &report, scope))
         (hangs(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
@@ -56,7 +56,6 @@ pub(super) async fn show(
             h2 #plans { "Plans" }
             (plans::all(&published, scope))
         }
-        (findings::all(&report))
         section aria-labelledby="history" {
             h2 #history { (span) }
             (plots)
@@ -81,14 +80,11 @@ fn safety(
     summary: &Summary,
     status: &ServiceStatus,
     backups: &Backups,
-    serious_findings: usize,
+    report: &etcd_api::doctor::DoctorReport,
     scope: Who,
 ) -> Markup {
     let (tone, word) = match summary.safety {
-        Safety::Safe if serious_findings > 0 => {
-            ("busy", "Healthy, but not fit for production")
-        }
-        Safety::Safe => ("good", "Safe"),
+        Safety::Safe => ("good", "Healthy"),
         Safety::AtRisk => ("busy", "At risk"),
         Safety::Down => ("bad", "Down"),
     };
@@ -108,12 +104,10 @@ fn safety(
             p.mark { (word) }
             h1 role="status" { (summary.health) "; " (backup) }
             @if let Some(point) = status.recovery_point_ms {
-                p { "Continuous backup: " (since(point, status.at_ms)) " of writes would be lost with all members." }
-            }
-            @if serious_findings > 0 && summary.safety == Safety::Safe {
-                a href="#doctor" { "Serious findings: " (serious_findings) }
+                p { "Continuous backup: RPO " (since(point, status.at_ms)) " (the writes that are lost if all members fail)." }
             }
             @if let Some(step) = status.next_step() { (next_step::shown(&step, scope)) }
+            (findings::all(report))
         }
     }
 }

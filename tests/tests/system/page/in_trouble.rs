@@ -31,7 +31,7 @@ const BELOW_THE_HEADLINE: &str = "
     return {
         text: first.getBoundingClientRect().bottom + scrollY < innerHeight ? first.innerText : '',
         is_red: red - green > 80,
-        buttons: [...banner.querySelectorAll('button')].map((it) => it.innerText),
+        buttons: [...banner.querySelectorAll('.next button')].map((it) => it.innerText),
     };";
 
 async fn nothing_sticks_out(browser: &Browser) {
