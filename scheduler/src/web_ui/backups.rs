@@ -48,6 +48,7 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
             }
         }
         @for note in &list.notes { p.faint { (note) } }
+        (super::timeline::render(list, now))
         @if !list.recoverable.is_empty() {
             section.panel.ranges {
                 h2 { "Point-in-time recovery" }
@@ -60,7 +61,7 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
                         @if range.is_foreign { " (another installation)" }
                     }
                 }
-                p.faint { "Restore a moment with " code { "dcos-etcd restore --at TIME" } "." }
+                p.faint { "Restore a recovery point with " code { "dcos-etcd restore --at TIME" } "." }
             }
         }
         @if list.backups.is_empty() { p.faint { "There is no backup yet." } }

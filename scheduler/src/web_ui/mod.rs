@@ -34,6 +34,7 @@ mod plots;
 mod pod;
 mod quantities;
 mod session;
+mod timeline;
 mod usage;
 
 use axum::http::{StatusCode, header};
