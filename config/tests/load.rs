@@ -537,9 +537,9 @@ fn names_of_etcd_lead_to_the_option_and_its_value() {
         (
             "listen_metrics_urls",
             "http://0.0.0.0:2381",
-            "/metrics of the client port",
+            "set etcd.metrics_port",
         ),
-        ("metrics", "extensive", "the basic metrics"),
+        ("metrics", "extensive", "etcd.extra_flags"),
         ("cert_file", "/server.crt", "set etcd.tls_certificate"),
         ("trusted_ca_file", "/ca.crt", "set etcd.tls_ca_certificate"),
         (

@@ -5,10 +5,10 @@
 
 use etcd_launch::{DRAIN_TIME, PodIndex};
 
-use crate::turn::draft::Draft;
 use crate::health::member_list::SETTLED_AFTER;
 use crate::health::quorum;
 use crate::model::effect::Effect;
+use crate::turn::draft::Draft;
 
 /// Drains the member that stops next during the last seconds of settling, once for each task.
 pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
