@@ -167,8 +167,7 @@ fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
+        if !text.contains(&cause.to_string()) { text = format!("{text}: {cause}"); }
         source = cause.source();
     }
     text

@@ -494,7 +494,7 @@ async fn whole_body(mut response: Response) -> Result<String, Failure> {
 pub(crate) fn chain(error: &reqwest::Error) -> String {
     let said = causes(error).map(ToString::to_string);
     said.fold(error.to_string(), |text, said| {
-        match text.ends_with(&said) {
+        match text.contains(&said) {
             true => text,
             false => format!("{text}: {said}"),
         }

@@ -326,11 +326,11 @@ fn sort_by_code(
     }
 }
 
-/// The error and its causes in one line, without direct repetitions.
+/// The error and its causes in one line, each once.
 fn with_causes(what: &str, cause: &(dyn std::error::Error + 'static)) -> String {
     let causes = iter::successors(Some(cause), |error| (*error).source());
     let said = causes.map(ToString::to_string);
-    said.fold(what.to_owned(), |text, said| match text.ends_with(&said) {
+    said.fold(what.to_owned(), |text, said| match text.contains(&said) {
         true => text,
         false => format!("{text}: {said}"),
     })

@@ -39,6 +39,7 @@ mod openapi;
 pub(crate) mod orders;
 mod plan_commands;
 mod plans;
+mod progress;
 mod pods;
 pub(crate) mod refusal;
 mod reservations;

@@ -189,6 +189,7 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
         db_quota_bytes: etcd_planner::alarms::quota(pod),
         disk_free_bytes: published.disk_room.get(&index).map(|room| room.free_bytes),
         slow_write_ms: None,
+transfer_percent: super::progress::transfer_percent(published, index),
         raft_term: answer.map(|answer| answer.raft_term),
         raft_index: answer.map(|answer| answer.raft_index),
         alarms: answer
@@ -244,7 +245,7 @@ fn waiting(reason: &WaitingReason) -> Waiting {
     }
 }
 
-fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummary {
+pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummary {
     let (complete_steps, total_steps) = progress(plan);
     let phases = plan.phases.iter().map(|phase| &phase.waiting);
     let waits = [&plan.waiting].into_iter().chain(phases).flatten().next();
@@ -253,7 +254,8 @@ fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummary {
         status: plan.status.as_str().to_owned(),
         complete_steps,
         total_steps,
-        operation: match PlanName::parse(plan.name) {
+        complete_rounds: super::progress::complete_tls_rounds(published).filter(|_| plan.name == PlanName::SwitchTls.as_str() && complete_steps < total_steps && waits.is_none_or(|reason| reason.code() != "not_started")),
+operation: match PlanName::parse(plan.name) {
             Some(PlanName::Update) => Some(published.target_id.0.clone()),
             Some(PlanName::Restore) => Some(published.record.restores.to_string()),
             _ => None,

@@ -137,7 +137,7 @@ impl Default for Metrics {
             backup_lag: new(
                 ours,
                 "continuous_backup_lag_seconds",
-                "The writes of this time would be lost with all members. 0 without `backup.continuous`",
+                "RPO: the writes of this time are lost if all members fail. 0 without `backup.continuous`",
             ),
             failed_backups: new(ours, "failed_backups", "Backups that failed"),
             backup_troubles: new(

@@ -13,7 +13,7 @@ pub(super) fn all(published: &Published, scope: Who) -> Markup {
     let (active, others): (Vec<_>, Vec<_>) =
         published.plans.iter().partition(|plan| plan.is_active());
     html! {
-        @for plan in &active { (one(plan, scope)) }
+        @for plan in &active { (one(published, plan, scope)) }
         @if active.is_empty() {
             p.faint { "No plan has anything to do." }
         }
@@ -36,16 +36,12 @@ fn reason(plan: &PlanView) -> Markup {
     }
 }
 
-fn one(plan: &PlanView, scope: Who) -> Markup {
-    let steps = || plan.phases.iter().flat_map(|phase| &phase.steps);
-    let done = steps()
-        .filter(|step| step.status == Status::Complete)
-        .count();
-    let all = steps().count();
+fn one(published: &Published, plan: &PlanView, scope: Who) -> Markup {
+let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
     let label = format!("Plan {}", plan.name);
     html! {
         section.plan aria-label=(label) {
-            h3 { (plan.name) " " span.faint { (done) " of " (all) " steps complete" } }
+            h3 { (plan.name) " " span.faint { (done) " of " (all) " " (unit) " complete" } }
             progress max=(all) value=(done) aria-label=(label) {}
             (reason(plan))
             @for error in &plan.errors { p.trouble { (error) } }

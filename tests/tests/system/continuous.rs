@@ -213,7 +213,7 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
     assert!(
         it.type_in("status")
             .await
-            .contains("s of writes would be lost")
+            .contains("Continuous backup: RPO")
     );
 }
 

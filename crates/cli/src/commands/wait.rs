@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn an_update_is_complete_when_tls_is_switched() {
         let mut found = samples::status();
-        let plan = |name: &str, complete_steps, waiting: Option<&str>| PlanSummary {
+        let plan = |name: &str, complete_steps, waiting: Option<&str>| PlanSummary { complete_rounds: None,
             name: name.to_owned(),
             status: "IN_PROGRESS".to_owned(),
             complete_steps,

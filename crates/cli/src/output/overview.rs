@@ -68,7 +68,7 @@ fn newest_backup(status: &ServiceStatus) -> String {
     let continuous = status.recovery_point_ms.map(|point| {
         let seconds = status.at_ms.saturating_sub(point) / 1000;
         format!(
-            "\nContinuous backup: {seconds} s of writes would be lost with all members"
+            "\nContinuous backup: RPO {seconds} s (the writes that are lost if all members fail)"
         )
     });
     format!("Newest backup: {}, {seconds} s ago", utc::text(at))
@@ -222,7 +222,7 @@ fn plans(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
         [
             Cell::plain(&plan.name),
             Cell::toned(tone, &plan.status),
-            Cell::plain(format!("{} of {}", plan.complete_steps, plan.total_steps)),
+            Cell::plain(match plan.progress() { (done, all, "steps") => format!("{done} of {all}"), (done, all, unit) => format!("{done} of {all} {unit}") }),
         ]
     });
     let heads = ["PLAN", "STATUS", "STEPS"];

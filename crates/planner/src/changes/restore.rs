@@ -436,7 +436,8 @@ fn take_back(draft: &mut Draft<'_>, why: String) {
     if cancel(&mut draft.record)
         && let Some(restore) = &mut draft.record.restore
     {
-        restore.refused = what.map(|what| not_restored(&what, &why));
+        let why = format!("{why}. The cluster is rolled back to its data from before");
+restore.refused = what.map(|what| not_restored(&what, &why));
     }
 }
 

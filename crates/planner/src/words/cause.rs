@@ -19,7 +19,7 @@ pub enum Cause {
     NotVoter(PodIndex),
     #[error("waiting for the first answer of {0}")]
     NotAsked(PodIndex),
-    #[error("etcd does not answer: {0}")]
+    #[error("{0}")]
     Silent(String),
     #[error("{0} is paused. Resume it: `debug pod resume {0}`")]
     Paused(PodIndex),

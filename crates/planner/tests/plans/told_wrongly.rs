@@ -35,7 +35,7 @@ fn a_member_that_ran_before_is_not_starting() {
         reason(&model)
     };
     let dead = probe(Err("no route to host".into()));
-    let why = "etcd is not healthy: etcd does not answer: no route to host";
+    let why = "etcd is not healthy: no route to host";
     assert_eq!(dead, why);
     let alone = probe(Ok(MemberAnswer {
         leader: None,

@@ -117,7 +117,7 @@ fn backups(facts: &Facts<'_>, found: &mut Findings) {
             Warning,
             "no_continuous_backup",
             &format!(
-                "Writes since the newest backup would be lost with all members{}.",
+                "Writes since the newest backup are lost if all members fail{}.",
                 now.unwrap_or_default()
             ),
             &set("backup.continuous=true"),
