@@ -1,5 +1,6 @@
 //! The command line's grammar, made from the table of requests.
 
+pub(crate) mod help;
 mod moment;
 
 use std::ffi::OsStr;
@@ -50,7 +51,7 @@ pub(crate) struct Common {
     /// Format of answers and errors. `json` is the same as `--json`.
     #[arg(long, short, global = true, value_name = "FORMAT", value_parser = ["json", "text"])]
     pub(crate) output: Option<String>,
-    /// Print each request to stderr. `status` shows all plans and warnings.
+    /// Print each request to stderr. `status` shows all plans and warnings, and `--wait` all reasons.
     #[arg(long, short, global = true)]
     pub(crate) verbose: bool,
     /// Seconds to wait for one answer: 30 if not given. With `--wait`, it also limits the
@@ -62,7 +63,7 @@ pub(crate) struct Common {
 /// The whole grammar.
 pub(crate) fn grammar() -> Command {
     let program = Command::new("dcos-etcd").next_help_heading("Options of all commands");
-    with_commands(Common::augment_args(program), "")
+    help::with_groups(with_commands(Common::augment_args(program), ""))
         .about("Operates an etcd service on Mesos: plans, pods, members, events")
         .version(env!("CARGO_PKG_VERSION"))
         .after_help(WHERE_TO_FIND_IT)
@@ -162,7 +163,8 @@ fn command(word: &'static str, ask: &Ask) -> Command {
     let mut command = Command::new(word)
         .about(ask.summary().trim_end_matches('.'))
         .args(typed_for(ask).map(argument));
-    if ask.description() != ask.summary() {
+    if let Some(examples) = help::examples(ask.words) { command = command.after_help(examples); }
+if ask.description() != ask.summary() {
         command = command.long_about(ask.description());
     }
     for (variant, selector) in variants(ask) {

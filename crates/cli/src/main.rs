@@ -16,13 +16,15 @@ mod samples;
 
 use std::process::ExitCode;
 
+use console::Term;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::arguments::help::EXAMPLE_PREFIX;
 use crate::arguments::understand;
 use crate::called_as::Call;
 use crate::commands::{carry_out, variable};
 use crate::failure::{Failure, exit};
-use crate::output::{Output, one_line};
+use crate::output::{wrap, Output, one_line};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -45,12 +47,12 @@ async fn main() -> ExitCode {
 
 /// `--help` and `--version` are answers. Everything else is an error.
 fn not_understood(call: &Call, error: &clap::Error, output: &Output) -> ExitCode {
-    let text = error.to_string();
+    let text = error.to_string().replace(EXAMPLE_PREFIX, &format!("\n  {} ", call.typed()));
     if matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
     ) {
-        return ended(call, false, output.print(&text));
+        return ended(call, false, output.prose(&text));
     }
     let words: Vec<_> = call
         .arguments
@@ -86,7 +88,7 @@ fn ended(call: &Call, json: bool, done: Result<(), Failure>) -> ExitCode {
     if !failure.is_silent() {
         match (json, &call.module) {
             (true, _) => eprintln!("{}", failure.to_json()),
-            (false, None) => eprintln!("dcos-etcd: error: {failure}"),
+            (false, None) => eprintln!("{}", wrap::to_fit(&Term::stderr(), &format!("dcos-etcd: error: {failure}"))),
             // The `dcos` client in Python shows only the first line for sure.
             (false, Some(_)) => {
                 let text = failure.to_string();

@@ -8,6 +8,7 @@ pub(crate) mod table;
 pub(crate) mod terminal;
 pub(crate) mod tree;
 pub(crate) mod utc;
+pub(crate) mod wrap;
 
 use std::io::{self, IsTerminal, Write};
 
@@ -119,10 +120,7 @@ impl Output {
         answer: &Answer,
         drawn: impl FnOnce(Parsed) -> String,
     ) -> Result<(), Failure> {
-        self.print(&match self.json {
-            true => laid_out(answer),
-            false => drawn(answer.parse()?),
-        })
+        self.prose(&match self.json { true => laid_out(answer), false => drawn(answer.parse()?), })
     }
 
     /// Prints data: as JSON, or as people read it.
@@ -131,11 +129,13 @@ impl Output {
         data: &Data,
         drawn: impl FnOnce(&Data) -> String,
     ) -> Result<(), Failure> {
-        self.print(&match self.json {
-            true => pretty(data)?,
-            false => drawn(data),
-        })
-    }
+        self.prose(&match self.json { true => pretty(data)?, false => drawn(data), }) }
+//BLANK
+/// Prints text for people, wrapped at the terminal's width. JSON stays as it is.
+pub(crate) fn prose(&self, text: &str) -> Result<(), Failure> {
+if self.json || text.starts_with(['{', '[']) { return self.print(text); }
+self.print(&wrap::to_fit(&console::Term::stdout(), text))
+}
 
     /// Writes text, with one line end behind it, at once.
     pub(crate) fn print(&self, text: &str) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use crate::arguments::Common;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::failure::Failure;
-use crate::output::{Output, Tone, one_line};
+use crate::output::{wrap, Output, Tone, one_line};
 
 /// `typed` is how this CLI was called.
 pub(crate) async fn run(
@@ -37,11 +37,9 @@ pub(crate) async fn run(
                 Severity::Serious => output.paint.tone(Tone::Bad, "SERIOUS"),
                 Severity::Warning => output.paint.tone(Tone::Busy, "WARNING"),
             };
-            format!(
-                "{severity}  {}\n         {}\n\n",
-                one_line(&it.text),
-                one_line(&it.command)
-            )
+            let columns = wrap::columns(&console::Term::stdout()).unwrap_or(usize::MAX);
+let command = wrap::wrap(&format!("         {}", one_line(&it.command)), columns, " \\");
+format!("{severity}  {}\n{command}\n\n", one_line(&it.text))
         });
         format!(
             "{}Serious: {serious}. Warnings: {}.",

@@ -29,7 +29,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let wish = Wish::note(client, given).await?;
     let answer = ask(client, &Request::of(given)).await?;
-    output.print(&drawn(given, &answer, output)?)?;
+    output.prose(&drawn(given, &answer, output)?)?;
     match given.is("wait") {
         true => wait::until_so(client, waiting, wish.as_ref()).await,
         false => Ok(()),
@@ -119,6 +119,7 @@ mod tests {
         fn check(words: &str, body: &str, on: [bool; 2], expected: &str) {
             let [is_terminal, json] = on;
             let output = Output {
+                verbose: false,
                 paint: Paint::Plain,
                 is_terminal,
                 redraws: false,

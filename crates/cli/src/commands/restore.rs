@@ -117,12 +117,12 @@ pub(crate) async fn restore(
     };
     let loses = format!(
         "{notes}All members stop, and the cluster is restored to its data from {from}.\n\
-         Clients lose everything that they have written since then. {}\n{RESTORE_IMPACT}",
+         Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
         match given.is("without-saving-present-data") {
             true =>
-                "IT IS LOST PERMANENTLY if the scheduler\ncannot save it as another backup.",
+                "IT IS LOST PERMANENTLY if the scheduler cannot save it as another backup.",
             false =>
-                "It stays on the volumes\nuntil the scheduler has saved it as another backup.",
+                "It stays on the volumes until the scheduler has saved it as another backup.",
         }
     );
     if given.is("dry-run") {
@@ -347,7 +347,7 @@ pub(crate) async fn reseed(
         let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
         let loses = format!(
             "{}\n{pod} stops, and a new cluster is bootstrapped from its data. Writes that only the other \
-             members\nhave are permanently lost. If one of them can come back, bring it back instead.\n{RESTORE_IMPACT}",
+             members have are permanently lost. If one of them can come back, bring it back instead.\n{RESTORE_IMPACT}",
             choices(&left, pod)
         );
         // It ranks the members and the newest backup.

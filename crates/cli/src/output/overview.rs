@@ -2,7 +2,7 @@
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{ClusterState, MesosState, PodStatus, Role};
-use etcd_api::summary::bytes;
+use etcd_api::summary::{Safety, bytes};
 
 use crate::output::table::{self, Cell};
 use crate::output::tree;
@@ -11,13 +11,13 @@ use crate::output::{Paint, Tone, one_line};
 
 /// The whole service on one page, after one line that says how the cluster is.
 pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
-    let next = status
+    let tone = match status.summary().safety { Safety::Safe => Tone::Good, Safety::AtRisk => Tone::Busy, Safety::Down => Tone::Bad };
+let next = status
         .next_step()
         .map(|it| format!("Next step: {}\n", one_line(&it.advice)));
     let mut text = format!(
         "{}\n{}\n{} (scheduler {})\n{}{}\n{}\n{}\n\n{}{}",
-        one_line(&status.headline()),
-        next.unwrap_or_default(),
+        paint.tone(tone, &one_line(&status.headline())), next.unwrap_or_default(),
         status.service,
         status.version,
         standbys(status, paint),

@@ -37,7 +37,7 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
             "there is no terminal to ask for confirmation. Use --yes to start without it",
         ));
     }
-    eprint!("{loses}\n{question} [yes/no] ");
+    eprint!("{} ", super::wrap::to_fit(&Term::stderr(), &format!("{loses}\n{question} [yes/no]")));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     match answer.trim() {
