@@ -167,7 +167,9 @@ fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
-        if !text.contains(&cause.to_string()) { text = format!("{text}: {cause}"); }
+        if !text.contains(&cause.to_string()) {
+            text = format!("{text}: {cause}");
+        }
         source = cause.source();
     }
     text

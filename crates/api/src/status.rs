@@ -224,9 +224,9 @@ pub struct PodStatus {
     /// How long a WAL fsync took recently, if the disk is slow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_write_ms: Option<u64>,
-/// How much of a snapshot the pod has received or sent. An estimate for a learner.
-#[serde(default, skip_serializing_if = "Option::is_none")]
-pub transfer_percent: Option<u8>,
+    /// How much of a snapshot the pod has received or sent. An estimate for a learner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer_percent: Option<u8>,
     /// Raft term.
     pub raft_term: Option<u64>,
     /// Raft index.
@@ -299,9 +299,9 @@ pub struct PlanSummary {
     pub complete_steps: usize,
     /// All steps.
     pub total_steps: usize,
-/// For `switch-tls`: how many of its three rounds are complete. Its steps complete only in the last.
-#[serde(default, skip_serializing_if = "Option::is_none")]
-pub complete_rounds: Option<usize>,
+    /// For `switch-tls`: how many of its three rounds are complete. Its steps complete only in the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_rounds: Option<usize>,
     /// Changes with each request that replaces the plan's work: the ID of the target for `update`, the number
     /// of requests so far for `restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

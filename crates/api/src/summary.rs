@@ -122,8 +122,15 @@ impl ServiceStatus {
                 (Safety::Down, health)
             }
             true => self.spare(healthy, voters),
-            false if self.plans.iter().any(|plan| plan.name == "restore" && plan.has_work()) => (Safety::Down, "The members restart for a restore".to_owned()),
-false => (Safety::Down, "No cluster yet".to_owned()),
+            false
+                if self
+                    .plans
+                    .iter()
+                    .any(|plan| plan.name == "restore" && plan.has_work()) =>
+            {
+                (Safety::Down, "The members restart for a restore".to_owned())
+            }
+            false => (Safety::Down, "No cluster yet".to_owned()),
         };
         let (activity, why) = self.under_way(is_formed);
         Summary {
@@ -198,7 +205,8 @@ false => (Safety::Down, "No cluster yet".to_owned()),
         let mut plans = self.plans.iter();
         let moving = plans.find(|plan| plan.name != "recovery" && plan.is_moving());
         let activity = moving.filter(|_| is_formed).map(|plan| {
-            let (done, all, unit) = plan.progress(); format!("Plan {}: {done} of {all} {unit} complete", plan.name)
+            let (done, all, unit) = plan.progress();
+            format!("Plan {}: {done} of {all} {unit} complete", plan.name)
         });
         let of_service = self.waiting.as_ref().map(|it| shortened(&it.text));
         let of_pod = slowest.map(|(pod, waiting)| {
@@ -243,7 +251,7 @@ false => (Safety::Down, "No cluster yet".to_owned()),
         let seconds = self.at_ms.saturating_sub(since) / 1000;
         match seconds {
             0 => String::new(),
-1..120 => format!(", down for {seconds} s"),
+            1..120 => format!(", down for {seconds} s"),
             120..7200 => format!(", down for {} min", seconds / 60),
             _ => format!(", down for {} h", seconds / 3600),
         }
@@ -310,12 +318,15 @@ false => (Safety::Down, "No cluster yet".to_owned()),
 }
 
 impl PlanSummary {
-/// How many steps or rounds are complete, of how many, and which of the two words applies.
-#[must_use]
-pub fn progress(&self) -> (usize, usize, &'static str) {
-match self.complete_rounds { Some(rounds) => (rounds, 3, "rounds"), None => (self.complete_steps, self.total_steps, "steps") }
-}
-//BLANK
+    /// How many steps or rounds are complete, of how many, and which of the two words applies.
+    #[must_use]
+    pub fn progress(&self) -> (usize, usize, &'static str) {
+        match self.complete_rounds {
+            Some(rounds) => (rounds, 3, "rounds"),
+            None => (self.complete_steps, self.total_steps, "steps"),
+        }
+    }
+
     /// Whether the plan makes progress without an operator.
     fn is_moving(&self) -> bool {
         !matches!(self.status.as_str(), "COMPLETE" | "WAITING" | "ERROR")
@@ -536,16 +547,17 @@ pub(crate) mod tests {
     }
 
     #[test]
-fn planned_work_is_named() {
-let mut status = status(|status| status.plans[2].status = "IN_PROGRESS".to_owned());
-status.plans[2].complete_rounds = Some(2);
-assert!(status.headline().ends_with(": 2 of 3 rounds complete"));
-status.plans[2].name = "restore".to_owned();
-status.cluster.state = ClusterState::Forming;
-assert_eq!(status.headline(), "The members restart for a restore");
-}
-//BLANK
-#[test]
+    fn planned_work_is_named() {
+        let mut status =
+            status(|status| status.plans[2].status = "IN_PROGRESS".to_owned());
+        status.plans[2].complete_rounds = Some(2);
+        assert!(status.headline().ends_with(": 2 of 3 rounds complete"));
+        status.plans[2].name = "restore".to_owned();
+        status.cluster.state = ClusterState::Forming;
+        assert_eq!(status.headline(), "The members restart for a restore");
+    }
+
+    #[test]
     fn how_much_may_fail() {
         #[track_caller]
         fn check(change: impl FnOnce(&mut ServiceStatus), expected: Safety) {

@@ -163,8 +163,10 @@ fn command(word: &'static str, ask: &Ask) -> Command {
     let mut command = Command::new(word)
         .about(ask.summary().trim_end_matches('.'))
         .args(typed_for(ask).map(argument));
-    if let Some(examples) = help::examples(ask.words) { command = command.after_help(examples); }
-if ask.description() != ask.summary() {
+    if let Some(examples) = help::examples(ask.words) {
+        command = command.after_help(examples);
+    }
+    if ask.description() != ask.summary() {
         command = command.long_about(ask.description());
     }
     for (variant, selector) in variants(ask) {

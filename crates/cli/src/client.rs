@@ -493,11 +493,9 @@ async fn whole_body(mut response: Response) -> Result<String, Failure> {
 /// An error with its causes. The last cause tells most.
 pub(crate) fn chain(error: &reqwest::Error) -> String {
     let said = causes(error).map(ToString::to_string);
-    said.fold(error.to_string(), |text, said| {
-        match text.contains(&said) {
-            true => text,
-            false => format!("{text}: {said}"),
-        }
+    said.fold(error.to_string(), |text, said| match text.contains(&said) {
+        true => text,
+        false => format!("{text}: {said}"),
     })
 }
 

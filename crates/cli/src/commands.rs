@@ -68,6 +68,7 @@ pub(crate) async fn carry_out(
         plan: given.ask.plan,
         at_most: common.timeout,
         json: output.json,
+        verbose: output.verbose,
         ends: None,
         operation: None,
     };

@@ -62,8 +62,8 @@ pub(crate) enum Failure {
     #[error("not healthy")]
     NotHealthy,
     /// A plan has errors.
-    #[error("plan {0} has errors")]
-    PlanHasErrors(String),
+    #[error("{}", .0.join("; "))]
+    PlanHasErrors(Vec<String>),
     /// The scheduler has ended its work, and what was asked for is not so.
     #[error("{0}")]
     NotDone(String),

@@ -16,15 +16,15 @@ mod samples;
 
 use std::process::ExitCode;
 
-use console::Term;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use console::Term;
 
 use crate::arguments::help::EXAMPLE_PREFIX;
 use crate::arguments::understand;
 use crate::called_as::Call;
 use crate::commands::{carry_out, variable};
 use crate::failure::{Failure, exit};
-use crate::output::{wrap, Output, one_line};
+use crate::output::{Output, one_line, wrap};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -41,13 +41,16 @@ async fn main() -> ExitCode {
         Err(error) => return not_understood(&call, &error, &output),
     };
     output.json = common.json || common.output.as_deref() == Some("json");
+    output.verbose = common.verbose;
     let done = carry_out(&common, &given, &call, &output).await;
     ended(&call, output.json, done)
 }
 
 /// `--help` and `--version` are answers. Everything else is an error.
 fn not_understood(call: &Call, error: &clap::Error, output: &Output) -> ExitCode {
-    let text = error.to_string().replace(EXAMPLE_PREFIX, &format!("\n  {} ", call.typed()));
+    let text = error
+        .to_string()
+        .replace(EXAMPLE_PREFIX, &format!("\n  {} ", call.typed()));
     if matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
@@ -88,7 +91,10 @@ fn ended(call: &Call, json: bool, done: Result<(), Failure>) -> ExitCode {
     if !failure.is_silent() {
         match (json, &call.module) {
             (true, _) => eprintln!("{}", failure.to_json()),
-            (false, None) => eprintln!("{}", wrap::to_fit(&Term::stderr(), &format!("dcos-etcd: error: {failure}"))),
+            (false, None) => eprintln!(
+                "{}",
+                wrap::to_fit(&Term::stderr(), &format!("dcos-etcd: error: {failure}"))
+            ),
             // The `dcos` client in Python shows only the first line for sure.
             (false, Some(_)) => {
                 let text = failure.to_string();

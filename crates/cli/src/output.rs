@@ -4,6 +4,8 @@ pub(crate) mod answer;
 pub(crate) mod json_layout;
 pub(crate) mod news;
 pub(crate) mod overview;
+pub(crate) mod phases;
+pub(crate) mod progress;
 pub(crate) mod table;
 pub(crate) mod terminal;
 pub(crate) mod tree;
@@ -80,6 +82,8 @@ pub(crate) struct Output {
     pub(crate) redraws: bool,
     /// Whether the operator wants JSON.
     pub(crate) json: bool,
+    /// Whether the operator wants all waiting reasons.
+    pub(crate) verbose: bool,
 }
 
 /// JSON is indented. Everything else stays as it is.
@@ -111,6 +115,7 @@ impl Output {
             is_terminal,
             redraws,
             json: false,
+            verbose: false,
         }
     }
 
@@ -120,7 +125,10 @@ impl Output {
         answer: &Answer,
         drawn: impl FnOnce(Parsed) -> String,
     ) -> Result<(), Failure> {
-        self.prose(&match self.json { true => laid_out(answer), false => drawn(answer.parse()?), })
+        self.prose(&match self.json {
+            true => laid_out(answer),
+            false => drawn(answer.parse()?),
+        })
     }
 
     /// Prints data: as JSON, or as people read it.
@@ -129,13 +137,18 @@ impl Output {
         data: &Data,
         drawn: impl FnOnce(&Data) -> String,
     ) -> Result<(), Failure> {
-        self.prose(&match self.json { true => pretty(data)?, false => drawn(data), }) }
-//BLANK
-/// Prints text for people, wrapped at the terminal's width. JSON stays as it is.
-pub(crate) fn prose(&self, text: &str) -> Result<(), Failure> {
-if self.json || text.starts_with(['{', '[']) { return self.print(text); }
-self.print(&wrap::to_fit(&console::Term::stdout(), text))
-}
+        self.prose(&match self.json {
+            true => pretty(data)?,
+            false => drawn(data),
+        })
+    }
+    /// Prints text for people, wrapped at the terminal's width. JSON stays as it is.
+    pub(crate) fn prose(&self, text: &str) -> Result<(), Failure> {
+        if self.json || text.starts_with(['{', '[']) {
+            return self.print(text);
+        }
+        self.print(&wrap::to_fit(&console::Term::stdout(), text))
+    }
 
     /// Writes text, with one line end behind it, at once.
     pub(crate) fn print(&self, text: &str) -> Result<(), Failure> {

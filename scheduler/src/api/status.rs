@@ -189,7 +189,7 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
         db_quota_bytes: etcd_planner::alarms::quota(pod),
         disk_free_bytes: published.disk_room.get(&index).map(|room| room.free_bytes),
         slow_write_ms: None,
-transfer_percent: super::progress::transfer_percent(published, index),
+        transfer_percent: super::progress::transfer_percent(published, index),
         raft_term: answer.map(|answer| answer.raft_term),
         raft_index: answer.map(|answer| answer.raft_index),
         alarms: answer
@@ -254,8 +254,12 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
         status: plan.status.as_str().to_owned(),
         complete_steps,
         total_steps,
-        complete_rounds: super::progress::complete_tls_rounds(published).filter(|_| plan.name == PlanName::SwitchTls.as_str() && complete_steps < total_steps && waits.is_none_or(|reason| reason.code() != "not_started")),
-operation: match PlanName::parse(plan.name) {
+        complete_rounds: super::progress::complete_tls_rounds(published).filter(|_| {
+            plan.name == PlanName::SwitchTls.as_str()
+                && complete_steps < total_steps
+                && waits.is_none_or(|reason| reason.code() != "not_started")
+        }),
+        operation: match PlanName::parse(plan.name) {
             Some(PlanName::Update) => Some(published.target_id.0.clone()),
             Some(PlanName::Restore) => Some(published.record.restores.to_string()),
             _ => None,

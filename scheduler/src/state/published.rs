@@ -49,8 +49,8 @@ pub struct Published {
     pub probes: BTreeMap<PodIndex, Probe>,
     /// How much room the disks under members have.
     pub disk_room: BTreeMap<PodIndex, DiskRoom>,
-/// How many percent of a snapshot each executor has received or sent, while it does.
-pub transfers: BTreeMap<PodIndex, u8>,
+    /// How many percent of a snapshot each executor has received or sent, while it does.
+    pub transfers: BTreeMap<PodIndex, u8>,
     /// The last comparison of the members' keys.
     pub hashes: Option<HashRound>,
     /// The certificates that members use.
@@ -130,10 +130,15 @@ impl Published {
             tasks: model.seen_of_all(|seen| seen.task.clone()),
             probes: model.seen_of_all(|seen| seen.probe.clone()),
             disk_room: model.seen_of_all(|seen| seen.disk_room),
-transfers: model.seen_of_all(|seen| {
-let (_, report) = seen.volume.as_ref()?;
-report.stage.iter().chain(&report.export).find_map(|job| match job.state { JobState::Transferring { percent } => Some(percent), _ => None })
-}),
+            transfers: model.seen_of_all(|seen| {
+                let (_, report) = seen.volume.as_ref()?;
+                report.stage.iter().chain(&report.export).find_map(|job| {
+                    match job.state {
+                        JobState::Transferring { percent } => Some(percent),
+                        _ => None,
+                    }
+                })
+            }),
             hashes: model.observed.hashes.clone(),
             certificates: model.seen_of_all(|seen| seen.certificates.clone()),
             healthy,

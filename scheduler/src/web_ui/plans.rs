@@ -37,7 +37,7 @@ fn reason(plan: &PlanView) -> Markup {
 }
 
 fn one(published: &Published, plan: &PlanView, scope: Who) -> Markup {
-let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
+    let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
     let label = format!("Plan {}", plan.name);
     html! {
         section.plan aria-label=(label) {

@@ -60,8 +60,13 @@ fn replace_and_update(shell: &Shell) {
     assert_eq!(member_ids(&replaced)[..2], member_ids(&installed)[..2]);
     assert_ne!(member_ids(&replaced)[2], member_ids(&installed)[2]);
 
-    shell.run_from_readme(
-        "dcos etcd update start --options=config/examples/tuning.json --wait",
+    let update = "dcos etcd update start --options=config/examples/tuning.json --wait";
+    assert!(README.contains(update));
+    let progress = shell.run(&format!("{update} 2>&1 >/dev/null"));
+    assert!((4..=15).contains(&progress.lines().count()), "{progress}");
+    assert!(
+        !progress.contains("error") && !progress.contains("not healthy"),
+        "{progress}"
     );
     let updated = shell.healthy(3);
     assert_eq!(member_ids(&updated), member_ids(&replaced));

@@ -3,10 +3,16 @@
 use clap::Command;
 
 const GROUPS: [(&str, &str); 6] = [
-    ("Inspect", "status health doctor member endpoints events logs usage"),
+    (
+        "Inspect",
+        "status health doctor member endpoints events logs usage",
+    ),
     ("Configure", "update describe config tls"),
     ("Operate", "pod agent plan defragment uninstall"),
-    ("Back up and recover", "backup restore partial-restore reseed snapshot migrate"),
+    (
+        "Back up and recover",
+        "backup restore partial-restore reseed snapshot migrate",
+    ),
     ("Troubleshoot", "diagnostic debug"),
     ("About this CLI", "version completion manual"),
 ];
@@ -34,30 +40,49 @@ const EXAMPLES: &[&str] = &[
     "migrate --from http://10.0.0.9:2379 --dry-run",
 ];
 
-const MAIN_EXAMPLES: [&str; 3] = ["status", "pod replace etcd-2 --wait", "update start --options=options.json --wait"];
+const MAIN_EXAMPLES: [&str; 3] = [
+    "status",
+    "pod replace etcd-2 --wait",
+    "update start --options=options.json --wait",
+];
 
 /// The start of an example's line.
 pub(crate) const EXAMPLE_PREFIX: &str = "\n  dcos-etcd ";
 
 pub(super) fn examples(words: &str) -> Option<String> {
-    let matching = EXAMPLES.iter().filter(|example| format!("{example} ").starts_with(&format!("{words} ")));
-    let lines: String = matching.flat_map(|example| [EXAMPLE_PREFIX, example]).collect();
+    let matching = EXAMPLES
+        .iter()
+        .filter(|example| format!("{example} ").starts_with(&format!("{words} ")));
+    let lines: String = matching
+        .flat_map(|example| [EXAMPLE_PREFIX, example])
+        .collect();
     (!lines.is_empty()).then(|| format!("Examples:{lines}"))
 }
 
 /// clap has no groups for subcommands.
 pub(super) fn with_groups(program: Command) -> Command {
-    let width = program.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
+    let width = program
+        .get_subcommands()
+        .map(|command| command.get_name().len())
+        .max()
+        .unwrap_or_default();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (title, names) in GROUPS {
         template += &format!("\n{title}:\n");
-        for command in names.split(' ').filter_map(|name| program.find_subcommand(name)) {
+        for command in names
+            .split(' ')
+            .filter_map(|name| program.find_subcommand(name))
+        {
             let about = command.get_about().unwrap_or_default();
             template += &format!("  {:width$}  {about}\n", command.get_name());
         }
     }
-    template += &format!("\nExamples:{EXAMPLE_PREFIX}{}", MAIN_EXAMPLES.join(EXAMPLE_PREFIX));
-    program.help_template(template + "\n\nOptions of all commands:\n{options}{after-help}")
+    template += &format!(
+        "\nExamples:{EXAMPLE_PREFIX}{}",
+        MAIN_EXAMPLES.join(EXAMPLE_PREFIX)
+    );
+    program
+        .help_template(template + "\n\nOptions of all commands:\n{options}{after-help}")
 }
 
 #[cfg(test)]
@@ -69,8 +94,12 @@ mod tests {
     #[test]
     fn every_command_is_in_one_group() {
         let grammar = grammar();
-        let mut commands: Vec<_> = grammar.get_subcommands().map(Command::get_name).collect();
-        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        let mut commands: Vec<_> =
+            grammar.get_subcommands().map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS
+            .iter()
+            .flat_map(|(_, names)| names.split(' '))
+            .collect();
         commands.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, commands);

@@ -6,13 +6,14 @@ use etcd_api::agents::{Agent, AgentCommandResult, AgentState, MAY_PASS};
 use etcd_api::asks::Given;
 
 use crate::client::Client;
-use crate::client::request::{DRY_RUN, Request};
+use crate::client::request::{DRY_RUN, Request, status_request};
 use crate::commands::wait::{self, Look, Waiting};
 use crate::failure::{Failure, Refusal};
+use crate::output::progress::Row;
 use crate::output::table::{self, Cell};
 use crate::output::terminal::confirm;
-use crate::output::utc;
 use crate::output::{Output, Paint, Tone, one_line};
+use crate::output::{phases, utc};
 
 /// The table of `agent list`.
 pub(crate) fn drawn(agents: &[Agent], paint: Paint) -> String {
@@ -84,12 +85,12 @@ pub(crate) async fn drain(
     let late = format!("{host} is not empty. Do not delete it yet");
     // Whether the command was taken, or why not.
     let mut taken: Option<Result<(), Refusal>> = None;
-    let mut comes_later: Option<(Instant, String)> = None;
+    let mut comes_later: Option<(Instant, Row)> = None;
     let emptied = wait::until(waiting, &late, async || {
         if let Some((since, why)) = &comes_later
             && since.elapsed() < DRAIN_AGAIN_AFTER
         {
-            return Ok(Look::Waits(why.clone()));
+            return Ok(Look::Waits(vec![why.clone()]));
         }
         if taken.is_none() {
             taken = Some(match client.ask(&Request::of(given)).await {
@@ -102,9 +103,10 @@ pub(crate) async fn drain(
                     Ok(())
                 }
                 Err(Failure::Refused(why)) if may_pass(&why) => {
-                    let why = one_line(&why.text);
+                    let why =
+                        Row::working(host, "waiting for its turn", cause(&why.text));
                     comes_later = Some((Instant::now(), why.clone()));
-                    return Ok(Look::Waits(why));
+                    return Ok(Look::Waits(vec![why]));
                 }
                 // Perhaps the host is empty already.
                 Err(Failure::Refused(why)) if why.status == CONFLICT => Err(why),
@@ -115,11 +117,16 @@ pub(crate) async fn drain(
         Ok(match client.ask(&question).await {
             Ok(yes) => Look::Done(yes),
             Err(Failure::Refused(why)) if may_pass(&why) => {
-                Look::Waits(one_line(&why.text))
+                let mut rows = vec![Row::working(host, "draining", &why.text)];
+                rows.extend(phases::rows(
+                    &client.read(&status_request()).await?,
+                    waiting.plan,
+                ));
+                Look::Waits(rows)
             }
             Err(Failure::Refused(mut why)) if why.status == CONFLICT => {
                 if let Some(Err(refusal)) = &taken {
-                    why.text = format!("{}\n- {}", why.text, refusal.text);
+                    why.text = format!("{}\n- {}", cause(&why.text), refusal.text);
                 }
                 Look::Failed(Failure::Refused(why))
             }
@@ -132,6 +139,12 @@ pub(crate) async fn drain(
 /// What the scheduler answers if something is in the way.
 const CONFLICT: u16 = 409;
 
+/// A refusal without its advice to run the command that is running.
+fn cause(refusal: &str) -> &str {
+    refusal
+        .split_once(". Drain ")
+        .map_or(refusal, |(cause, _)| cause)
+}
 fn may_pass(refusal: &Refusal) -> bool {
     refusal.code.as_deref() == Some(MAY_PASS)
 }

@@ -14,6 +14,7 @@ use crate::commands::key_lines;
 use crate::commands::snapshot::{Part, Sums};
 use crate::failure::Failure;
 use crate::foreign;
+use crate::output::progress::{Progress, Row};
 use crate::output::table::{self, Cell};
 use crate::output::terminal::{can_ask, confirm, progress};
 use crate::output::utc;
@@ -160,16 +161,20 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
 async fn create(client: &Client) -> Result<Backup, Failure> {
     let begun: Backup = client.read(&Request::post(&["v1", "backups"])).await?;
     let mut backup = begun;
+    let mut display = Progress::on_terminal_only();
     while backup.state == BackupState::Running {
-        progress(&format!(
+        let copied = format!(
             "{} of {}",
             mb(backup.copied_bytes),
             mb(backup.database_bytes)
-        ));
+        );
+        display.show(vec![
+            Row::working("backup", "copying data", &copied)
+                .with_count(backup.copied_bytes, backup.database_bytes),
+        ]);
         tokio::time::sleep(LOOK_AT_COPY_EVERY).await;
         backup = poll(client, &backup.id).await?;
     }
-    progress("");
     match &backup.error {
         Some(why) => {
             let why = format!("failed: {why}");
@@ -286,6 +291,12 @@ async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failu
         Request::get(&["v1", "backups", &backup.id, "archive"]).with("format", format);
     let (mut sum, mut snapshot) = (Sha256::new(), Sums::default());
     let (mut received, mut tries) = (0, 0);
+    let total = if format == Some("db") {
+        backup.database_bytes
+    } else {
+        content.archive_bytes
+    };
+    let mut display = Progress::on_terminal_only();
     loop {
         let request = request.clone().starting_at(received);
         let broke = match client.download(&request).await {
@@ -297,7 +308,10 @@ async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failu
                         snapshot.feed(piece);
                         received += piece.len() as u64;
                         part.write(piece)?;
-                        progress(&mb(received));
+                        display.show(vec![
+                            Row::working("backup", "downloading", &mb(received))
+                                .with_count(received, total),
+                        ]);
                     }
                     Ok(None) => break None,
                     Err(why) => break Some(why),
@@ -314,7 +328,7 @@ async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failu
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    progress("");
+    drop(display);
     let damaged = |why: String| Failure::NotUnderstood {
         url: to.file("file").display().to_string(),
         why,

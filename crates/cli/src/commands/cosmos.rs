@@ -134,7 +134,7 @@ pub(crate) async fn update(
                     that DC/OS allows."
                 .to_owned();
         }
-        return output.print(&told).map(|()| None);
+        return output.prose(&told).map(|()| None);
     }
     let body = json!({
         "appId": service, "options": options, "replace": given.is("replace"),
@@ -143,7 +143,7 @@ pub(crate) async fn update(
     let request = Request::cosmos("update", body.to_string());
     let answer = client.at_cluster().ask(&request).await?;
     let told = if output.json { laid_out(&answer) } else { told };
-    output.print(&told)?;
+    output.prose(&told)?;
     Ok(restarts.then_some(Operation::Update {
         target_id: None,
         options: changed,

@@ -7,7 +7,7 @@ use crate::arguments::Common;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::failure::Failure;
-use crate::output::{wrap, Output, Tone, one_line};
+use crate::output::{Output, Tone, one_line, wrap};
 
 /// `typed` is how this CLI was called.
 pub(crate) async fn run(
@@ -38,8 +38,12 @@ pub(crate) async fn run(
                 Severity::Warning => output.paint.tone(Tone::Busy, "WARNING"),
             };
             let columns = wrap::columns(&console::Term::stdout()).unwrap_or(usize::MAX);
-let command = wrap::wrap(&format!("         {}", one_line(&it.command)), columns, " \\");
-format!("{severity}  {}\n{command}\n\n", one_line(&it.text))
+            let command = wrap::wrap(
+                &format!("         {}", one_line(&it.command)),
+                columns,
+                " \\",
+            );
+            format!("{severity}  {}\n{command}\n\n", one_line(&it.text))
         });
         format!(
             "{}Serious: {serious}. Warnings: {}.",

@@ -1,6 +1,5 @@
 //! `restore --prefix`: some keys come back, while the cluster serves.
 
-use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use etcd_api::asks::{self, Given};
@@ -18,8 +17,8 @@ use crate::commands::key_lines;
 use crate::commands::restore::left_out;
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN};
 use crate::failure::Failure;
-use crate::output::news::Told;
-use crate::output::terminal::{confirm, progress};
+use crate::output::progress::{Progress, Row};
+use crate::output::terminal::confirm;
 use crate::output::{Output, one_line};
 
 /// A preview names so many keys for each reason, so that its counts stay on the screen.
@@ -104,9 +103,7 @@ pub(crate) async fn run(
         .with("revision", order.revision.to_string())
         .with("cluster-id", &order.cluster_id);
     let begun = client.read(&Request::of(&confirmed)).await?;
-    let ended = until_ended(client, begun, output).await;
-    progress("");
-    let ended = ended?;
+    let ended = until_ended(client, begun, output).await?;
     output.data(&ended, drawn)?;
     match ended.state {
         PartialState::Complete => Ok(()),
@@ -124,26 +121,31 @@ async fn until_ended(
     output: &Output,
 ) -> Result<PartialRestore, Failure> {
     let request = Request::of(&Given::to(asks::named("partial-restore status")));
-    let (mut heard, mut told) = (Instant::now(), Told::default());
+    let (mut heard, mut progress) = (Instant::now(), Progress::for_output(output));
     while restore.state == PartialState::Running {
         tokio::time::sleep(LOOK_AGAIN).await;
-        let line = match client.read::<PartialRestore>(&request).await {
+        let row = match client.read::<PartialRestore>(&request).await {
             Ok(now) if now.begun_at_ms != restore.begun_at_ms => {
                 let why = "another partial restore has begun since. `events` says how this one ended";
                 return Err(Failure::NotDone(why.to_owned()));
             }
             Ok(now) => {
                 (restore, heard) = (now, Instant::now());
-                one_line(&restore.progress())
+                let phase = if restore.writes.is_some() {
+                    "writing keys"
+                } else {
+                    "preparing"
+                };
+                Row::working("restore", phase, &restore.progress())
+                    .with_count(restore.keys.writes(), restore.writes.unwrap_or_default())
             }
-            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => why.to_string(),
+            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => {
+                Row::scheduler_away(&why.to_string())
+            }
             Err(why) => return Err(why),
         };
-        let runs = restore.state == PartialState::Running;
-        match io::stderr().is_terminal() {
-            true => progress(&line),
-            false if runs && !output.json && told.is_new(&line) => eprintln!("{line}"),
-            false => {}
+        if restore.state == PartialState::Running {
+            progress.show(vec![row]);
         }
     }
     Ok(restore)

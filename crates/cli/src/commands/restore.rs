@@ -1,7 +1,6 @@
 //! `restore` and `reseed`: the cluster begins anew with other data.
 
 use std::cmp::Reverse;
-use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use etcd_api::asks::Given;
@@ -22,11 +21,11 @@ use crate::commands::operation::Operation;
 use crate::commands::wait::{self, Waiting};
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
 use crate::failure::Failure;
-use crate::output::news::Told;
+use crate::output::progress::{Progress, Row};
 use crate::output::table::{self, Cell};
 use crate::output::terminal::{confirm, progress};
-use crate::output::utc;
-use crate::output::{Output, Paint, one_line};
+use crate::output::{Output, Paint};
+use crate::output::{phases, utc};
 
 /// The plan that restores data.
 const PLAN: &str = "restore";
@@ -145,9 +144,12 @@ pub(crate) async fn restore(
     )
     .await?;
     output.data(&told, |_| {
-        format!(
-            "The members are being restored from backup {id}. See the progress with `plan watch restore`."
-        )
+        let hint = if given.is("wait") {
+            ""
+        } else {
+            " See the progress with `plan watch restore`."
+        };
+        format!("The members are being restored from backup {id}.{hint}")
     })?;
     if given.is("wait") {
         wait::until_complete(client, &waiting).await?;
@@ -277,37 +279,36 @@ async fn until_members_stop(
     mut operation: Option<Operation>,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (mut heard, mut told) = (Instant::now(), Told::default());
+    let (mut heard, mut progress) = (Instant::now(), Progress::for_output(output));
     let (mut looks, mut is_stopped) = (0, false);
     loop {
-        let line = match client.read::<ServiceStatus>(&status_request()).await {
+        let rows = match client.read::<ServiceStatus>(&status_request()).await {
             Ok(status) => {
                 heard = Instant::now();
                 if let Some(operation) = &mut operation {
                     operation.check(client, &status).await?;
                 }
                 is_stopped = wait::is_idle(&status, PLAN);
-                let (prepares, line) = preparing(&status);
+                let prepares = preparing(&status);
                 // The request shows some milliseconds after its answer.
                 looks = if prepares { 0 } else { looks + 1 };
-                line
+                if prepares {
+                    phases::rows(&status, PLAN)
+                } else {
+                    Vec::new()
+                }
             }
-            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => why.to_string(),
+            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => {
+                vec![Row::scheduler_away(&why.to_string())]
+            }
             Err(why) => return Err(why),
         };
         if looks >= SAME_LOOKS {
             break;
         }
-        match io::stderr().is_terminal() {
-            true => progress(&line),
-            false if !output.json && !line.is_empty() && told.is_new(&line) => {
-                eprintln!("{line}");
-            }
-            false => {}
-        }
+        progress.show(rows);
         tokio::time::sleep(LOOK_AGAIN).await;
     }
-    progress("");
     if is_stopped {
         return Err(Failure::NotDone(
             "plan restore was stopped before it was complete".to_owned(),
@@ -326,14 +327,13 @@ async fn until_members_stop(
     })
 }
 
-/// Whether the backup is still checked or staged. Returns also what the restore waits for.
-fn preparing(status: &ServiceStatus) -> (bool, String) {
+/// Whether the backup is still checked or staged.
+fn preparing(status: &ServiceStatus) -> bool {
     let plan = status.plans.iter().find(|plan| plan.name == PLAN);
     let waiting = plan.and_then(|plan| plan.waiting.as_ref());
-    let line = waiting.map(|it| one_line(&it.text)).unwrap_or_default();
     // A scheduler that has just started shows no plan.
     let prepares = waiting.is_some_and(|it| it.code == "preparing_restore");
-    (plan.is_none() || prepares, line)
+    plan.is_none() || prepares
 }
 
 /// Lets the cluster begin anew with the data of a member, after a confirmation.
@@ -495,7 +495,7 @@ mod tests {
     fn how_far_a_restore_is() {
         let mut status = crate::samples::status();
         let check = |status: &ServiceStatus, prepares: bool| {
-            assert_eq!(preparing(status).0, prepares);
+            assert_eq!(preparing(status), prepares);
         };
         check(&status, true);
         let plan = &mut status.plans[0];

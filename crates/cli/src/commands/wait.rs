@@ -1,7 +1,6 @@
 //! `--wait`: stays until what was asked for is so, and says on the error output how the service is
 //! meanwhile.
 
-use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use etcd_api::{PlanInfo, ServiceStatus};
@@ -12,10 +11,8 @@ use crate::client::request::status_request;
 use crate::commands::operation::Operation;
 use crate::commands::wish::Wish;
 use crate::failure::Failure;
-use crate::output::news::Told;
-use crate::output::one_line;
-use crate::output::terminal::progress;
-use crate::output::utc;
+use crate::output::progress::{Progress, Row};
+use crate::output::{one_line, phases};
 
 /// Time between two requests. The scheduler answers from memory.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(250);
@@ -40,6 +37,8 @@ pub(crate) struct Waiting {
     pub(crate) at_most: Option<Duration>,
     /// Only the exit code tells how it ended.
     pub(crate) json: bool,
+    /// All reasons are shown.
+    pub(crate) verbose: bool,
     /// Since when a scheduler that is about to end has been connected to Mesos. Its answers
     /// do not count.
     pub(crate) ends: Option<u64>,
@@ -57,8 +56,8 @@ pub(crate) async fn connected_since(client: &Client) -> Option<u64> {
 pub(crate) enum Look<Done> {
     /// What was waited for.
     Done(Done),
-    /// It takes longer. The line says why.
-    Waits(String),
+    /// It takes longer. The rows say why.
+    Waits(Vec<Row>),
     /// It will not come.
     Failed(Failure),
 }
@@ -90,14 +89,13 @@ pub(crate) async fn until_so(
     );
     let how_it_is = until(waiting, &late, async || {
         let status = client.read::<ServiceStatus>(&status_request()).await?;
-        let line = one_line(&status.headline());
         if is_old(&status, waiting) {
             if started.elapsed() > AWAY_FOR {
                 let why = "DC/OS has not started the scheduler again".to_owned();
                 return Ok(Look::Failed(Failure::GaveUp(why)));
             }
             let line = "waiting for DC/OS to start the scheduler again";
-            return Ok(Look::Waits(line.to_owned()));
+            return Ok(Look::Waits(vec![Row::scheduler_away(line)]));
         }
         // The first answer may be from before the request.
         if let Some(operation) = operation
@@ -112,6 +110,16 @@ pub(crate) async fn until_so(
         complete = match is_complete(&status, plan) {
             Ok(true) => complete + 1,
             Ok(false) => 0,
+            Err(Failure::PlanHasErrors(summary)) => {
+                let found: PlanInfo =
+                    client.read(&Request::get(&["v1", "plans", plan])).await?;
+                let errors = if found.errors.is_empty() {
+                    summary
+                } else {
+                    found.errors
+                };
+                return Ok(Look::Failed(Failure::PlanHasErrors(errors)));
+            }
             Err(failure) => return Ok(Look::Failed(failure)),
         };
         idle = if is_idle(&status, plan) { idle + 1 } else { 0 };
@@ -120,14 +128,13 @@ pub(crate) async fn until_so(
             return Ok(Look::Failed(Failure::NotDone(why)));
         }
         if complete < SAME_LOOKS {
-            return Ok(Look::Waits(line));
+            return Ok(Look::Waits(phases::rows(&status, plan)));
         }
         // A plan is also complete if it has given up.
         let request = Request::get(&["v1", "plans", plan]);
         let found: PlanInfo = client.read(&request).await?;
         if !found.errors.is_empty() {
-            let failure = Failure::PlanHasErrors((*plan).to_owned());
-            return Ok(Look::Failed(failure));
+            return Ok(Look::Failed(Failure::PlanHasErrors(found.errors)));
         }
         if wish.is_none()
             && let Err(failure) = is_all_done(&found)
@@ -135,7 +142,7 @@ pub(crate) async fn until_so(
             return Ok(Look::Failed(failure));
         }
         Ok(match wish.map_or(Ok(()), |wish| wish.judge(&status)) {
-            Ok(()) => Look::Done(line),
+            Ok(()) => Look::Done(one_line(&status.headline())),
             Err(why) => Look::Failed(Failure::NotDone(why)),
         })
     });
@@ -169,7 +176,8 @@ pub(crate) async fn until<Done>(
     late: &str,
     look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
 ) -> Result<Done, Failure> {
-    let looking = look_again(waiting, look);
+    let mut progress = Progress::new(waiting.json, waiting.verbose);
+    let looking = look_again(waiting, &mut progress, look);
     let ended = match waiting.at_most {
         None => looking.await,
         Some(limit) => {
@@ -180,40 +188,36 @@ pub(crate) async fn until<Done>(
             })
         }
     };
-    if !waiting.json {
-        progress("");
+    if matches!(ended, Err(Failure::GaveUp(_))) {
+        progress.abandon();
     }
     ended
 }
 
 async fn look_again<Done>(
     waiting: &Waiting,
+    progress: &mut Progress,
     mut look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
 ) -> Result<Done, Failure> {
-    let started = Instant::now();
-    let (mut heard, mut told) = (started, Told::default());
+    let mut heard = Instant::now();
     loop {
-        let line = match look().await {
+        let rows = match look().await {
             Ok(Look::Done(done)) => return Ok(done),
             Ok(Look::Failed(failure)) => return Err(failure),
-            Ok(Look::Waits(line)) => {
+            Ok(Look::Waits(rows)) => {
                 heard = Instant::now();
-                line
+                rows
             }
             // While DC/OS starts the scheduler, it may not know the service.
             Err(why)
                 if (why.may_pass() || waiting.ends.is_some())
                     && heard.elapsed() < AWAY_FOR =>
             {
-                one_line(&why.to_string())
+                vec![Row::scheduler_away(&why.to_string())]
             }
             Err(why) => return Err(why),
         };
-        if io::stderr().is_terminal() && !waiting.json {
-            progress(&format!("{} s  {line}", started.elapsed().as_secs()));
-        } else if !waiting.json && told.is_new(&line) {
-            eprintln!("{}  {line}", utc::text(utc::now()));
-        }
+        progress.show(rows);
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
@@ -235,7 +239,9 @@ pub(crate) fn is_idle(status: &ServiceStatus, name: &str) -> bool {
 fn is_complete(status: &ServiceStatus, name: &str) -> Result<bool, Failure> {
     match status.plans.iter().find(|plan| plan.name == name) {
         Some(plan) if plan.status == "ERROR" => {
-            Err(Failure::PlanHasErrors(name.to_owned()))
+            Err(Failure::PlanHasErrors(vec![format!(
+                "plan {name} has errors"
+            )]))
         }
         // A paused plan without steps is not called complete.
         Some(plan) if plan.complete_steps < plan.total_steps => Ok(false),
@@ -293,7 +299,8 @@ mod tests {
     #[test]
     fn an_update_is_complete_when_tls_is_switched() {
         let mut found = samples::status();
-        let plan = |name: &str, complete_steps, waiting: Option<&str>| PlanSummary { complete_rounds: None,
+        let plan = |name: &str, complete_steps, waiting: Option<&str>| PlanSummary {
+            complete_rounds: None,
             name: name.to_owned(),
             status: "IN_PROGRESS".to_owned(),
             complete_steps,
@@ -320,6 +327,7 @@ mod tests {
     fn a_scheduler_that_is_about_to_end_does_not_count() {
         let mut status = samples::status();
         let mut waiting = Waiting {
+            verbose: false,
             plan: "update",
             at_most: None,
             json: false,

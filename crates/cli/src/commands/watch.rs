@@ -8,16 +8,14 @@ use etcd_api::asks::Given;
 use crate::arguments::seconds;
 use crate::client::Client;
 use crate::client::refusal::{COMPLETE, NOT_STARTED};
-use crate::client::request::Request;
+use crate::client::request::{Request, status_request};
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS, is_all_done};
 use crate::failure::Failure;
-use crate::output::news::News;
-use crate::output::terminal::Size;
-use crate::output::tree;
-use crate::output::utc;
-use crate::output::{Output, Paint, Tone, one_line};
+use crate::output::news::{News, without_routine_reasons};
+use crate::output::progress::{Progress, Row, SLOW_AFTER};
+use crate::output::{Output, phases, tree, utc};
 
-/// Shows a plan until it is complete: as a live tree on a terminal, else with one line for
+/// Shows a plan until it is complete: with a row for each member on a terminal, else with one line for
 /// each change.
 ///
 /// # Errors
@@ -34,26 +32,32 @@ pub(crate) async fn plan(
     let started = Instant::now();
     let mut screen = match (output.json, output.redraws) {
         (true, _) => Screen::Json { last: None },
-        (false, true) => Screen::Live {
-            last: String::new(),
-            rows: 0,
+        (false, true) => Screen::Live(Progress::for_output(output)),
+        (false, false) => Screen::Lines {
+            news: News::default(),
+            complete_steps: 0,
+            since: started,
         },
-        (false, false) => Screen::Lines(News::default()),
     };
-    let mut heard: Option<(Instant, PlanInfo)> = None;
+    let mut heard: Option<Instant> = None;
     let (mut complete, mut idle, mut has_told) = (0, 0, false);
     loop {
-        match client.read::<PlanInfo>(&request).await {
+        let answer = client.read::<PlanInfo>(&request).await;
+        let exceeded = at_most.filter(|limit| started.elapsed() >= *limit);
+        match answer {
             Ok(plan) => {
-                screen.show(output, name, &plan, &progress(started, None))?;
-                if !plan.errors.is_empty() {
-                    return Err(Failure::PlanHasErrors(name.to_owned()));
-                }
                 let waiting = plan.waiting.as_deref().unwrap_or_default();
                 let is_idle = waiting.starts_with(NOT_STARTED);
                 let counted = |looks: u32, is_so: bool| if is_so { looks + 1 } else { 0 };
                 complete = counted(complete, plan.status == COMPLETE);
                 idle = counted(idle, is_idle);
+                let is_last = complete.max(idle) == SAME_LOOKS
+                    || exceeded.is_some()
+                    || !plan.errors.is_empty();
+                screen.show(client, output, name, &plan, is_last).await?;
+                if !plan.errors.is_empty() {
+                    return Err(Failure::PlanHasErrors(plan.errors));
+                }
                 if complete == SAME_LOOKS {
                     return is_all_done(&plan);
                 }
@@ -62,12 +66,13 @@ pub(crate) async fn plan(
                         "plan {name} was not started, so there is nothing to wait for"
                     )));
                 }
-                heard = Some((Instant::now(), plan));
+                heard = Some(Instant::now());
             }
             Err(failure) => match &heard {
-                Some((at, plan)) if failure.may_pass() && at.elapsed() < AWAY_FOR => {
-                    let away = progress(started, Some(&failure));
-                    screen.show(output, name, plan, &away)?;
+                Some(at) if failure.may_pass() && at.elapsed() < AWAY_FOR => {
+                    if let Screen::Live(progress) = &mut screen {
+                        progress.show(vec![Row::scheduler_away(&failure.to_string())]);
+                    }
                 }
                 // It may be restarting.
                 None if failure.may_pass() && started.elapsed() < AWAY_FOR => {
@@ -81,7 +86,7 @@ pub(crate) async fn plan(
                 _ => return Err(failure),
             },
         }
-        if let Some(limit) = at_most.filter(|limit| started.elapsed() >= *limit) {
+        if let Some(limit) = exceeded {
             let seconds = limit.as_secs_f64();
             return Err(Failure::GaveUp(format!(
                 "plan {name} is not complete after {seconds} s"
@@ -91,61 +96,59 @@ pub(crate) async fn plan(
     }
 }
 
-fn progress(started: Instant, failure: Option<&Failure>) -> String {
-    let seconds = started.elapsed().as_secs();
-    match failure {
-        None => format!("{seconds} s"),
-        Some(failure) => format!("{seconds} s; {}", one_line(&failure.to_string())),
-    }
-}
-
 /// How changes are shown, and what was shown last.
 enum Screen {
-    /// A tree that is redrawn in place.
-    Live {
-        /// What it was.
-        last: String,
-        /// How many rows of the terminal it took.
-        rows: usize,
+    /// The rows of `--wait`.
+    Live(Progress),
+    /// A line for each change of status, and since when no step has been completed.
+    Lines {
+        news: News,
+        complete_steps: usize,
+        since: Instant,
     },
-    /// A line for each change.
-    Lines(News),
     /// A line of JSON for each change.
     Json { last: Option<PlanInfo> },
 }
 
 impl Screen {
-    fn show(
+    /// The last look shows all reasons, and on a terminal leaves the plan's tree.
+    async fn show(
         &mut self,
+        client: &Client,
         output: &Output,
         name: &str,
         plan: &PlanInfo,
-        progress: &str,
+        is_last: bool,
     ) -> Result<(), Failure> {
         match self {
-            Screen::Live { last, rows } => {
-                let size = Size::of(&console::Term::stdout());
-                let plain = tree::plan(name, plan, Paint::Plain) + progress;
-                let painted = tree::plan(name, plan, output.paint)
-                    + &output.paint.tone(Tone::Faint, progress);
-                let (frame, taken) = frame(&plain, &painted, size);
-                // Redrawing the same text would flicker.
-                if frame == *last {
-                    return Ok(());
-                }
-                // Move to the start of the last frame and clear it.
-                let back = match *rows {
-                    0 => String::new(),
-                    rows => format!("\x1b[{rows}A\r\x1b[J"),
-                };
-                *rows = taken;
-                output.write(&format!("{back}{frame}"))?;
-                *last = frame;
+            Screen::Live(progress) if is_last => {
+                progress.show(Vec::new());
+                output.prose(&tree::plan(name, plan, output.paint))
+            }
+            Screen::Live(progress) => {
+                progress.show(match client.read(&status_request()).await {
+                    Ok(status) => phases::rows(&status, name),
+                    Err(failure) => vec![Row::scheduler_away(&failure.to_string())],
+                });
                 Ok(())
             }
-            Screen::Lines(news) => {
+            Screen::Lines {
+                news,
+                complete_steps,
+                since,
+            } => {
+                let steps = plan.phases.iter().flat_map(|phase| &phase.steps);
+                let complete = steps.filter(|step| step.status == COMPLETE).count();
+                if complete != *complete_steps {
+                    (*complete_steps, *since) = (complete, Instant::now());
+                }
+                let lines = if is_last || output.verbose || since.elapsed() >= SLOW_AFTER
+                {
+                    news.of(name, plan)
+                } else {
+                    news.of(name, &without_routine_reasons(plan.clone()))
+                };
                 let at = utc::text(utc::now());
-                let lines = news.of(name, plan);
                 let lines = lines.iter().map(|line| format!("{at}  {line}\n"));
                 output.write(&lines.collect::<String>())
             }
@@ -155,46 +158,5 @@ impl Screen {
             }
             Screen::Json { .. } => Ok(()),
         }
-    }
-}
-
-/// The last lines that fit the terminal, and how many rows they take. The plain text is
-/// needed for the width, because colour codes take no room.
-fn frame(plain: &str, painted: &str, size: Size) -> (String, usize) {
-    let rows_of = |line: &str| line.chars().count().div_ceil(size.columns).max(1);
-    let mut taken = 0;
-    let mut lines = Vec::new();
-    for (plain, painted) in plain.lines().rev().zip(painted.lines().rev()) {
-        let rows = rows_of(plain);
-        // One row is left for the cursor.
-        if taken + rows >= size.rows {
-            break;
-        }
-        taken += rows;
-        lines.push(painted);
-    }
-    lines.reverse();
-    let mut text = lines.join("\n");
-    text.push('\n');
-    (text, taken)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn frames_fit_the_terminal() {
-        #[track_caller]
-        fn check(text: &str, columns: usize, rows: usize, expected: (&str, usize)) {
-            let size = Size { columns, rows };
-            let (found, taken) = frame(text, text, size);
-            assert_eq!((found.as_str(), taken), expected);
-        }
-        check("a\nb\n2 s", 80, 24, ("a\nb\n2 s\n", 3));
-        check("abcd\nb\n2 s", 3, 24, ("abcd\nb\n2 s\n", 4));
-        check("abc\nb", 3, 24, ("abc\nb\n", 2));
-        check("a\nb\nc", 80, 3, ("b\nc\n", 2));
-        check("abcd\nb", 3, 3, ("b\n", 1));
     }
 }

@@ -55,6 +55,16 @@ fn is_number(word: &str) -> bool {
     !word.is_empty() && word.bytes().all(|letter| letter.is_ascii_digit())
 }
 
+/// The plan with only the reasons of parts that wait for an operator or have failed.
+pub(crate) fn without_routine_reasons(mut plan: PlanInfo) -> PlanInfo {
+    let filter = |status: &str, reason: &mut Option<String>| {
+        reason.take_if(|_| !matches!(status, "WAITING" | "ERROR" | "DELAYED"));
+    };
+    for step in plan.phases.iter_mut().flat_map(|phase| &mut phase.steps) {
+        filter(&step.status, &mut step.waiting);
+    }
+    plan
+}
 /// Each part of a plan with its status and waiting reason, in the plan's order.
 type Parts = Vec<(String, String)>;
 

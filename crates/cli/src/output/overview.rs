@@ -11,13 +11,18 @@ use crate::output::{Paint, Tone, one_line};
 
 /// The whole service on one page, after one line that says how the cluster is.
 pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
-    let tone = match status.summary().safety { Safety::Safe => Tone::Good, Safety::AtRisk => Tone::Busy, Safety::Down => Tone::Bad };
-let next = status
+    let tone = match status.summary().safety {
+        Safety::Safe => Tone::Good,
+        Safety::AtRisk => Tone::Busy,
+        Safety::Down => Tone::Bad,
+    };
+    let next = status
         .next_step()
         .map(|it| format!("Next step: {}\n", one_line(&it.advice)));
     let mut text = format!(
         "{}\n{}\n{} (scheduler {})\n{}{}\n{}\n{}\n\n{}{}",
-        paint.tone(tone, &one_line(&status.headline())), next.unwrap_or_default(),
+        paint.tone(tone, &one_line(&status.headline())),
+        next.unwrap_or_default(),
         status.service,
         status.version,
         standbys(status, paint),
@@ -222,7 +227,10 @@ fn plans(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
         [
             Cell::plain(&plan.name),
             Cell::toned(tone, &plan.status),
-            Cell::plain(match plan.progress() { (done, all, "steps") => format!("{done} of {all}"), (done, all, unit) => format!("{done} of {all} {unit}") }),
+            Cell::plain(match plan.progress() {
+                (done, all, "steps") => format!("{done} of {all}"),
+                (done, all, unit) => format!("{done} of {all} {unit}"),
+            }),
         ]
     });
     let heads = ["PLAN", "STATUS", "STEPS"];

@@ -6,24 +6,6 @@ use console::Term;
 
 use crate::failure::Failure;
 
-/// Columns and rows.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Size {
-    pub(crate) columns: usize,
-    pub(crate) rows: usize,
-}
-
-impl Size {
-    /// The size of a terminal.
-    pub(crate) fn of(screen: &Term) -> Self {
-        let (rows, columns) = screen.size();
-        Size {
-            columns: columns.into(),
-            rows: rows.into(),
-        }
-    }
-}
-
 /// Whether somebody can read a question and answer it.
 pub(crate) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
@@ -37,7 +19,10 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
             "there is no terminal to ask for confirmation. Use --yes to start without it",
         ));
     }
-    eprint!("{} ", super::wrap::to_fit(&Term::stderr(), &format!("{loses}\n{question} [yes/no]")));
+    eprint!(
+        "{} ",
+        super::wrap::to_fit(&Term::stderr(), &format!("{loses}\n{question} [yes/no]"))
+    );
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     match answer.trim() {
@@ -51,7 +36,7 @@ pub(crate) fn progress(text: &str) {
     let mut screen = Term::stderr();
     if screen.is_term() {
         // Of a line that wraps, only the last row could be replaced.
-        let room = Size::of(&screen).columns - 1;
+        let room = usize::from(screen.size().1) - 1;
         let text: String = text.chars().take(room).collect();
         // A screen that cannot be written to misses nothing.
         let _ = screen.clear_line().and_then(|()| write!(screen, "{text}"));

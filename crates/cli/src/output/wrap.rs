@@ -20,7 +20,8 @@ pub(crate) fn wrap(text: &str, columns: usize, continuation: &str) -> String {
         if measure_text_width(line) <= columns {
             return line.to_owned();
         }
-        rows(line, columns.saturating_sub(continuation.len())).join(&format!("{continuation}\n"))
+        rows(line, columns.saturating_sub(continuation.len()))
+            .join(&format!("{continuation}\n"))
     });
     lines.collect::<Vec<_>>().join("\n")
 }
@@ -32,7 +33,11 @@ fn hanging_indent(line: &str, columns: usize) -> usize {
         None if line.starts_with("- ") => 2,
         None => 0,
     };
-    if indent + NARROWEST <= columns { indent } else { 4 }
+    if indent + NARROWEST <= columns {
+        indent
+    } else {
+        4
+    }
 }
 
 fn rows(line: &str, columns: usize) -> Vec<String> {
@@ -76,7 +81,10 @@ mod tests {
             NAME  a meaning that is longer than the
                   rest of its row"]]
         .assert_eq(&wrap(text, 40, ""));
-        assert_eq!(wrap("dcos-etcd update start --set node.count=5", 30, " \\"), "dcos-etcd update start --set \\\nnode.count=5");
+        assert_eq!(
+            wrap("dcos-etcd update start --set node.count=5", 30, " \\"),
+            "dcos-etcd update start --set \\\nnode.count=5"
+        );
     }
 
     #[test]
@@ -84,8 +92,16 @@ mod tests {
         let text = "\x1b[31mSERIOUS\x1b[0m  größer als `a quoted  command that is long` http://10.0.0.1:2379 and `unbalanced to the end";
         for columns in 0..120 {
             let wrapped = wrap(text, columns, "");
-            assert!(wrapped.split_whitespace().eq(text.split_whitespace()), "{wrapped}");
-            assert!(wrapped.lines().all(|row| measure_text_width(row) <= columns.max(20)), "{wrapped}");
+            assert!(
+                wrapped.split_whitespace().eq(text.split_whitespace()),
+                "{wrapped}"
+            );
+            assert!(
+                wrapped
+                    .lines()
+                    .all(|row| measure_text_width(row) <= columns.max(20)),
+                "{wrapped}"
+            );
         }
     }
 }

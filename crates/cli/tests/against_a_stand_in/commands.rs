@@ -123,8 +123,9 @@ fn a_command_stays_until_its_plan_is_complete() {
     assert_eq!(ended.code, 0, "{}", ended.error);
     assert!(ended.out.starts_with("{\n  \"pod\": "), "{}", ended.out);
     let lines: Vec<&str> = ended.error.lines().collect();
-    assert_eq!(lines.len(), 3, "{lines:?}");
-    assert!(lines[2].starts_with("Plan recovery is complete. 1 of 1 voters"));
+    assert_eq!(lines.len(), 2, "{lines:?}");
+    assert!(lines[0].ends_with("scheduler: reconnecting"), "{lines:?}");
+    assert!(lines[1].starts_with("Plan recovery is complete. 1 of 1 voters"));
     assert_eq!(stand_in.asked().len(), answers.len());
 
     let stand_in = StandIn::answering(&[&before, &taken, &busy]);
@@ -235,19 +236,29 @@ fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
         }
     };
     // Another host comes first.
-    let asked = [drain, drain, ask, ask, ask];
-    let answers = [&first, &yes, &moves, &moves, &yes];
+    let (look, busy) = ("GET /v1/status", status("recovery", 0, 1));
+    let asked = [drain, drain, ask, look, ask, look, ask];
+    let answers = [&first, &yes, &moves, &busy, &moves, &busy, &yes];
     check(&answers, 0, &asked, "10.0.0.3 may be deleted");
     // No pod was there.
     check(&[&stays, &yes], 0, &[drain, ask], "may be deleted");
     // No other agent has room.
     check(
-        &[&yes, &moves, &stays],
+        &[&yes, &moves, &busy, &stays],
         1,
-        &[drain, ask, ask],
+        &[drain, ask, look, ask],
         "etcd-2 is there",
     );
-    check(&[&quorum, &stays], 1, &[drain, ask], "no quorum");
+    let advises = refused(
+        "not_now",
+        "etcd-2 is there. Drain the host first: `agent drain`",
+    );
+    check(
+        &[&quorum, &advises],
+        1,
+        &[drain, ask],
+        "etcd-2 is there\n- no quorum",
+    );
 }
 
 #[test]

@@ -437,7 +437,7 @@ fn take_back(draft: &mut Draft<'_>, why: String) {
         && let Some(restore) = &mut draft.record.restore
     {
         let why = format!("{why}. The cluster is rolled back to its data from before");
-restore.refused = what.map(|what| not_restored(&what, &why));
+        restore.refused = what.map(|what| not_restored(&what, &why));
     }
 }
 

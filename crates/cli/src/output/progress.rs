@@ -1,0 +1,337 @@
+//! The progress display: rows that are redrawn on a terminal, or one line for each phase in a pipe.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use console::{Style, Term};
+use etcd_api::codes::WaitingKind;
+use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use super::news::Told;
+use super::{Output, one_line, utc, wrap};
+
+/// A phase that lasts this long is shown with its reason.
+pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(30);
+
+/// The state of a member, a plan or the scheduler.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Row {
+    pub(crate) name: String,
+    /// `None` for a healthy member without work.
+    pub(crate) kind: Option<WaitingKind>,
+    pub(crate) reason: String,
+    pub(crate) percent: Option<u8>,
+}
+
+impl Row {
+    pub(crate) fn new(name: &str, kind: WaitingKind, reason: &str) -> Self {
+        Row {
+            name: name.to_owned(),
+            kind: Some(kind),
+            reason: one_line(reason),
+            percent: None,
+        }
+    }
+
+    pub(crate) fn working(name: &str, phase: &'static str, reason: &str) -> Self {
+        Row::new(name, WaitingKind::Working(phase), reason)
+    }
+
+    /// On DC/OS, each update restarts the scheduler.
+    pub(crate) fn scheduler_away(reason: &str) -> Self {
+        Row::working("scheduler", "reconnecting", reason)
+    }
+
+    pub(crate) fn with_count(self, done: u64, total: u64) -> Self {
+        let percent = (done.min(total) * 100).checked_div(total);
+        Row {
+            percent: percent.and_then(|percent| percent.try_into().ok()),
+            ..self
+        }
+    }
+
+    fn phase(&self) -> &'static str {
+        match self.kind {
+            None => "healthy",
+            Some(WaitingKind::Working(phase)) => phase,
+            Some(WaitingKind::Queued) => "queued",
+            Some(WaitingKind::Pending | WaitingKind::Exceptional) => "waiting",
+        }
+    }
+}
+
+struct RowState {
+    row: Row,
+    phase_since: Instant,
+    /// A member that keeps crashing changes its phase often, and is slow nevertheless.
+    busy_since: Instant,
+    printed_phase: Option<&'static str>,
+    printed_reasons: Told,
+    bar: Option<ProgressBar>,
+}
+
+impl RowState {
+    fn new(row: Row, now: Instant) -> Self {
+        RowState {
+            row,
+            phase_since: now,
+            busy_since: now,
+            printed_phase: None,
+            printed_reasons: Told::default(),
+            bar: None,
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        matches!(self.row.kind, None | Some(WaitingKind::Queued))
+    }
+
+    fn update(&mut self, row: Row, now: Instant) {
+        if self.is_idle() {
+            self.busy_since = now;
+        }
+        if row.phase() != self.row.phase() {
+            self.phase_since = now;
+        }
+        self.row = row;
+    }
+
+    fn shows_reason(&self, verbose: bool, now: Instant) -> bool {
+        let is_slow = !self.is_idle() && now - self.busy_since >= SLOW_AFTER;
+        !self.row.reason.is_empty()
+            && (verbose || is_slow || self.row.kind == Some(WaitingKind::Exceptional))
+    }
+
+    /// What a pipe has not been told yet.
+    fn new_line(&mut self, shows_reason: bool) -> Option<String> {
+        let (Row { name, reason, .. }, phase) = (&self.row, self.row.phase());
+        let is_new_phase = match self.row.kind {
+            Some(WaitingKind::Working(_)) => self.printed_phase != Some(phase),
+            None => self.printed_phase.is_some_and(|printed| printed != phase),
+            Some(_) => false,
+        };
+        let line = if shows_reason && self.printed_reasons.is_new(reason) {
+            format!("{name}: {phase} ({reason})")
+        } else if is_new_phase {
+            format!("{name}: {phase}")
+        } else {
+            return None;
+        };
+        self.printed_phase = Some(phase);
+        Some(line)
+    }
+
+    fn draw(&self, bar: &ProgressBar, name_width: usize, shows_reason: bool) {
+        let colour = Style::new().for_stderr();
+        let colour = match self.row.kind {
+            None => colour.green(),
+            Some(WaitingKind::Queued) => colour.dim(),
+            Some(WaitingKind::Exceptional) => colour.yellow(),
+            Some(_) => colour.cyan(),
+        };
+        let elapsed = if self.is_idle() {
+            String::new()
+        } else {
+            format!("{} s", self.phase_since.elapsed().as_secs())
+        };
+        let template = if self.row.percent.is_some() {
+            "{prefix}  {bar:20} {pos:>3}%{msg}"
+        } else {
+            "{prefix}{msg}"
+        };
+        if let Ok(style) = ProgressStyle::with_template(template) {
+            bar.set_style(style);
+        }
+        bar.set_position(self.row.percent.unwrap_or_default().into());
+        bar.set_prefix(format!(
+            "{:name_width$}  {:29} {elapsed:>6}",
+            self.row.name,
+            colour.apply_to(self.row.phase())
+        ));
+        let reason = shows_reason.then(|| {
+            wrap::to_fit(&Term::stderr(), &format!("\n    {}", self.row.reason))
+        });
+        bar.set_message(reason.unwrap_or_default());
+    }
+}
+
+enum Target {
+    Hidden,
+    Lines,
+    Terminal(MultiProgress),
+}
+
+/// Writes to stderr, and clears its rows when it is dropped.
+pub(crate) struct Progress {
+    target: Target,
+    verbose: bool,
+    rows: BTreeMap<String, RowState>,
+}
+
+impl Progress {
+    pub(crate) fn new(json: bool, verbose: bool) -> Self {
+        let terminal = ProgressDrawTarget::stderr();
+        let target = if json {
+            Target::Hidden
+        } else if verbose || terminal.is_hidden() {
+            // The requests that `--verbose` prints would tear rows apart.
+            Target::Lines
+        } else {
+            Target::Terminal(MultiProgress::with_draw_target(terminal))
+        };
+        Progress {
+            target,
+            verbose,
+            rows: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn for_output(output: &Output) -> Self {
+        Progress::new(output.json, output.verbose)
+    }
+
+    /// For commands that print nothing to a pipe while they work.
+    pub(crate) fn on_terminal_only() -> Self {
+        Progress::new(ProgressDrawTarget::stderr().is_hidden(), false)
+    }
+
+    /// Replaces all rows.
+    pub(crate) fn show(&mut self, rows: Vec<Row>) {
+        for line in self.update(rows, Instant::now()) {
+            eprintln!("{}  {line}", utc::text(utc::now()));
+        }
+    }
+
+    /// Ends the display with the reasons of all that is still waiting.
+    pub(crate) fn abandon(mut self) {
+        if !matches!(self.target, Target::Hidden) {
+            self.clear();
+            let waiting = self.rows.values().filter(|state| !state.is_idle());
+            let rows = waiting.map(|state| state.row.clone()).collect();
+            (self.target, self.verbose) = (Target::Lines, true);
+            self.show(rows);
+        }
+    }
+
+    /// Returns the lines for a pipe.
+    fn update(&mut self, rows: Vec<Row>, now: Instant) -> Vec<String> {
+        if rows.len() != self.rows.len()
+            || rows.iter().any(|row| !self.rows.contains_key(&row.name))
+        {
+            self.clear();
+            self.rows
+                .retain(|name, _| rows.iter().any(|row| row.name == *name));
+        }
+        let name_width = rows
+            .iter()
+            .map(|row| row.name.len())
+            .max()
+            .unwrap_or_default();
+        let (mut finished, mut begun) = (Vec::new(), Vec::new());
+        for row in rows {
+            let state = self
+                .rows
+                .entry(row.name.clone())
+                .or_insert_with(|| RowState::new(row.clone(), now));
+            state.update(row, now);
+            let shows_reason = state.shows_reason(self.verbose, now);
+            match &self.target {
+                Target::Hidden => {}
+                Target::Lines if state.is_idle() => {
+                    finished.extend(state.new_line(shows_reason))
+                }
+                Target::Lines => begun.extend(state.new_line(shows_reason)),
+                Target::Terminal(bars) => {
+                    let bar = state
+                        .bar
+                        .get_or_insert_with(|| bars.add(ProgressBar::new(100)))
+                        .clone();
+                    state.draw(&bar, name_width, shows_reason);
+                }
+            }
+        }
+        [finished, begun].concat()
+    }
+
+    fn clear(&mut self) {
+        for bar in self.rows.values_mut().filter_map(|state| state.bar.take()) {
+            bar.finish_and_clear();
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The lines for one member that has these waiting codes at these seconds.
+    fn lines(verbose: bool, codes: &[(u64, &str)]) -> Vec<String> {
+        let mut progress = Progress {
+            target: Target::Lines,
+            verbose,
+            rows: BTreeMap::new(),
+        };
+        let start = Instant::now();
+        let lines = codes.iter().flat_map(|&(second, code)| {
+            let kind = WaitingKind::of(code);
+            let row = Row {
+                kind: (!code.is_empty()).then_some(kind),
+                ..Row::new("a", kind, code)
+            };
+            progress.update(vec![row], start + Duration::from_secs(second))
+        });
+        lines.collect()
+    }
+
+    #[test]
+    fn a_routine_restart_has_one_line_for_each_phase() {
+        let codes = [
+            (0, ""),
+            (1, "one_at_a_time"),
+            (100, "trying_options"),
+            (101, "others_not_well"),
+            (105, "moving_leader"),
+            (106, "stopping"),
+            (107, "own_resources_not_offered"),
+            (108, "launching"),
+            (109, "not_healthy"),
+            (110, ""),
+            (111, "not_healthy"),
+            (112, ""),
+        ];
+        assert_eq!(
+            lines(false, &codes),
+            [
+                "a: checking the options",
+                "a: stopping",
+                "a: starting",
+                "a: healthy"
+            ]
+        );
+    }
+
+    #[test]
+    fn reasons_appear_if_slow_exceptional_or_requested() {
+        let crashes = [
+            (0, "launching"),
+            (20, "not_healthy"),
+            (30, "launching"),
+            (31, "launching"),
+        ];
+        assert_eq!(
+            lines(false, &crashes),
+            ["a: starting", "a: starting (launching)"]
+        );
+        assert_eq!(lines(false, &[(0, "back_off")]), ["a: waiting (back_off)"]);
+        assert_eq!(
+            lines(true, &[(0, "not_healthy")]),
+            ["a: waiting (not_healthy)"]
+        );
+    }
+}
