@@ -11,6 +11,7 @@ const CHANGES: [&[&str]; 7] = [
     &[
         "backup create",
         "backup verify latest",
+        "backup accept latest",
         "backup download latest FILE --force",
         "backup import FILE",
         "backup delete latest",
@@ -36,8 +37,9 @@ const CHANGES: [&[&str]; 7] = [
 ];
 
 /// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
-const NOT_REPEATED: [&str; 14] = [
+const NOT_REPEATED: [&str; 15] = [
     "agent",
+    "migrate",
     "backup discard-kept-data",
     "plan force",
     "plan start",
