@@ -28,6 +28,14 @@ pub enum Schedule {
 }
 
 impl Schedule {
+    /// The next time of a schedule after `last_ms`. Cron times until `missed_ms` are skipped.
+    pub fn next_due(text: &str, last_ms: u64, missed_ms: u64) -> Option<u64> {
+        match Schedule::new(text).ok()? {
+            interval @ Schedule::Every(_) => interval.next_after(last_ms),
+            cron => cron.next_after(last_ms.max(missed_ms)),
+        }
+    }
+
     /// Understands the text of an option.
     ///
     /// # Errors

@@ -70,6 +70,8 @@ pub struct Model {
     pub in_flight: BTreeMap<EffectId, InFlight>,
     /// When the newest event came. The age of an observation is measured from here.
     pub clock: Timestamp,
+    /// `Schedule::next_due`. The scheduler supplies it, because it reads the time zone database.
+    pub next_due: fn(schedule: &str, last_ms: u64, missed_ms: u64) -> Option<u64>,
     /// Number of the next effect.
     pub(crate) next_effect: EffectId,
 }
@@ -85,6 +87,7 @@ impl Model {
             observed: Observed::default(),
             in_flight: BTreeMap::new(),
             clock: Timestamp::default(),
+            next_due: |_, _, _| None,
             next_effect: EffectId(1),
         }
     }

@@ -477,6 +477,7 @@ fn on_a_cron_schedule_unless_its_time_is_long_past() {
     {
         let mut cared = Cared::of(3);
         cared.model.target.defragment = round_when(45);
+        cared.model.next_due = etcd_config::Schedule::next_due;
         cared.model.target.defragment_schedule = Some("0 3 * * *".to_owned());
         cared.check("");
         cared.wait(DAY - cared.now.0 / 1000 % DAY + 2 * 3600 + seconds_after_two);

@@ -18,6 +18,7 @@
 use etcd_config::load::Loaded;
 use etcd_config::{GivenOptions, Options, Refusal};
 use etcd_planner::offer::FrameworkId;
+use etcd_planner::record::TargetId;
 use etcd_planner::{Model, Record};
 
 use crate::adapters::mesos::framework;
@@ -133,7 +134,7 @@ pub fn begin(
     if !matches!(held.verdict, Verdict::Refused(_)) {
         store.put_start_options(&started.given.to_json())?;
     }
-    let mut model = Model::new(id, wanted.target, record);
+    let mut model = new_model(id, wanted.target, record);
     match held.verdict {
         Verdict::Refused(errors) => model.observed.target_errors = errors,
         _ => model.observed.set_since = set_since(started, &held.options),
@@ -186,10 +187,15 @@ fn begin_first(
         version = store.save(&record, version)?;
     }
     Ok(Beginning {
-        model: Model::new(id, first.target, record),
+        model: new_model(id, first.target, record),
         version,
         options: started.options.clone(),
     })
+}
+fn new_model(id: TargetId, target: etcd_planner::Target, record: Record) -> Model {
+    let mut model = Model::new(id, target, record);
+    model.next_due = etcd_config::Schedule::next_due;
+    model
 }
 
 #[cfg(test)]

@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use etcd_config::Schedule;
-
 use super::is_formed;
-use crate::Timestamp;
 use crate::health::quorum;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::{Round, Step};
 use crate::model::target::DefragmentWhen;
+use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
 /// The name under which operators see scheduled rounds.
@@ -33,15 +31,10 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
     let now = draft.now();
     let looked = *draft.record.maintenance.looked.get_or_insert(now);
     let schedule = draft.model.target.defragment_schedule.as_deref();
-    let due = match schedule.map(Schedule::new) {
+    let missed = now.0.saturating_sub(SKIPPED_AFTER.as_secs() * 1000);
+    let due = match schedule {
         None => Some(looked.plus(Duration::from_millis(when.every_ms)).0),
-        Some(Ok(interval @ Schedule::Every(_))) => interval.next_after(looked.0),
-        Some(Ok(cron)) => cron.next_after(
-            looked
-                .0
-                .max(now.0.saturating_sub(SKIPPED_AFTER.as_secs() * 1000)),
-        ),
-        Some(Err(_)) => None,
+        Some(schedule) => (draft.model.next_due)(schedule, looked.0, missed),
     };
     let Some(due) = due.map(Timestamp) else {
         return;
