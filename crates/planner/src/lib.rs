@@ -1,4 +1,4 @@
-//! Every decision about the cluster, as pure functions.
+//! Decisions about members and their data, as pure functions.
 //!
 //! One value, the [`Model`], holds what is wanted, recorded, observed and in flight. An
 //! [`Event`] changes it ([`Model::apply`]). [`plan`] reads it and returns a [`Decision`]:
