@@ -99,6 +99,7 @@ fuzz: build-tests
 # The pictures in the documents, from a real cluster in a real browser.
 pictures: setup-tests
 	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run system page::
+	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run long manual::
 
 lint:
 	$(CARGO) fmt --all -- --check

@@ -33,6 +33,7 @@ mod lost_agents;
 mod lost_for_good;
 mod lost_store;
 mod maintenance;
+mod manual;
 mod many_pages;
 mod memory;
 mod mesos_maintenance;

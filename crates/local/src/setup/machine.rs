@@ -56,6 +56,10 @@ pub fn ensure_jq_and_curl(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()>
     ensure_programs(&[("jq", "jq"), ("curl", "curl")], scratch, progress)
 }
 
+/// Installs the terminal in which the manual's output is recorded.
+pub fn ensure_tmux(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
+    ensure_programs(&[("tmux", "tmux")], scratch, progress)
+}
 /// Installs what runs binaries for arm64 and Windows. Neither registers itself with the kernel.
 pub fn ensure_emulators(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
     ensure_programs(
