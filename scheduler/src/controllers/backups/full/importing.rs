@@ -256,15 +256,20 @@ impl FullBackups {
             })
             .unzip();
         let (mut sum, mut pages) = (SnapshotSum::default(), Pages::default());
+        let mut received = 0;
         while let Some(piece) = source.next().await? {
-            sum.feed(&piece);
+            received += piece.len() as u64;
+            // The source has just computed the checksum of a plain copy.
+            if !is_plain_copy {
+                sum.feed(&piece);
+            }
             pages.feed(&piece);
-            if sum.length() > source.length && writing.is_none() {
+            if received > source.length && writing.is_none() {
                 return Err(broken("it is longer than it says"));
             }
             if let Some(writing) = &mut writing {
                 writing.put(&piece).await?;
-                self.note_progress(sum.length(), source.length);
+                self.note_progress(received, source.length);
             }
             if let Some(sender) = &sender {
                 // What the parser does not understand is left to etcd.
