@@ -96,7 +96,7 @@ chaos: setup-tests
 fuzz: build-tests
 	tests/fuzz/run $(SECONDS) $(T)
 
-# The pictures in the documents, from a real cluster in a real browser.
+# The pictures and output blocks in the documents, from real clusters.
 pictures: setup-tests
 	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run system page::
 	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run long manual::

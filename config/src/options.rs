@@ -449,7 +449,7 @@ section! {
         schedule: String = String::new(), Kind::Text(text::SCHEDULE), BACKUP;
 
         /// Whether every change is also written to the store, within about 10 seconds, so that the
-        /// data of any moment can be restored.
+        /// data of any recovery point can be restored.
         continuous: bool = false, Kind::Switch, BACKUP;
 
         /// How far back the continuous backup reaches, such as `7d` or `36h`. The full backups that
