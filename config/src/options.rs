@@ -535,7 +535,8 @@ section! {
             Kind::Text(text::LISTEN), PROCESS;
 
         /// The URL at which agents reach the API to fetch the executor and etcd. Empty
-        /// for `http://` and the address of `scheduler.listen`.
+        /// for `http://` and the address of `scheduler.listen`. If the API has TLS, they
+        /// fetch from `scheduler.programs_listen` instead.
         advertise_url: Option<String> = None, Kind::OptionalText(text::URL), PROCESS;
 
         /// The directory of the scheduler's state store. Without the state store, the
