@@ -22,8 +22,8 @@ use crate::state::published::Published;
 /// a round also begins when a launch or a task has changed.
 const ROUND_WHILE_BUSY: Duration = Duration::from_secs(1);
 
-/// Pause between rounds while a learner answers. It is promoted as soon as a round shows it in sync.
-const ROUND_WITH_LEARNER: Duration = Duration::from_millis(200);
+/// Pause between rounds while a learner answers or the leadership moves. The next step waits for a round.
+const ROUND_IN_TRANSITION: Duration = Duration::from_millis(200);
 /// Time from such a change to the next round: others often follow it.
 const AFTER_A_CHANGE: Duration = Duration::from_millis(50);
 
@@ -64,8 +64,10 @@ pub async fn probe_members(
             rounds.spawn(ask(pod, url, known, needs_entry));
         }
         let mut answers = now.probes.values().flat_map(|probe| &probe.answer);
+        let is_in_transition =
+            answers.any(|answer| answer.is_learner) || moves_leader(&now);
         let pause = match now.is_waiting() {
-            true if answers.any(|answer| answer.is_learner) => ROUND_WITH_LEARNER,
+            true if is_in_transition => ROUND_IN_TRANSITION,
             true => ROUND_WHILE_BUSY,
             false => ROUND_AT_REST,
         };
@@ -91,8 +93,9 @@ pub async fn probe_members(
                     }
                     let newest = published.borrow_and_update();
                     let soon = Instant::now() + AFTER_A_CHANGE;
-                    if (&newest.record, &newest.tasks) != (&now.record, &now.tasks)
-                        && soon < round_ends.deadline()
+                    let has_changed = (&newest.record, &newest.tasks) != (&now.record, &now.tasks)
+                        || moves_leader(&newest) != moves_leader(&now);
+                    if has_changed && soon < round_ends.deadline()
                     {
                         round_ends.as_mut().reset(soon);
                     }
@@ -100,6 +103,13 @@ pub async fn probe_members(
             }
         }
     }
+}
+
+fn moves_leader(published: &Published) -> bool {
+    published
+        .waiting
+        .values()
+        .any(|reason| reason.code() == "moving_leader")
 }
 
 /// An answer, and those that come shortly after it. One turn of the event loop is enough for all of
