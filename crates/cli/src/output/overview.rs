@@ -328,7 +328,7 @@ mod tests {
         assert_eq!(
             status(&service, Paint::Plain, false),
             "\
-2 of 3 voters healthy; cannot tolerate another failure (etcd-2: launches failed, down for 0 s)
+2 of 3 voters healthy; cannot tolerate another failure (etcd-2: launches failed)
 Next step: Correct the failure on agent agent-2, then run `pod restart etcd-2`. If you cannot, run `pod replace etcd-2`
 
 etcd (scheduler 0.1.0)

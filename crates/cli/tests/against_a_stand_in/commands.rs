@@ -308,7 +308,7 @@ fn an_update_through_dcos_is_complete_when_the_new_scheduler_says_so() {
     let words = format!("update start --options {options} --wait");
     let ended = run(&words, &variables);
     assert_eq!(ended.code, 0, "{}", ended.error);
-    let waits = "waiting for DC/OS to start the scheduler again";
+    let waits = "scheduler: reconnecting";
     assert_eq!(ended.error.matches(waits).count(), 1, "{}", ended.error);
     assert_eq!(stand_in.asked().len(), 12);
 }
