@@ -345,9 +345,13 @@ fn kept_clusters(draft: &Draft<'_>, index: PodIndex) -> Vec<ClusterId> {
     let record = &draft.record;
     let mut clusters: Vec<ClusterId> =
         record.unsaved().map(|data| data.cluster_id).collect();
-    if record
-        .volume_fault(index)
-        .is_some_and(|fault| fault != VolumeFault::Damaged)
+    let is_unread = record
+        .reservation_of(index)
+        .is_some_and(|id| record.unread_volumes.contains(id));
+    if is_unread
+        || record
+            .volume_fault(index)
+            .is_some_and(|fault| fault != VolumeFault::Damaged)
     {
         let current = record
             .cluster

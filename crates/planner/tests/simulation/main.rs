@@ -130,6 +130,9 @@ fn seeds(usually: u64) -> u64 {
         .unwrap_or(usually)
 }
 
+/// Seeds beyond the usual ones that have found a loss of data.
+const REGRESSIONS: [(&str, u64); 1] = [("the_state_store_is_lost", 392)];
+
 fn check_seeds(name: &str, count: u64, each: impl Fn(u64) -> Result<Ending, String>) {
     if let Some(seed) = std::env::var("ETCD_SIMULATION_SEED")
         .ok()
@@ -143,7 +146,10 @@ fn check_seeds(name: &str, count: u64, each: impl Fn(u64) -> Result<Ending, Stri
     let started = std::time::Instant::now();
     let mut without_quorum = 0;
     let mut failures: Vec<String> = Vec::new();
-    for seed in 0..count {
+    let regressions = REGRESSIONS
+        .iter()
+        .filter(|(suite, seed)| *suite == name && *seed >= count);
+    for seed in (0..count).chain(regressions.map(|(_, seed)| *seed)) {
         match each(seed) {
             Ok(Ending::Well) => {}
             Ok(Ending::WithoutQuorum) => without_quorum += 1,
