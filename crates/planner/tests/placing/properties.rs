@@ -60,7 +60,11 @@ fn constraint() -> impl Strategy<Value = String> {
 
 /// The constraint by its own words, in another way than the planner judges it:
 /// from the places that it led to, in the order in which they were given.
-fn keeps(constraint: &str, placed: &[&Placement]) -> Result<(), String> {
+fn keeps(
+    constraint: &str,
+    placed: &[&Placement],
+    has_maintenance: bool,
+) -> Result<(), String> {
     let mut parts = constraint.splitn(3, ':');
     let (field, rule, parameter) = (
         parts.next().unwrap(),
@@ -88,7 +92,12 @@ fn keeps(constraint: &str, placed: &[&Placement]) -> Result<(), String> {
         "UNLIKE" => present.iter().any(|value| value.ends_with('1')),
         "GROUP_BY" => {
             let counts: Vec<usize> = present.iter().map(|value| count(value)).collect();
-            let most = counts.iter().max().copied().unwrap_or(0);
+            // An agent with planned maintenance is taken last, and may then open a new group.
+            let most = if has_maintenance {
+                values.last().copied().flatten().map_or(0, count)
+            } else {
+                counts.iter().max().copied().unwrap_or(0)
+            };
             let fewest = match parameter.parse::<usize>() {
                 Ok(groups) if counts.len() < groups => 0,
                 _ => counts.iter().min().copied().unwrap_or(0),
@@ -186,10 +195,11 @@ proptest! {
             .filter_map(|pod| pod.placement.as_ref())
             .collect();
         prop_assert_eq!(placed.len(), used.len());
+        let has_maintenance = lines.iter().any(|line| line.contains(" away"));
         for constraint in &constraints {
             // Each place was right when it was given: so is every beginning.
             for count in 0..=placed.len() {
-                if let Err(why) = keeps(constraint, &placed[..count]) {
+                if let Err(why) = keeps(constraint, &placed[..count], has_maintenance) {
                     prop_assert!(false, "{}", why);
                 }
             }
