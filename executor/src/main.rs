@@ -16,6 +16,10 @@ use etcd_launch::{LaunchSpec, Phase, TrialAnswer, TrialRequest};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs one etcd member under a Mesos agent, which starts it without
 /// arguments.
 #[derive(Debug, Parser)]

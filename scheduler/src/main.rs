@@ -18,6 +18,10 @@ use etcd_scheduler::start::{EXIT_OPTIONS, EXIT_SYSTEM, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let command_line = CommandLine::parse();
     if command_line.list_failpoints {

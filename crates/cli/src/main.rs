@@ -26,6 +26,10 @@ use crate::commands::{carry_out, variable};
 use crate::failure::{Failure, exit};
 use crate::output::{Output, one_line, wrap};
 
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     // Fails only if it is installed already.
