@@ -172,6 +172,14 @@ impl Unpacker {
                     self.part = if is_tar { Part::Header } else { Part::Bare };
                 }
                 Part::Bare => return Ok(data),
+                Part::File {
+                    left,
+                    is_snapshot: true,
+                    ..
+                } if at == 0 && *left > next.len() as u64 => {
+                    *left -= next.len() as u64;
+                    return Ok(data);
+                }
                 Part::Header => {
                     self.read_header(&next[..BLOCK])?;
                     at += BLOCK;

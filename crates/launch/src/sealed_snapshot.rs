@@ -162,7 +162,8 @@ impl Sealing {
     ///
     /// If it cannot be encrypted.
     pub fn seal(&mut self, data: &[u8]) -> Result<Vec<u8>, SealError> {
-        let mut sealed = Vec::with_capacity(data.len() + LENGTH_BYTES + TAG_BYTES);
+        let overhead = data.len().div_ceil(PIECE_BYTES) * (LENGTH_BYTES + TAG_BYTES);
+        let mut sealed = Vec::with_capacity(data.len() + overhead);
         for piece in data.chunks(PIECE_BYTES) {
             self.add(piece, &mut sealed)?;
         }
@@ -277,7 +278,7 @@ impl Opening {
     /// If it is not what the scheduler has sent.
     pub fn open(&mut self, received: &[u8]) -> Result<Vec<u8>, SealError> {
         self.held.extend_from_slice(received);
-        let mut data = Vec::new();
+        let mut data = Vec::with_capacity(self.held.len());
         let mut rest = self.held.as_slice();
         let opener = match &mut self.opener {
             Some(opener) => opener,

@@ -14,6 +14,8 @@ use etcd_backup::catalog::{BackupKind, Catalog};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store, manifest};
 use futures_util::TryStreamExt;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::Repository;
@@ -181,9 +183,18 @@ async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, N
         why => why.into(),
     };
     let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
-    let (mut archive, mut snapshot) =
-        (digest::Context::new(&SHA256), SnapshotSum::default());
-    let (mut unpacker, mut pages) = (Unpacker::for_agents(), Pages::default());
+    let (mut archive, mut unpacker) =
+        (digest::Context::new(&SHA256), Unpacker::for_agents());
+    // This takes about as long as decompression, so it gets a thread of its own.
+    let (sender, mut receiver) = mpsc::channel::<Vec<u8>>(1);
+    let inspected = spawn_blocking(move || {
+        let (mut snapshot, mut pages) = (SnapshotSum::default(), Pages::default());
+        while let Some(data) = receiver.blocking_recv() {
+            snapshot.feed(&data);
+            pages.feed(&data);
+        }
+        (snapshot, pages)
+    });
     loop {
         let piece = pieces.try_next().await.map_err(not_read)?;
         let data = match &piece {
@@ -191,13 +202,17 @@ async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, N
             None => unpacker.finish(),
         };
         let data = data.map_err(|why| damaged(why.to_string()))?;
-        snapshot.feed(&data);
-        pages.feed(&data);
+        // Fails only if the thread has panicked, which its result reports.
+        let _ = sender.send(data).await;
         match piece {
             Some(piece) => archive.update(&piece),
             None => break,
         }
     }
+    drop(sender);
+    let (snapshot, pages) = inspected
+        .await
+        .map_err(|error| BackupError::from(std::io::Error::from(error)))?;
     if hex::encode(archive.finish()) != manifest.archive_sha256 {
         return Err(damaged("the archive has another checksum".to_owned()));
     }
