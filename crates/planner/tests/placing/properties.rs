@@ -146,10 +146,7 @@ fn fits(placement: &Placement, offer: &Offer, wish: &DiskWish) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: prop::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::with_cases(2_000)
-    })]
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
     fn no_constraint_is_broken_and_nothing_is_used_twice(
