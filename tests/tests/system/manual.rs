@@ -15,6 +15,11 @@ const TMUX: &str = "tmux -u -f /dev/null -S tmux.socket";
 
 /// What a terminal of this width shows after the command.
 fn in_terminal(shell: &Shell, columns: u16, line: &str) -> String {
+    start_in_terminal(shell, columns, line);
+    final_screen(shell)
+}
+
+fn start_in_terminal(shell: &Shell, columns: u16, line: &str) {
     fs::write(
         shell.0.join("typed"),
         format!(". .local/env; {line}; echo END; sleep 600"),
@@ -23,6 +28,9 @@ fn in_terminal(shell: &Shell, columns: u16, line: &str) -> String {
     shell.run(&format!(
         "{TMUX} new-session -d -x {columns} -y 300 bash typed"
     ));
+}
+
+fn final_screen(shell: &Shell) -> String {
     let screen = shell.wait_for(&format!("{TMUX} capture-pane -p"), |screen| {
         screen.trim_end().ends_with("\nEND")
     });
@@ -48,6 +56,20 @@ fn no_word_is_broken(shell: &Shell) {
     ] {
         assert_eq!(words(80, line), words(2000, line), "{line}");
     }
+}
+
+/// The Python client takes stderr away from the terminal.
+fn dcos_shows_the_question_and_live_rows(shell: &Shell) {
+    let capture = format!("{TMUX} capture-pane -p");
+    start_in_terminal(shell, 80, "dcos etcd restore latest --wait");
+    shell.wait_for(&capture, |screen| screen.trim_end().ends_with("[yes/no]"));
+    shell.run(&format!("{TMUX} send-keys yes Enter"));
+    shell.wait_for(&capture, |screen| screen.contains("\netcd-0  "));
+    let screen = final_screen(shell);
+    assert!(
+        screen.contains("is complete") && !screen.contains("starting"),
+        "{screen}"
+    );
 }
 
 struct Recording {
@@ -133,6 +155,7 @@ impl Recording {
         );
         no_word_is_broken(&self.shell);
         self.with_progress("restore", "dcos-etcd restore latest --yes --wait");
+        dcos_shows_the_question_and_live_rows(&self.shell);
     }
 
     fn quorum_loss(&mut self, machine: &Machine) {

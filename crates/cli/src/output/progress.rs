@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use console::{Style, Term};
+use console::{Style, TermTarget};
 use etcd_api::codes::WaitingKind;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::news::Told;
+use super::terminal::screen;
 use super::{Output, one_line, utc, wrap};
 
 /// A phase that lasts this long is shown with its reason.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(30);
+const REDRAWS_PER_SECOND: u8 = 20;
 
 /// The state of a member, a plan or the scheduler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,7 +124,10 @@ impl RowState {
     }
 
     fn draw(&self, bar: &ProgressBar, name_width: usize, shows_reason: bool) {
-        let colour = Style::new().for_stderr();
+        let colour = match screen().target() {
+            TermTarget::Stdout => Style::new(),
+            _ => Style::new().for_stderr(),
+        };
         let colour = match self.row.kind {
             None => colour.green(),
             Some(WaitingKind::Queued) => colour.dim(),
@@ -148,10 +153,11 @@ impl RowState {
             self.row.name,
             colour.apply_to(self.row.phase())
         ));
-        let reason = shows_reason.then(|| {
-            wrap::to_fit(&Term::stderr(), &format!("\n    {}", self.row.reason))
-        });
+        let reason = shows_reason
+            .then(|| wrap::to_fit(&screen(), &format!("\n    {}", self.row.reason)));
         bar.set_message(reason.unwrap_or_default());
+        // The rate limit would leave the last rows as they were.
+        bar.force_draw();
     }
 }
 
@@ -161,7 +167,12 @@ enum Target {
     Terminal(MultiProgress),
 }
 
-/// Writes to stderr, and clears its rows when it is dropped.
+/// Hidden unless the screen is a terminal that can redraw.
+fn draw_target() -> ProgressDrawTarget {
+    ProgressDrawTarget::term(screen(), REDRAWS_PER_SECOND)
+}
+
+/// Clears its rows when it is dropped. Lines go to stderr.
 pub(crate) struct Progress {
     target: Target,
     verbose: bool,
@@ -170,7 +181,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn new(json: bool, verbose: bool) -> Self {
-        let terminal = ProgressDrawTarget::stderr();
+        let terminal = draw_target();
         let target = if json {
             Target::Hidden
         } else if verbose || terminal.is_hidden() {
@@ -192,7 +203,7 @@ impl Progress {
 
     /// For commands that print nothing to a pipe while they work.
     pub(crate) fn on_terminal_only() -> Self {
-        Progress::new(ProgressDrawTarget::stderr().is_hidden(), false)
+        Progress::new(draw_target().is_hidden(), false)
     }
 
     /// Replaces all rows.

@@ -4,11 +4,24 @@ use std::io::{self, IsTerminal, Write};
 
 use console::Term;
 
+use crate::called_as::Call;
 use crate::failure::Failure;
+
+/// Where questions and progress appear. The Python `dcos` client relays stderr through a pipe, line by line,
+/// and leaves only stdout on the terminal.
+pub(super) fn screen() -> Term {
+    let is_relayed =
+        !io::stderr().is_terminal() && Call::new(std::env::args_os()).module.is_some();
+    if is_relayed && io::stdout().is_terminal() {
+        Term::buffered_stdout()
+    } else {
+        Term::buffered_stderr()
+    }
+}
 
 /// Whether somebody can read a question and answer it.
 pub(crate) fn can_ask() -> bool {
-    io::stdin().is_terminal() && io::stderr().is_terminal()
+    io::stdin().is_terminal() && screen().is_term()
 }
 
 /// Says what would be lost, and waits for a yes.
@@ -19,10 +32,12 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
             "there is no terminal to ask for confirmation. Use --yes to start without it",
         ));
     }
-    eprint!(
-        "{} ",
-        super::wrap::to_fit(&Term::stderr(), &format!("{loses}\n{question} [yes/no]"))
-    );
+    let mut screen = screen();
+    let text = super::wrap::to_fit(&screen, &format!("{loses}\n{question} [yes/no]"));
+    // A relay holds back an unfinished line.
+    let end = if screen.is_term() { ' ' } else { '\n' };
+    write!(screen, "{text}{end}")?;
+    screen.flush()?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     match answer.trim() {
@@ -33,7 +48,7 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
 
 /// One line on the screen that the next one replaces.
 pub(crate) fn progress(text: &str) {
-    let mut screen = Term::stderr();
+    let mut screen = screen();
     if screen.is_term() {
         // Of a line that wraps, only the last row could be replaced.
         let room = usize::from(screen.size().1) - 1;
