@@ -237,13 +237,18 @@ async fn check(
     }
 }
 
+fn key_count(keys: u64) -> String {
+    format!("{keys} {}", if keys == 1 { "key" } else { "keys" })
+}
+
 fn describe_contents(counts: &KeyCounts) -> String {
     match counts.keys {
         0 => "THE SNAPSHOT HAS NO KEYS. Keys of the v2 API are never in a snapshot.\n"
             .to_owned(),
         keys => format!(
-            "The snapshot ends at revision {} and has {keys} keys.\n",
-            counts.revision
+            "The snapshot ends at revision {} and has {}.\n",
+            counts.revision,
+            key_count(keys)
         ),
     }
 }
@@ -372,7 +377,7 @@ fn preview(backup: &Backup, left: &Diagnostic) -> String {
         .iter()
         .filter(|_| !backup.is_import)
         .map(|it| {
-            let keys = it.keys.map(|keys| format!(" and has {keys} keys"));
+            let keys = it.keys.map(|keys| format!(" and has {}", key_count(keys)));
             let keys = keys.unwrap_or_default();
             format!("The backup ends at revision {}{keys}.\n", it.revision)
         });
