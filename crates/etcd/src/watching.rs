@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_client::GetOptions;
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -144,7 +144,9 @@ impl MemberClient {
             start_revision,
             fragment,
         });
-        let requests = stream::iter([WatchRequest { create }]).chain(stream::pending());
+        // etcd watches on after the last request. Requests that never end would keep the watch open
+        // on the member after the responses are dropped.
+        let requests = stream::iter([WatchRequest { create }]);
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
         let limit = if fragment { usize::MAX } else { max_bytes };
         let open = async {

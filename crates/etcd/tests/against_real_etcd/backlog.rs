@@ -2,19 +2,20 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use etcd_admin::EtcdError;
 use etcd_admin::counters::WriteCounters;
 use etcd_admin::watching::WatchError;
 use etcd_client::{CompactionOptions, DeleteOptions};
 use etcd_keys::history::History;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::copies::copied;
 use crate::keys::{leased, revision, start};
 use crate::servers::{START_LIMIT, TestCluster};
 
-fn counters(cluster: &TestCluster) -> WriteCounters {
+fn metrics(cluster: &TestCluster) -> String {
     let address = cluster.members[0].client_url.trim_start_matches("http://");
     let mut connection = TcpStream::connect(address).unwrap();
     connection.set_read_timeout(Some(START_LIMIT)).unwrap();
@@ -23,7 +24,32 @@ fn counters(cluster: &TestCluster) -> WriteCounters {
         .unwrap();
     let mut page = String::new();
     connection.read_to_string(&mut page).unwrap();
-    WriteCounters::parse(&page).unwrap()
+    page
+}
+
+fn counters(cluster: &TestCluster) -> WriteCounters {
+    WriteCounters::parse(&metrics(cluster)).unwrap()
+}
+
+#[tokio::test]
+async fn a_dropped_watch_ends_on_the_member() {
+    let (cluster, mut client) = start().await;
+    let has_watcher =
+        || metrics(&cluster).contains("\netcd_debugging_mvcc_watcher_total 1\n");
+    let member = cluster.members[0].client().await;
+    let mut watch = member.watch_bounded(2, 4_000);
+    client.put("key", "", None).await.unwrap();
+    timeout(START_LIMIT, watch.next()).await.unwrap().unwrap();
+    assert!(has_watcher());
+    drop(watch);
+    let ended = async {
+        while has_watcher() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(START_LIMIT, ended)
+        .await
+        .expect("the member still has the watcher");
 }
 
 #[tokio::test]
