@@ -23,6 +23,11 @@ exec unshare --user --map-root-user --mount sh -euc '
     exec "$0" "$@"' BINARY "$@"
 "#;
 
+/// Builds a stand-in for a DLL of Windows 10 that Wine 8 lacks. It forwards to the older source of random numbers.
+const BUILD_STAND_IN_DLL: &str =
+    "echo 'EXPORTS ProcessPrng = advapi32.SystemFunction036' >forward.def
+    ld -m i386pep --shared --entry 0 -o bcryptprimitives.dll forward.def";
+
 /// A file of the release, which matches `SHA256SUMS`.
 pub(crate) fn file(name: &str) -> PathBuf {
     let check = format!("grep -F ' {name}' SHA256SUMS | sha256sum --check --quiet");
@@ -122,13 +127,14 @@ async fn the_windows_cli_of_the_repository_operates_a_cluster_under_wine() {
     let repository = unpack("dcos", service.root());
     let shell = Shell::for_service(
         &service,
-        r#"export WINEDEBUG=-all; windows() { wine dcos-etcd.exe "$@"; }"#,
+        r#"export WINEDEBUG=-all WINEDLLOVERRIDES=bcryptprimitives=b,n; windows() { wine dcos-etcd.exe "$@"; }"#,
     );
     let slot = ".packages[0].resource.cli.binaries.windows[].contentHash[0].value";
     shell.run(&format!(
         "cd {}; cp $(jq -r '{slot}' repo-v5.json)/dcos-etcd.exe ~",
         repository.display()
     ));
+    shell.run(BUILD_STAND_IN_DLL);
     let before = shell.healthy(3);
     assert!(
         shell
