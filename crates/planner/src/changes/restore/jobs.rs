@@ -56,12 +56,26 @@ pub(super) fn ask(draft: &mut Draft<'_>) {
             .model
             .seen(pod)
             .volume_asked
+            .filter(|asked| !is_outdated(draft, pod, *asked))
             .map(|at| at.plus(ASK_AGAIN))
         {
             Some(next) if next > draft.now() => draft.wake_at(next),
             _ => draft.effects.push(effect),
         }
     }
+}
+
+/// Whether an upload has begun since the last request, or the member has started and set former data aside.
+fn is_outdated(draft: &Draft<'_>, pod: PodIndex, asked: Timestamp) -> bool {
+    let uploads = draft
+        .record
+        .replaced
+        .iter()
+        .filter_map(|data| data.upload.as_ref());
+    uploads
+        .map(|upload| upload.since)
+        .chain(draft.model.seen(pod).answering_since)
+        .any(|begun| asked < begun && begun <= draft.now())
 }
 
 pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
