@@ -175,6 +175,9 @@ pub(crate) async fn finish(
         .collect();
     arguments.push(format!("--data-dir={}", former.display()));
     arguments.push("--force-new-cluster".to_owned());
+    // It waits for an election timeout before it finds that it is alone.
+    arguments
+        .extend(["--heartbeat-interval=10", "--election-timeout=100"].map(str::to_owned));
     let log = etcd_admin::log_end(former).map_err(|why| why.to_string())?;
     let mut etcd = LoneEtcd::start(programs, arguments, sandbox)?;
     let revision = etcd.ready(log.commit.min(log.index)).await?;
