@@ -130,4 +130,4 @@ packages: release
 bench: release build-tests
 	$(CARGO) build --release -p etcd-tests --bin etcd-bench
 	cp $(LOCAL) $(RELEASE)
-	$(RELEASE)/etcd-bench $(B)
+	env $(addprefix -u ,$(filter ETCDCTL_% ETCDFW_% DCOS_%,$(.VARIABLES))) $(RELEASE)/etcd-bench $(B)
