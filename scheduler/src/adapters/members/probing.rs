@@ -9,6 +9,7 @@ use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::Event;
 use etcd_planner::observed::{MemberAnswer, MemberSeen, NoAnswer, Probe};
 use etcd_planner::programs::EtcdVersion;
+use etcd_planner::words::{Cause, WaitingReason};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use crate::state::published::Published;
 /// a round also begins when a launch or a task has changed.
 const ROUND_WHILE_BUSY: Duration = Duration::from_secs(1);
 
-/// Pause between rounds while a learner answers or the leadership moves. The next step waits for a round.
+/// Pause between rounds while a learner answers, or the leader or membership changes. The next step waits for a round.
 const ROUND_IN_TRANSITION: Duration = Duration::from_millis(200);
 /// Time from such a change to the next round: others often follow it.
 const AFTER_A_CHANGE: Duration = Duration::from_millis(50);
@@ -65,7 +66,7 @@ pub async fn probe_members(
         }
         let mut answers = now.probes.values().flat_map(|probe| &probe.answer);
         let is_in_transition =
-            answers.any(|answer| answer.is_learner) || moves_leader(&now);
+            answers.any(|answer| answer.is_learner) || awaits_next_round(&now);
         let pause = match now.is_waiting() {
             true if is_in_transition => ROUND_IN_TRANSITION,
             true => ROUND_WHILE_BUSY,
@@ -94,7 +95,7 @@ pub async fn probe_members(
                     let newest = published.borrow_and_update();
                     let soon = Instant::now() + AFTER_A_CHANGE;
                     let has_changed = (&newest.record, &newest.tasks) != (&now.record, &now.tasks)
-                        || moves_leader(&newest) != moves_leader(&now);
+                        || awaits_next_round(&newest) != awaits_next_round(&now);
                     if has_changed && soon < round_ends.deadline()
                     {
                         round_ends.as_mut().reset(soon);
@@ -105,11 +106,14 @@ pub async fn probe_members(
     }
 }
 
-fn moves_leader(published: &Published) -> bool {
-    published
-        .waiting
-        .values()
-        .any(|reason| reason.code() == "moving_leader")
+fn awaits_next_round(published: &Published) -> bool {
+    published.waiting.values().any(|reason| {
+        reason.code() == "moving_leader"
+            || *reason
+                == WaitingReason::MembershipUnsettled {
+                    why: Cause::ChangeNotShown,
+                }
+    })
 }
 
 /// An answer, and those that come shortly after it. One turn of the event loop is enough for all of
