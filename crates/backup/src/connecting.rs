@@ -27,21 +27,20 @@ const SILENT_FOR: Duration = Duration::from_secs(30);
 
 /// Builds a store of a cloud with these settings.
 macro_rules! built {
-    ($builder:ty, $url:expr, $settings:expr) => {{
+    ($builder:ty, $url:expr, $settings:expr, $connector:expr) => {{
         let options = ClientOptions::new()
             .with_timeout_disabled()
             .with_read_timeout(SILENT_FOR);
         let mut builder = <$builder>::new()
             .with_url($url.as_str())
             .with_client_options(options)
-            .with_http_connector(Connector::default());
+            .with_http_connector($connector);
         for (name, value) in $settings {
             if let Ok(key) = name.to_ascii_lowercase().parse() {
                 builder = builder.with_config(key, value);
             }
         }
-        let built = builder.build();
-        built.map(|it| Arc::new(it) as Arc<dyn ObjectStore>)
+        builder.build()
     }};
 }
 
@@ -70,21 +69,26 @@ pub(crate) fn connect(
         settings.push(("allow_http".to_owned(), true.to_string()));
     }
     let directory = url.to_file_path().ok().filter(|_| url.scheme() == "file");
-    let store = match kind {
-        ObjectStoreScheme::Local => {
-            let disk = LocalFileSystem::new().with_fsync(true);
-            Ok(Arc::new(disk) as Arc<dyn ObjectStore>)
+    let connector = Connector::default();
+    let store: Arc<dyn ObjectStore> = match kind {
+        ObjectStoreScheme::Local => Arc::new(LocalFileSystem::new().with_fsync(true)),
+        ObjectStoreScheme::AmazonS3 => {
+            let checksum = connector.checksum.clone();
+            let s3 = built!(AmazonS3Builder, url, settings, connector).map_err(wrong)?;
+            checksum.sign_with(s3.credentials());
+            Arc::new(s3)
         }
-        ObjectStoreScheme::AmazonS3 => built!(AmazonS3Builder, url, settings),
-        ObjectStoreScheme::MicrosoftAzure => built!(MicrosoftAzureBuilder, url, settings),
-        ObjectStoreScheme::GoogleCloudStorage => {
-            built!(GoogleCloudStorageBuilder, url, settings)
-        }
+        ObjectStoreScheme::MicrosoftAzure => Arc::new(
+            built!(MicrosoftAzureBuilder, url, settings, connector).map_err(wrong)?,
+        ),
+        ObjectStoreScheme::GoogleCloudStorage => Arc::new(
+            built!(GoogleCloudStorageBuilder, url, settings, connector).map_err(wrong)?,
+        ),
         _ => {
             let why = format!("backups cannot be kept at {}://", url.scheme());
             return Err(BackupError::Url(why));
         }
     };
-    let store = PrefixStore::new(store.map_err(wrong)?, folder);
+    let store = PrefixStore::new(store, folder);
     Ok((Arc::new(store), directory))
 }

@@ -31,6 +31,7 @@ pub mod order;
 mod place;
 mod rclone;
 pub mod retention;
+mod s3_checksum;
 mod sending;
 pub mod settings;
 pub mod store;

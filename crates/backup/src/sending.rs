@@ -7,10 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
-use md5::{Digest, Md5};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpService, ReqwestConnector,
@@ -19,6 +17,8 @@ use object_store::{ClientConfigKey, ClientOptions, Error};
 use reqwest::header::CONTENT_LENGTH;
 use reqwest::{Certificate, Client, Method, NoProxy, Proxy, Request, Url};
 use tokio::time::timeout;
+
+use crate::s3_checksum::S3Checksum;
 
 /// The network takes nothing for so long, or the server does not answer. The system has a few megabytes
 /// on their way when we have handed over all.
@@ -31,12 +31,14 @@ const PIECE_BYTES: usize = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct Connector {
     silent_for: Duration,
+    pub(crate) checksum: S3Checksum,
 }
 
 impl Default for Connector {
     fn default() -> Self {
         Connector {
             silent_for: SILENT_FOR,
+            checksum: S3Checksum::default(),
         }
     }
 }
@@ -51,6 +53,7 @@ impl HttpConnector for Connector {
             usual: ReqwestConnector::default().connect(options)?,
             sending: sending?,
             silent_for: self.silent_for,
+            checksum: self.checksum.clone(),
         }))
     }
 }
@@ -80,15 +83,13 @@ struct Service {
     usual: HttpClient,
     sending: Client,
     silent_for: Duration,
+    checksum: S3Checksum,
 }
 
 #[async_trait]
 impl HttpService for Service {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if request.method() == Method::PUT && request.headers().contains_key("x-amz-date")
-        {
-            add_checksum(&mut request).await?;
-        }
+        self.checksum.add_to(&mut request).await?;
         let length = request.body().content_length();
         if request.method() != Method::PUT || length <= PIECE_BYTES {
             return self.usual.execute(request).await;
@@ -129,22 +130,6 @@ impl HttpService for Service {
             }
         }
     }
-}
-
-/// S3 Object Lock rejects uploads without a checksum. Unlike `x-amz-checksum-*`, this one is known to
-/// older S3 servers, and need not be signed.
-async fn add_checksum(request: &mut HttpRequest) -> Result<(), HttpError> {
-    let mut pieces = request.body().clone().into_data_stream();
-    let mut sum = Md5::new();
-    while let Some(piece) = pieces.try_next().await? {
-        sum.update(&piece);
-    }
-    let value = BASE64_STANDARD
-        .encode(sum.finalize())
-        .parse()
-        .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-    request.headers_mut().insert("content-md5", value);
-    Ok(())
 }
 
 /// The store tries again, as a part can be sent twice.
@@ -189,6 +174,7 @@ mod tests {
         });
         let connector = Connector {
             silent_for: SILENT_FOR,
+            ..Connector::default()
         };
         let options = ClientOptions::new().with_allow_http(true);
         let client = connector.connect(&options).unwrap();
@@ -202,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_upload_to_s3_has_a_checksum() {
+    async fn an_upload_to_s3_has_a_signed_checksum() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let settings = [
@@ -231,6 +217,7 @@ mod tests {
             head.contains("content-md5: CY9rzUYh03PK3k6DJie09g=="),
             "{head}"
         );
+        assert!(head.contains("SignedHeaders=content-md5;"), "{head}");
     }
 
     #[tokio::test]

@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use crate::snapshot::{Writer, count_without_gap, read, save_by_hand};
-use crate::stores::{Server, noise, serve};
+use crate::stores::{Server, free_address, noise, serve};
 
 const PORT: u16 = 9000;
 const SECRET: &str = "a-secret-of-the-test";
@@ -28,12 +28,18 @@ async fn moto(host: IpAddr) -> Server {
     let cache = etcd_local::cache_directory().unwrap();
     let say = |step: &str| eprintln!("{step}");
     let server = etcd_local::setup::python::s3_server(&cache, &say).unwrap();
-    let arguments = ["--host", &host.to_string(), "--port", &PORT.to_string()];
-    let server = Server::start(server, &arguments, (host, PORT).into()).await;
-    let bucket = format!("http://{host}:{PORT}/backups");
+    let backend = free_address(host);
+    let arguments = [
+        "--host",
+        &host.to_string(),
+        "--port",
+        &backend.port().to_string(),
+    ];
+    let server = Server::start(server, &arguments, backend).await;
+    let bucket = format!("http://{backend}/backups");
     let made = reqwest::Client::new().put(bucket).send().await.unwrap();
     assert!(made.status().is_success(), "{made:?}");
-    server
+    server.with_strict_s3((host, PORT).into(), backend).await
 }
 
 /// The service keeps its backups on this server.

@@ -68,6 +68,7 @@ mod snapshot;
 mod standby;
 mod stores;
 mod strategies;
+mod strict_s3;
 mod template;
 mod tls;
 mod told;

@@ -1,7 +1,7 @@
 //! Stores for backups that only `rclone` reaches, and its S3 server. No service is needed for that.
 
 use std::ffi::OsStr;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,9 +12,12 @@ use etcd_tests::programs;
 use etcd_tests::service::PATIENCE;
 use futures_util::{StreamExt, TryStreamExt};
 use rustix::process::Pid;
+use tokio::task::JoinSet;
+
+use crate::strict_s3;
 
 /// A server of another project. It ends with the test.
-pub(crate) struct Server(Child);
+pub(crate) struct Server(Child, JoinSet<()>);
 
 impl Server {
     /// Starts a program, and waits until it listens.
@@ -32,7 +35,7 @@ impl Server {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let server = Server(process);
+        let server = Server(process, JoinSet::new());
         let started = Instant::now();
         while TcpStream::connect(address).is_err() {
             assert!(
@@ -42,6 +45,17 @@ impl Server {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         server
+    }
+
+    /// Lets clients reach the S3 server at `backend` through Amazon's header check.
+    pub(crate) async fn with_strict_s3(
+        mut self,
+        address: SocketAddr,
+        backend: SocketAddr,
+    ) -> Self {
+        let listener = tokio::net::TcpListener::bind(address).await.unwrap();
+        self.1.spawn(strict_s3::proxy(listener, backend));
+        self
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -71,9 +85,23 @@ pub(crate) async fn serve(
     more: &str,
 ) -> Server {
     let directory = directory.display().to_string();
-    let at = format!("--addr={address}");
+    let backend = if protocol == "s3" {
+        free_address(address.ip())
+    } else {
+        address
+    };
+    let at = format!("--addr={backend}");
     let arguments = ["serve", protocol, &directory, &at, more];
-    Server::start(rclone(), &arguments, address).await
+    let server = Server::start(rclone(), &arguments, backend).await;
+    if protocol == "s3" {
+        server.with_strict_s3(address, backend).await
+    } else {
+        server
+    }
+}
+
+pub(crate) fn free_address(host: IpAddr) -> SocketAddr {
+    TcpListener::bind((host, 0)).unwrap().local_addr().unwrap()
 }
 
 #[tokio::test]
@@ -120,7 +148,14 @@ async fn webdav_and_s3_of_rclone() {
         setting("AWS_ACCESS_KEY_ID", "tester"),
         setting("AWS_SECRET_ACCESS_KEY", "secret"),
     ];
-    keeps_backups(&Store::open("s3://bucket/team", settings, "etcd").unwrap()).await;
+    keeps_backups(&Store::open("s3://bucket/team", settings.clone(), "etcd").unwrap())
+        .await;
+    let temporary = settings.into_iter().chain([
+        setting("AWS_SESSION_TOKEN", "token"),
+        setting("AWS_UNSIGNED_PAYLOAD", "true"),
+    ]);
+    let store = Store::open("s3://bucket/team", temporary, "etcd").unwrap();
+    store.try_writing().await.unwrap();
 }
 
 #[tokio::test]
