@@ -79,7 +79,7 @@ pub(crate) fn client_for(
     read_timeout: Option<Duration>,
 ) -> anyhow::Result<reqwest::Client> {
     let builder = || {
-        let builder = reqwest::Client::builder().connect_timeout(SILENT_AT_MOST);
+        let builder = etcd_resolver::http_client().connect_timeout(SILENT_AT_MOST);
         read_timeout
             .into_iter()
             .fold(builder, reqwest::ClientBuilder::read_timeout)

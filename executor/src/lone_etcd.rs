@@ -54,7 +54,7 @@ impl LoneEtcd {
     /// What etcd said when it ended before.
     pub(crate) async fn ready(&mut self, end: u64) -> Result<i64, String> {
         let url = format!("{}/metrics", self.url);
-        let client = reqwest::Client::builder().timeout(ANSWERS_WITHIN);
+        let client = etcd_resolver::http_client().timeout(ANSWERS_WITHIN);
         // It listens on loopback, without TLS. The agent may have a proxy, or no authorities.
         let client = client.no_proxy().tls_certs_only([]).build();
         let client = client.map_err(|why| why.to_string())?;

@@ -87,7 +87,10 @@ async fn look(spec: &LaunchSpec, own: &str) -> Peers {
 
 async fn ask(peer_url: &str) -> Peer {
     let address = peer_url.trim_start_matches("http://");
-    let connected = timeout(ANSWERS_WITHIN, TcpStream::connect(address)).await;
+    let connect = async {
+        TcpStream::connect(&*etcd_resolver::lookup_address(address).await?).await
+    };
+    let connected = timeout(ANSWERS_WITHIN, connect).await;
     let Ok(Ok(mut connection)) = connected else {
         return Peer::Absent;
     };

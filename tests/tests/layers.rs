@@ -85,3 +85,43 @@ fn scheduler() {
 fn cli() {
     check("## CLI layers", "crates/cli/src");
 }
+
+/// These calls would resolve host names with libc, which asks all name servers at once in the
+/// release binaries.
+#[test]
+fn connections_use_our_resolver() {
+    const CALLS: [&str; 6] = [
+        "Client::builder()",
+        "reqwest::Client::new()",
+        "reqwest::get(",
+        ".connect_lazy()",
+        "lookup_host(",
+        "to_socket_addrs(",
+    ];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let parts = [
+        "scheduler",
+        "executor",
+        "crates/backup",
+        "crates/cli",
+        "crates/etcd",
+        "crates/mesos",
+    ];
+    for file in parts
+        .iter()
+        .flat_map(|part| sources(root.join(part).join("src")))
+    {
+        let path = file.strip_prefix(&root).unwrap().to_str().unwrap();
+        if path.contains("tests") {
+            continue;
+        }
+        let text = fs::read_to_string(&file).unwrap();
+        let code = text.split("mod tests {").next().unwrap();
+        for call in CALLS {
+            assert!(
+                !code.contains(call),
+                "{path}: replace {call} by etcd_resolver"
+            );
+        }
+    }
+}

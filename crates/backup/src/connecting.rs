@@ -5,12 +5,14 @@
 //! its own retries. An error that comes through ends the backup, and the scheduler decides when it
 //! takes the next one.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::{DnsFuture, DnsResolver};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
@@ -25,10 +27,26 @@ use crate::settings::{self, Settings};
 /// For the next piece of an answer. The whole answer may take as long as it needs.
 const SILENT_FOR: Duration = Duration::from_secs(30);
 
+/// Shuffles the addresses, as the resolver of `object_store` does, to spread the load.
+#[derive(Debug)]
+struct Resolver;
+
+impl DnsResolver for Resolver {
+    fn resolve(&self, host: &str) -> DnsFuture {
+        let host = host.to_owned();
+        Box::pin(async move {
+            let mut addresses = etcd_resolver::lookup(&host, 0).await?;
+            fastrand::shuffle(&mut addresses);
+            Ok(addresses.iter().map(SocketAddr::ip).collect())
+        })
+    }
+}
+
 /// Builds a store of a cloud with these settings.
 macro_rules! built {
     ($builder:ty, $url:expr, $settings:expr, $connector:expr) => {{
         let options = ClientOptions::new()
+            .with_dns_resolver(Arc::new(Resolver))
             .with_timeout_disabled()
             .with_read_timeout(SILENT_FOR);
         let mut builder = <$builder>::new()

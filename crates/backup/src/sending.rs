@@ -62,7 +62,7 @@ impl HttpConnector for Connector {
 fn client(options: &ClientOptions) -> reqwest::Result<Client> {
     let value = |key| options.get_config_value(&key);
     let is_on = |key| value(key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    let mut client = Client::builder()
+    let mut client = etcd_resolver::http_client()
         .https_only(!is_on(ClientConfigKey::AllowHttp))
         .tls_danger_accept_invalid_certs(is_on(
             ClientConfigKey::AllowInvalidCertificates,

@@ -434,8 +434,8 @@ impl Client {
 /// The beginning of each HTTP client: with the proxy of the environment, if there is one.
 pub(crate) fn builder() -> reqwest::ClientBuilder {
     match proxy::is_switched_off() {
-        true => reqwest::Client::builder().no_proxy(),
-        false => reqwest::Client::builder(),
+        true => etcd_resolver::http_client().no_proxy(),
+        false => etcd_resolver::http_client(),
     }
 }
 

@@ -16,6 +16,7 @@
 //!
 //! This crate makes no decisions. Ids are etcd's plain 64-bit numbers.
 
+mod channel;
 pub mod counters;
 pub mod data_dir;
 mod error;

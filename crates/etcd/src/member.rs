@@ -267,7 +267,7 @@ impl MemberClient {
         let mut transport = Endpoint::from_shared(client_url.to_owned())
             .map_err(|error| bad_endpoint(error.to_string()))?
             .connect_timeout(limits.connect);
-        let client = if let Some((known, identity)) = tls {
+        if let Some((known, identity)) = tls {
             let config = ClientTlsConfig::new()
                 .domain_name(bare_host(transport.uri().host().unwrap_or_default()));
             let config = match identity {
@@ -281,12 +281,9 @@ impl MemberClient {
             transport = transport
                 .tls_config_with_verifier(config, known)
                 .map_err(|error| bad_endpoint(error.to_string()))?;
-            Client::from_channel(Channel::Tonic(transport.connect_lazy()), Some(options))
-                .await
-        } else {
-            let options = options.with_connect_timeout(limits.connect);
-            Client::connect([client_url], Some(options)).await
-        };
+        }
+        let channel = Channel::Tonic(crate::channel::connect_lazily(&transport));
+        let client = Client::from_channel(channel, Some(options)).await;
         let client = client.map_err(|error| bad_endpoint(error.to_string()))?;
         Ok(MemberClient {
             endpoint: client_url.to_owned(),

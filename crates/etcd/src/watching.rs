@@ -90,7 +90,7 @@ pub struct Watch {
 
 impl MemberClient {
     async fn grpc(&self) -> Result<Grpc<Channel>, etcd_client::Error> {
-        let mut grpc = Grpc::new(self.transport.connect().await?);
+        let mut grpc = Grpc::new(crate::channel::connect_lazily(&self.transport));
         grpc.ready().await?;
         Ok(grpc)
     }

@@ -125,9 +125,9 @@ impl HttpClient {
         timeout: Option<Duration>,
     ) -> Result<Self, ClientSetupError> {
         let builder = match timeout {
-            Some(timeout) => Client::builder().timeout(timeout),
+            Some(timeout) => etcd_resolver::http_client().timeout(timeout),
             // Each subscription has its own connection.
-            None => Client::builder().pool_max_idle_per_host(0),
+            None => etcd_resolver::http_client().pool_max_idle_per_host(0),
         };
         let failed = |error: reqwest::Error| {
             let causes: Vec<String> = causes(&error).map(ToString::to_string).collect();

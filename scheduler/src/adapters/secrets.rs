@@ -100,7 +100,9 @@ pub async fn read(place: &str) -> Result<Vec<u8>, String> {
 }
 
 async fn get(url: &str) -> Result<Vec<u8>, reqwest::Error> {
-    let client = reqwest::Client::builder().timeout(FETCHED_WITHIN).build()?;
+    let client = etcd_resolver::http_client()
+        .timeout(FETCHED_WITHIN)
+        .build()?;
     let answer = client.get(url).send().await?.error_for_status()?;
     Ok(answer.bytes().await?.to_vec())
 }

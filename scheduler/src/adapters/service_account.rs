@@ -74,7 +74,9 @@ struct Claims {
 ///
 /// When the certificates cannot be used.
 pub fn client(certificates: Option<&[u8]>) -> Result<reqwest::Client, reqwest::Error> {
-    let mut client = reqwest::Client::builder().timeout(ANSWER_WITHIN).no_proxy();
+    let mut client = etcd_resolver::http_client()
+        .timeout(ANSWER_WITHIN)
+        .no_proxy();
     if let Some(pem) = certificates {
         client = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(pem)?);
     }

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 use zookeeper_client::{Client, Error};
 
 use crate::adapters::secrets::Unusable;
+use crate::adapters::store::resolve_zookeeper;
 
 /// Each master registers itself under a name of this kind with a number. The one with the
 /// lowest number leads.
@@ -70,7 +71,7 @@ async fn look(servers: String, path: String, scheme: Scheme, found: Masters) {
         let answer = tokio::time::timeout(ANSWER_WITHIN, async {
             let connected = match client.take() {
                 Some(connected) => connected,
-                None => Client::connect(&servers).await?,
+                None => Client::connect(&resolve_zookeeper(&servers).await?).await?,
             };
             let masters = registered(&connected, &path, scheme).await?;
             client = Some(connected);

@@ -161,7 +161,7 @@ pub async fn from_scheduler(
     );
     let no_answer = |why: String| format!("{url} gave no usable answer: {why}");
     let failed = |error: reqwest::Error| no_answer(error.without_url().to_string());
-    let client = reqwest::Client::builder()
+    let client = etcd_resolver::http_client()
         .timeout(ANSWER_WITHIN)
         .build()
         .map_err(failed)?;

@@ -23,11 +23,15 @@ pub async fn send(to: String, metrics: Arc<Metrics>, published: PublishedReceive
     };
     loop {
         let picture = Arc::clone(&published.borrow());
-        for line in lines(&metrics, &picture) {
-            if let Err(error) = socket.send_to(line.as_bytes(), &to).await {
-                warn!(%error, to, "cannot send metrics");
-                break;
+        let sent = async {
+            let addresses = etcd_resolver::lookup_address(&to).await?;
+            for line in lines(&metrics, &picture) {
+                socket.send_to(line.as_bytes(), &*addresses).await?;
             }
+            std::io::Result::Ok(())
+        };
+        if let Err(error) = sent.await {
+            warn!(%error, to, "cannot send metrics");
         }
         tokio::time::sleep(EVERY).await;
     }

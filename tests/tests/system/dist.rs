@@ -73,6 +73,23 @@ fn the_mission_with_the_release_binaries() {
     );
 }
 
+#[test]
+fn the_first_name_server_decides() {
+    let directory = tempfile::tempdir().unwrap();
+    let output = Command::new("unshare")
+        .args(["--user", "--map-root-user", "--net", "--mount", "python3"])
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/name_servers/run.py"))
+        .arg(unpack("linux-amd64", directory.path()))
+        .arg(etcd_tests::programs::etcd_directory().unwrap())
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
 #[tokio::test]
 async fn arm64_deploys_backs_up_and_restores_under_qemu() {
     install_emulators();

@@ -17,7 +17,7 @@ pub(crate) async fn read(url: &str, within: Duration) -> Option<String> {
 
 /// For HTTP requests to a member. `None` if the scheduler's certificate cannot be used.
 pub(crate) async fn http_client(url: &str, within: Duration) -> Option<reqwest::Client> {
-    let client = reqwest::Client::builder().no_proxy().timeout(within);
+    let client = etcd_resolver::http_client().no_proxy().timeout(within);
     let client = match for_url(url) {
         Some(files) => {
             client.tls_backend_preconfigured(trust::client_config(files).await?)

@@ -55,6 +55,7 @@ use file::FileStore;
 pub use past::PAST_LIMIT_BYTES;
 use zookeeper::ZooKeeper;
 pub use zookeeper::ZooKeeperPlace;
+pub(crate) use zookeeper::servers::resolve as resolve_zookeeper;
 
 /// Name of the store's file in the state directory.
 pub const STORE_FILE: &str = "scheduler.redb";

@@ -14,6 +14,7 @@
 
 mod acl;
 mod election;
+pub(super) mod servers;
 mod standbys;
 
 use std::future::Future;
@@ -410,7 +411,12 @@ async fn connect(place: &ZooKeeperPlace) -> Result<Client, Error> {
     if let Some(credentials) = &place.credentials {
         connector = connector.with_auth("digest", credentials);
     }
-    within(connector.connect(&place.servers)).await
+    within(async {
+        connector
+            .connect(&servers::resolve(&place.servers).await?)
+            .await
+    })
+    .await
 }
 
 /// ZooKeeper deletes only nodes that have no others below them.

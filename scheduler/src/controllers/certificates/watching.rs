@@ -22,7 +22,6 @@ use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject,
 };
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -203,7 +202,7 @@ pub(super) async fn certificate_of(
 ) -> Option<CertificateDer<'static>> {
     let handshake = async {
         let name = ServerName::try_from(host.clone()).ok()?;
-        let stream = TcpStream::connect((host, port)).await.ok()?;
+        let stream = etcd_resolver::connect(&host, port).await.ok()?;
         let stream = TlsConnector::from(config)
             .connect(name, stream)
             .await

@@ -113,7 +113,9 @@ impl Source {
 
     /// The JSON of all v2 keys. `None` if the v2 API is not served.
     pub(super) async fn v2_tree(&self) -> Result<Option<Vec<u8>>, Failure> {
-        let builder = reqwest::Client::builder().no_proxy().timeout(HTTP_TIMEOUT);
+        let builder = etcd_resolver::http_client()
+            .no_proxy()
+            .timeout(HTTP_TIMEOUT);
         let builder = match self.0.tls_config().await? {
             Some(config) => builder.tls_backend_preconfigured(config),
             None => builder.tls_certs_only([]),

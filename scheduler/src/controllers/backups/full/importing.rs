@@ -163,7 +163,7 @@ fn imported() -> Manifest {
 
 /// What is at a URL. The URL may have a password, so it is not repeated.
 async fn open_url(url: &str) -> Result<Upload, reqwest::Error> {
-    let client = reqwest::Client::builder().read_timeout(SILENT_FOR);
+    let client = etcd_resolver::http_client().read_timeout(SILENT_FOR);
     let answer = client.build()?.get(url).send().await?.error_for_status()?;
     let length = answer.content_length();
     let data = answer.bytes_stream();
