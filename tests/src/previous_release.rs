@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Release 1.1.0.
-const COMMIT: &str = "e6bfeaf4";
+/// Release 1.2.0.
+const COMMIT: &str = "1857619b";
 
 /// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
 /// dependencies of this checkout: naming a test gives them the same features.
