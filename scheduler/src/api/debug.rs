@@ -137,7 +137,7 @@ fn scheduler_state(published: &Published) -> SchedulerState {
         SchedulerState::Decommissioning
     } else if busy("recovery") {
         SchedulerState::Recovering
-    } else if busy("deploy") {
+    } else if busy("deploy") || busy("update") {
         SchedulerState::Deploying
     } else {
         SchedulerState::Deployed

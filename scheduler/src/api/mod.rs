@@ -27,6 +27,7 @@ pub(crate) mod backups;
 mod certificates;
 pub(crate) mod configurations;
 mod debug;
+mod deploy_plan;
 pub(crate) mod diagnostic;
 pub(crate) mod doctor;
 pub(crate) mod endpoints;

@@ -13,14 +13,14 @@ use etcd_api::asks::{self, Given, Kind, Sent};
 use etcd_api::backup_id::UNLEASED;
 use etcd_api::routes::Who;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
+use etcd_planner::plan_command::{PlanRefusal, PlanVerb};
 use etcd_planner::plans::PlanView;
 
 use super::access::judge_scope;
 use super::plans::{DEPLOY, plan_info};
 use super::refusal::{Answer, Refusal, Refused};
-use super::{ApiState, answer, orders};
-use crate::state::commands::{Actor, Command};
+use super::{ApiState, answer, deploy_plan, orders};
+use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 
 /// The query of a plan command.
@@ -61,13 +61,34 @@ pub(crate) async fn command(
         let begun = state.backups.fetch(url, &by.to_string())?;
         backup.replace_range(..url.len(), fetched.insert(begun.id));
     }
-    let answer = orders::carry_out(&state, by, command).await;
+    let answer = send(&state, by, command).await;
     if let Some(id) = fetched.filter(|_| answer.is_err()) {
         // If this fails, there is only a backup more.
         let _ = state.backups.delete(&id).await;
     }
     answer?;
     Ok(answer::ok(&Message { message }))
+}
+
+/// A command to `deploy` may go to two plans, and succeeds if either accepts it.
+async fn send(state: &ApiState, by: Actor, command: Command) -> Result<(), Refusal> {
+    let Command::TellPlan { verb, part } = command else {
+        return orders::carry_out(state, by, command).await.map(drop);
+    };
+    let mut result = Err(CommandRefusal::Plan(PlanRefusal::NothingToDo).into());
+    for plan in deploy_plan::recipients(&state.published(), part.plan) {
+        let part = PlanPart {
+            plan,
+            ..part.clone()
+        };
+        match orders::carry_out(state, by.clone(), Command::TellPlan { verb, part }).await
+        {
+            Ok(_) => result = Ok(()),
+            Err(Refusal::Command(CommandRefusal::Plan(PlanRefusal::NothingToDo))) => {}
+            Err(refusal) => return Err(refusal),
+        }
+    }
+    result
 }
 
 /// The command, and the answer if it is accepted.
@@ -135,7 +156,9 @@ fn selected(
     };
     let info = plan_info(service, view);
     let mut phases = info.phases.iter().zip(&view.phases);
-    let phase = phases.find(|(phase, _)| phase.name == *wanted || phase.id == *wanted);
+    // The SDK names a phase of `recovery` like its step.
+    let name = wanted.strip_suffix(":[node]").unwrap_or(wanted);
+    let phase = phases.find(|(phase, _)| phase.name == name || phase.id == *wanted);
     let (phase, steps) = phase.ok_or_else(|| Refused::not_found("Phase", wanted))?;
     let pod_of = |wanted: &String| {
         let mut steps = phase.steps.iter().zip(&steps.steps);

@@ -9,7 +9,7 @@ use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, plan_commands};
+use super::{ApiState, answer, deploy_plan, plan_commands};
 use crate::adapters::store::stable_uuid;
 
 /// The plan that the SDK's deprecated `/v1/plan` means.
@@ -35,7 +35,7 @@ async fn list(State(state): State<ApiState>) -> Response {
 
 async fn show(State(state): State<ApiState>, Path(name): Path<String>) -> Answer {
     let published = state.published();
-    let plan = published.plan(&name);
+    let plan = deploy_plan::shown(&published, &name);
     let plan = plan.ok_or_else(|| Refused::not_found("Plan", &name))?;
     let status = if !plan.errors.is_empty() || plan.status == Status::Error {
         StatusCode::EXPECTATION_FAILED
@@ -44,7 +44,7 @@ async fn show(State(state): State<ApiState>, Path(name): Path<String>) -> Answer
     } else {
         StatusCode::ACCEPTED
     };
-    let info = plan_info(&published.target.service, plan);
+    let info = plan_info(&published.target.service, &plan);
     Ok(answer::json(status, &info))
 }
 

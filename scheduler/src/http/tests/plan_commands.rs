@@ -226,3 +226,61 @@ async fn a_loop_that_is_gone_is_said_to_be_gone() {
     assert_eq!(answer.status, 503);
     assert!(answer.body.contains("stopping"), "{}", answer.body);
 }
+
+#[tokio::test]
+async fn deploy_shows_and_controls_an_update() {
+    let mut model = samples::healthy_model();
+    model.target.tuning.heartbeat_interval_ms += 1;
+    let service = obeying(model.clone());
+    let status = async |path: &str| {
+        let answer = service.get(path).await;
+        (answer.status, answer.json()["status"].clone())
+    };
+    for path in ["/v1/plans/deploy", "/v1/plan"] {
+        assert_eq!(status(path).await, (202, json!("PENDING")));
+    }
+    let overview = service.get("/v1/status").await.json();
+    assert_eq!(overview["plans"][0]["name"], "deploy");
+    assert_eq!(overview["plans"][0]["status"], "COMPLETE");
+
+    check(
+        &service,
+        &[("plan/interrupt", "", 200, "Received cmd: interrupt")],
+    )
+    .await;
+    for path in ["/v1/plans/deploy", "/v1/plans/update"] {
+        assert_eq!(status(path).await, (202, json!("WAITING")));
+    }
+    check(
+        &service,
+        &[("plans/deploy/continue", "", 200, "Received cmd: continue")],
+    )
+    .await;
+    assert_eq!(status("/v1/plans/update").await, (202, json!("PENDING")));
+
+    let seat = model.record.seats.get_mut(PodIndex(1)).unwrap();
+    seat.wish.kept_back = Some(etcd_planner::record::KeptBack {
+        target: model.target_id.clone(),
+        why: "etcd exited".to_owned(),
+        went_back: true,
+    });
+    let failed = Service::of(&model).get("/v1/plans/deploy").await;
+    assert_eq!(
+        (failed.status, &failed.json()["status"]),
+        (417, &json!("ERROR"))
+    );
+    assert_eq!(
+        failed.json()["errors"],
+        json!(["the update failed on etcd-1: etcd exited"])
+    );
+}
+
+#[tokio::test]
+async fn deploy_is_incomplete_during_a_tls_switch() {
+    let mut model = samples::healthy_model();
+    model.target.tls = etcd_launch::TlsStage::ALL[3];
+    assert_eq!(
+        Service::of(&model).get("/v1/plans/deploy").await.status,
+        202
+    );
+}

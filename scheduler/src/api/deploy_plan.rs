@@ -1,0 +1,104 @@
+//! The plan `deploy` as tools of the DC/OS SDK see it.
+//!
+//! After the first deployment, the SDK serves its update plan under the name `deploy`, so
+//! its tools wait for and control only that name. This view is for `/v1/plans/deploy` and
+//! `/v1/plan` alone. Everything else reads the planner's own plans.
+
+use etcd_launch::PodIndex;
+use etcd_planner::overrides::PlanName;
+use etcd_planner::plans::{PlanView, Status, StepView};
+
+use crate::state::published::Published;
+
+/// The plans that bring deployed members to new options, in the order in which they run.
+const ROLLOUTS: [PlanName; 2] = [PlanName::Update, PlanName::SwitchTls];
+
+/// The plan that the API shows under `name`.
+pub(super) fn shown(published: &Published, name: &str) -> Option<PlanView> {
+    let mut plan = published.plan(name)?.clone();
+    if name != PlanName::Deploy.as_str() {
+        return Some(plan);
+    }
+    if let Some(update) = published.plan(PlanName::Update.as_str()) {
+        plan.left_undone.extend(update.left_undone.iter().cloned());
+    }
+    if let Some((_, rollout)) = active_rollout(published) {
+        merge(published, &mut plan, rollout);
+    }
+    Some(plan)
+}
+
+/// The plans that a command to `plan` goes to.
+pub(super) fn recipients(published: &Published, plan: PlanName) -> Vec<PlanName> {
+    let rollout = active_rollout(published).filter(|_| plan == PlanName::Deploy);
+    let Some((rollout, _)) = rollout else {
+        return vec![plan];
+    };
+    if published
+        .plan(plan.as_str())
+        .is_some_and(PlanView::is_active)
+    {
+        vec![plan, rollout]
+    } else {
+        vec![rollout]
+    }
+}
+
+fn active_rollout(published: &Published) -> Option<(PlanName, &PlanView)> {
+    ROLLOUTS.into_iter().find_map(|name| {
+        let plan = published.plan(name.as_str())?;
+        let is_active =
+            !plan.errors.is_empty() || open_steps(published, plan).next().is_some();
+        is_active.then_some((name, plan))
+    })
+}
+
+/// A rollout also waits for pods that are not deployed yet. Those are left to `deploy`.
+fn open_steps<'a>(
+    published: &'a Published,
+    rollout: &'a PlanView,
+) -> impl Iterator<Item = &'a StepView> {
+    let is_deployed = |pod: PodIndex| {
+        published
+            .record
+            .seats
+            .get(pod)
+            .is_some_and(|seat| seat.deployed)
+    };
+    rollout
+        .phases
+        .iter()
+        .flat_map(|phase| &phase.steps)
+        .filter(move |step| step.status != Status::Complete && is_deployed(step.pod))
+}
+
+fn merge(published: &Published, deploy: &mut PlanView, rollout: &PlanView) {
+    let is_deploying = deploy.status != Status::Complete;
+    for (phase, rollout_phase) in deploy.phases.iter_mut().zip(&rollout.phases) {
+        for open in open_steps(published, rollout) {
+            if let Some(step) = phase.steps.iter_mut().find(|step| step.pod == open.pod) {
+                step.clone_from(open);
+            }
+        }
+        if !is_deploying {
+            phase.strategy = rollout_phase.strategy;
+        }
+        phase.status = combined(phase.status, rollout_phase.status);
+        phase.waiting = phase
+            .waiting
+            .take()
+            .or_else(|| rollout_phase.waiting.clone());
+    }
+    deploy.status = combined(deploy.status, rollout.status);
+    deploy.waiting = deploy.waiting.take().or_else(|| rollout.waiting.clone());
+    deploy.errors.extend(rollout.errors.iter().cloned());
+}
+
+/// New members join before a rollout continues, so their status comes first.
+fn combined(deploy: Status, rollout: Status) -> Status {
+    if deploy == Status::Complete || rollout == Status::Error {
+        rollout
+    } else {
+        deploy
+    }
+}
