@@ -1,12 +1,15 @@
 //! The OpenAPI document, made from [`crate::asks`] and the types of this crate.
 
+use std::collections::BTreeMap;
+
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
 use crate::asks::{Argument, Ask, Kind, Sent, routes};
-use crate::debug::InvalidInput;
 use crate::events::{Event, Missed};
-use crate::routes::{Answer, Content, Who, refuses};
+use crate::routes::{
+    Answer, Content, Method, Who, answer, refuses, says, says_or_refuses,
+};
 
 /// The version of OpenAPI whose schemas are JSON Schema without exceptions.
 const OPENAPI: &str = "3.1.0";
@@ -36,10 +39,14 @@ pub fn document() -> Value {
     // Told of in words only: OpenAPI cannot say what server-sent events hold.
     generator.subschema_for::<Event>();
     generator.subschema_for::<Missed>();
-    generator.subschema_for::<InvalidInput>();
-    let refusals: Map<String, Value> = refusals(Who::Writers)
+    let refusals: Map<String, Value> = SHARED
         .iter()
-        .map(|(name, answer)| ((*name).to_owned(), answer_of(answer, &mut generator)))
+        .map(|shared| {
+            (
+                shared.name.to_owned(),
+                answer_of(&[shared.answer], &mut generator),
+            )
+        })
         .collect();
     let mut schemas = Value::Object(generator.take_definitions(true));
     unlink(&mut schemas);
@@ -68,11 +75,20 @@ pub fn document() -> Value {
 }
 
 fn operation(route: &Ask, generator: &mut SchemaGenerator) -> Value {
+    let shared: Vec<&SharedAnswer> = SHARED
+        .iter()
+        .filter(|shared| (shared.applies)(route))
+        .collect();
     let mut answers = Map::new();
-    for answer in route.answers {
-        answers.insert(answer.status.to_owned(), answer_of(answer, generator));
+    for own in route.answers {
+        let same_status = shared
+            .iter()
+            .map(|shared| shared.answer)
+            .filter(|shared| shared.status == own.status);
+        let all: Vec<Answer> = [*own].into_iter().chain(same_status).collect();
+        answers.insert(own.status.to_owned(), answer_of(&all, generator));
     }
-    for (name, answer) in refusals(route.who) {
+    for SharedAnswer { name, answer, .. } in shared {
         answers
             .entry(answer.status)
             .or_insert_with(|| json!({"$ref": format!("#/components/responses/{name}")}));
@@ -114,38 +130,92 @@ fn operation_id(route: &Ask) -> String {
         .join("_")
 }
 
-/// What every route may answer, by whom it lets in; each under a name.
-fn refusals(who: Who) -> &'static [(&'static str, Answer)] {
-    const ALL: &[(&str, Answer)] = &[
-        (
-            "Unavailable",
-            refuses(
-                "503",
-                "The scheduler did not answer in time, or is stopping.",
-            ),
-        ),
-        (
-            "Unauthorized",
-            refuses("401", "A token is needed, or this one is not known."),
-        ),
-        ("Forbidden", refuses("403", "This token may only read.")),
-    ];
-    match who {
-        Who::Anyone => &[],
-        Who::Readers => &ALL[..2],
-        Who::Operators | Who::Writers => ALL,
-    }
+/// An answer that comes from the server around the handlers.
+struct SharedAnswer {
+    name: &'static str,
+    answer: Answer,
+    applies: fn(&Ask) -> bool,
 }
 
-fn answer_of(answer: &Answer, generator: &mut SchemaGenerator) -> Value {
+const PAGE_OR_TEXT: &[Content] = &[Content::Other("text/html"), Content::Text];
+
+const SHARED: &[SharedAnswer] = &[
+    SharedAnswer {
+        name: "BadRequest",
+        answer: refuses("400", "The path, the query or the body is invalid."),
+        applies: |route| has_input(route) && !is_page(route),
+    },
+    SharedAnswer {
+        name: "Unauthorized",
+        answer: refuses("401", "A token is needed, or this one is not known."),
+        applies: |route| route.who > Who::Anyone && !is_page(route),
+    },
+    SharedAnswer {
+        name: "Forbidden",
+        answer: refuses(
+            "403",
+            "The token's scope is too small, or another site sent the request.",
+        ),
+        applies: |route| {
+            (route.who > Who::Readers || route.method != Method::Get) && !is_page(route)
+        },
+    },
+    SharedAnswer {
+        name: "NotFound",
+        answer: refuses("404", "The path does not exist."),
+        applies: |route| route.path.contains('{'),
+    },
+    SharedAnswer {
+        name: "TooLarge",
+        answer: says("413", "The body is too large."),
+        applies: |route| route.method != Method::Get,
+    },
+    SharedAnswer {
+        name: "Unavailable",
+        answer: says_or_refuses(
+            "503",
+            "The scheduler is standing by, stopping, or did not answer in time.",
+        ),
+        applies: |_| true,
+    },
+    SharedAnswer {
+        name: "PageRefused",
+        answer: answer(
+            "4XX",
+            "The input is invalid, the token is missing or too weak, or the object does not exist.",
+            PAGE_OR_TEXT,
+        ),
+        applies: is_page,
+    },
+];
+
+fn has_input(route: &Ask) -> bool {
+    route.takes.is_some()
+        || route
+            .arguments
+            .iter()
+            .any(|argument| argument.sent != Sent::Never)
+}
+
+fn is_page(route: &Ask) -> bool {
+    route.path.starts_with("/page/")
+}
+
+/// One response for answers that have the same status. The first one describes it.
+fn answer_of(answers: &[Answer], generator: &mut SchemaGenerator) -> Value {
+    let bodies: Vec<Content> = answers
+        .iter()
+        .flat_map(|answer| answer.body)
+        .copied()
+        .collect();
     json!({
-        "description": answer.meaning,
-        "content": contents(answer.body, generator),
+        "description": answers.first().map(|answer| answer.meaning),
+        "content": contents(&bodies, generator),
     })
 }
 
 fn contents(bodies: &[Content], generator: &mut SchemaGenerator) -> Value {
-    let mut contents = Map::new();
+    let mut schemas: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for body in bodies {
         let (media_type, schema) = match body {
             Content::Json(schema) => ("application/json", schema(generator).to_value()),
@@ -153,9 +223,19 @@ fn contents(bodies: &[Content], generator: &mut SchemaGenerator) -> Value {
             Content::Text => ("text/plain", json!({"type": "string"})),
             Content::Other(media_type) => (*media_type, json!({})),
         };
-        contents.insert(media_type.to_owned(), json!({"schema": schema}));
+        let alternatives = schemas.entry(media_type).or_default();
+        if !alternatives.contains(&schema) {
+            alternatives.push(schema);
+        }
     }
-    Value::Object(contents)
+    let content = |(media_type, alternatives): (&str, Vec<Value>)| {
+        let schema = match alternatives.as_slice() {
+            [only] => only.clone(),
+            all => json!({"anyOf": all}),
+        };
+        (media_type.to_owned(), json!({"schema": schema}))
+    };
+    Value::Object(schemas.into_iter().map(content).collect())
 }
 
 /// What a route is about.

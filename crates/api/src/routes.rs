@@ -9,7 +9,7 @@ use self::Method::{Delete, Get, Post, Put};
 use crate::agents::AgentCommandResult;
 use crate::backups::Backup;
 use crate::configurations::{ChangeRefused, ServiceSpec, TargetChange};
-use crate::debug::DebugOffers;
+use crate::debug::{DebugOffers, InvalidInput};
 use crate::keys::{KeyLine, PartialRestore};
 use crate::logs::Log;
 use crate::{EventList, Message, PlanInfo, PodCommandResult, Problem};
@@ -127,6 +127,15 @@ pub(crate) const fn says_or_refuses(
     )
 }
 
+/// The SDK's debug routes report a wrong query with status 200.
+pub(crate) const fn gives_or_invalid_input<T: JsonSchema>() -> Answer {
+    answer(
+        "200",
+        "The plans, or what is wrong with the query.",
+        const { &[json::<T>(), json::<InvalidInput>()] },
+    )
+}
+
 pub(crate) const NAMES: &[Answer] = &[gives::<Vec<String>>("200", "The names, sorted.")];
 
 pub(crate) const LIST_OF_ONE: Answer =
@@ -144,19 +153,20 @@ pub(crate) const PLAN_COMMAND: &[Answer] = &[
     says("208", "Nothing to do."),
     says("400", "The query or the parameters are wrong."),
     says_or_refuses("404", "There is no such plan, phase, step or command."),
+    says_or_refuses("409", "Not possible for this plan, or not now."),
 ];
 
 pub(crate) const POD_NOT_FOUND: Answer = says("404", "There is no such pod.");
 
 pub(crate) const POD_COMMAND: &[Answer] = &[
     gives::<PodCommandResult>("200", "Accepted and stored; it is carried out next."),
+    says("400", "The query or the list of tasks is wrong."),
     POD_NOT_FOUND,
     refuses("409", "Not possible in the pod's current state."),
 ];
 
 pub(crate) const AGENT_COMMAND: &[Answer] = &[
     gives::<AgentCommandResult>("200", "Accepted and stored, or what would be done."),
-    says("400", "The query is wrong."),
     refuses("409", "No pod is there, or it cannot be done now."),
 ];
 
@@ -203,13 +213,11 @@ pub(crate) const EVENTS: &[Answer] = &[
          `follow`, and `Last-Event-ID` in place of `since`.",
         &[json::<EventList>(), Content::Other("text/event-stream")],
     ),
-    refuses("400", "The query is wrong."),
     refuses("503", "Too many event streams are open."),
 ];
 
 pub(crate) const LOG: &[Answer] = &[
     gives::<Log>("200", "A part of the log."),
-    says_or_refuses("400", "The query is wrong."),
     says_or_refuses("404", "There is no such pod, or its log was deleted."),
     refuses("409", "The pod is not launched yet."),
     refuses("503", "The agent does not answer, or refuses it."),
@@ -236,8 +244,13 @@ pub(crate) const KEY_LINES: Answer = answer(
     "One object in each line. The answer is complete only if the last one is `end`.",
     &[Content::Lines(of::<KeyLine>)],
 );
-pub(crate) const BAD_QUERY: Answer = says("400", "The query is wrong.");
-pub(crate) const KEYS: &[Answer] = &[KEY_LINES, BAD_QUERY, NO_BACKUP, NO_STORE];
+pub(crate) const KEYS: &[Answer] = &[KEY_LINES, NO_BACKUP, NO_STORE];
+pub(crate) const DELETED_BACKUP: &[Answer] = &[
+    gives::<Backup>("200", "The deleted backup."),
+    NO_BACKUP,
+    refuses("409", "The backup is being verified or restored."),
+    NO_STORE,
+];
 pub(crate) const PARTIAL_RESTORE: &[Answer] = &[
     gives::<PartialRestore>("200", "The newest partial restore."),
     refuses("404", "There was none."),

@@ -50,7 +50,7 @@ pub(crate) async fn events(
     let Query(wanted) = wanted.map_err(|_| Refusal::BadSince)?;
     let pod = wanted.pod.as_deref().map(str::parse::<PodIndex>);
     let pod = pod.transpose();
-    let pod = pod.map_err(|error| Refusal::BadPod(error.to_string()))?;
+    let pod = pod.map_err(|error| Refusal::BadRequest(error.to_string()))?;
     let pod = pod.map(|pod| pod.to_string());
     if !follows(&wanted, &headers) {
         let page = state.events.after(wanted.since, EVENTS_KEPT);

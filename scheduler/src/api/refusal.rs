@@ -116,7 +116,7 @@ pub(crate) enum Refusal {
     #[error("The header Last-Event-ID must be the sequence number of an event.")]
     BadLastEventId,
     #[error("{0}")]
-    BadPod(String),
+    BadRequest(String),
     #[error("Invalid request body: {0}")]
     BadBody(String),
     #[error("Too many clients follow the events. Use GET /v1/events?since=SEQUENCE.")]
@@ -220,7 +220,7 @@ impl Refusal {
             Self::NoSuchMethod => (StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed"),
             Self::BadSince
             | Self::BadLastEventId
-            | Self::BadPod(_)
+            | Self::BadRequest(_)
             | Self::BadBody(_) => (StatusCode::BAD_REQUEST, "bad_query"),
             Self::NoCertificate(_) => (StatusCode::CONFLICT, "no_certificate"),
             Self::TooManyFollowers => {

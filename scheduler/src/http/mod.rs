@@ -1,6 +1,7 @@
 //! The HTTP server: connections, limits and the access check in front of the API and the web UI.
 
 mod access_check;
+mod normalize;
 pub(crate) mod server;
 mod silence;
 pub(crate) mod standby;
@@ -46,7 +47,7 @@ fn routes() -> Routes {
 
 /// All routes, behind the access check.
 pub fn router(state: ApiState) -> Router {
-    guarded(routes(), state)
+    normalize::ignoring_trailing_slash(guarded(routes(), state))
 }
 
 fn guarded(routes: Routes, state: ApiState) -> Router {
@@ -54,6 +55,7 @@ fn guarded(routes: Routes, state: ApiState) -> Router {
         .into_router()
         .fallback(async |uri: Uri| Refusal::NoSuchPath(uri.path().to_owned()))
         .method_not_allowed_fallback(async || Refusal::NoSuchMethod)
+        .layer(middleware::from_fn(normalize::bad_request_as_json))
         .layer(DefaultBodyLimit::max(BODY_LIMIT_BYTES))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.store),

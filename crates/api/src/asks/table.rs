@@ -240,7 +240,7 @@ pub static ASKS: &[Ask] = {
             "The archive, the snapshot itself, or the snapshot compressed.")])
         .answers(&[answer("200", "A tar file with `etcd_snapshot.db`, compressed with gzip.", BYTES),
             answer("206", "The rest of it, for the header `Range: bytes=N-`.", BYTES),
-            refuses("400", "The query is wrong."), NO_BACKUP, NO_STORE]),
+            NO_BACKUP, NO_STORE]),
     ask("backup save", "Take a backup, and download it.").with(&[FILE, OVERWRITE]),
     ask("backup import", "Store a snapshot or an archive from elsewhere as a backup.")
         .at(Post, "/v1/backups/import", Operators).takes(BYTES[0])
@@ -258,13 +258,13 @@ pub static ASKS: &[Ask] = {
             The warning \"may lack data\" ends, and retention treats both backups as usual.")
         .at(Post, "/v1/backups/{id}/accept", Writers).answers(BACKUP).with(&[ID]),
     ask("backup delete", "Delete a backup.\n\nOn a terminal, the command line asks first if recovery points depend on it.")
-        .at(Delete, "/v1/backups/{id}", Writers).answers(BACKUP).with(&[ID, YES]),
+        .at(Delete, "/v1/backups/{id}", Writers).answers(DELETED_BACKUP).with(&[ID, YES]),
     api("Make the checks of a restore, and restore nothing.").at(Post, "/v1/backups/check", Writers).takes(BYTES[0])
         .with(&[parameter("backup", Text, "A backup in the store. Without it, the body is a snapshot."),
             parameter("delete-old-data", Switch, "As for `restore`."),
             parameter("without-saving-present-data", Switch, "As for `restore`."),
             parameter("fenced", Text, "As for `restore`.")])
-        .answers(&[gives::<RestoreCheck>("200", "The restore would start."), BAD_QUERY, NO_BACKUP,
+        .answers(&[gives::<RestoreCheck>("200", "The restore would start."), NO_BACKUP,
             refuses("409", "It would be refused."), NO_STORE]),
     ask("backup discard-kept-data", "Delete the data from before a restore, which could not be saved as a backup.\n\n\
             `status` names such data, and why it is not saved.")
@@ -314,7 +314,7 @@ pub static ASKS: &[Ask] = {
                 a dry run prints.").of(Count).local().excludes("revision"),
             AT, AT_REVISION, DRY_RUN, YES])
         .answers(&[KEY_LINES, gives::<PartialRestore>("202", "Without `dry_run`: the restore that has begun."),
-            BAD_QUERY, NO_BACKUP, refuses("409", "Another restore is in progress, or this is another cluster."),
+            NO_BACKUP, refuses("409", "Another restore is in progress, or this is another cluster."),
             NO_STORE]),
     ask("migrate", "Replace this service's data with a copy of another etcd cluster's.\n\n\
             Keys, revisions, leases, users and roles of etcd 3.3 and later are copied, and compared afterwards. The \
@@ -333,7 +333,7 @@ pub static ASKS: &[Ask] = {
     api("Create keys that were read from a v2 API. Existing keys are not overwritten.").at(Post, "/v1/v2-keys", Writers)
         .takes(json::<Vec<V2Node>>())
         .with(&[parameter("prefix", Text, "Create v3 keys below it, and no directories. Without it, the v2 API is used.")])
-        .answers(&[gives::<Message>("200", "All were created."), says("400", "The body is wrong."),
+        .answers(&[gives::<Message>("200", "All were created."),
             refuses("409", "A key exists, or no member takes it.")]),
     ask("partial-restore", "Show or stop what `restore --prefix` does."),
     ask("partial-restore status", "Show how far the newest partial restore is, and the keys that it left out.")
@@ -408,7 +408,7 @@ pub static ASKS: &[Ask] = {
 
     ask("usage", "Show which prefixes fill the database, largest first.\n\n\
             The scheduler reads the snapshot of a follower. Values are never shown.")
-        .at(Get, "/v1/usage", Operators).answers(&[KEY_LINES, BAD_QUERY])
+        .at(Get, "/v1/usage", Operators).answers(&[KEY_LINES])
         .with(&[PREFIX, option("depth", "COUNT", "Group keys by this many parts after the prefix. Parts are separated by \
             `/`, or in keys without one by a colon, bar, dot, underscore or dash.").of(Count).or("2")]),
     ask("defragment", "Release unused database space to the file system. A member serves no requests \
@@ -461,7 +461,7 @@ pub static ASKS: &[Ask] = {
     api("The same as `/v2/debug/offers`.").reads("/v1/debug/offers", OFFERS),
     ask("debug plans", "Show the plans and steps that the scheduler is working on.").with(PART)
         .reads("/v1/debug/plans",
-            &[gives::<DebugPlans>("200", "The plans, or (as with the SDK) an `InvalidInput`.")]),
+            &[gives_or_invalid_input::<DebugPlans>()]),
     ask("debug reservations", "Show the reservations of the service on each agent.\n\n\
             The command line also shows those that no service uses.")
         .reads("/v1/debug/reservations", &[gives::<Reservations>("200", "Their ids, by host name.")])
@@ -471,15 +471,15 @@ pub static ASKS: &[Ask] = {
             YES.needs("release")]),
     api("Reservations that removed services like this one have left on agents.").with(&[IN_DOUBT])
         .reads("/v1/debug/reservations/unused", &[gives::<Vec<UnusedReservation>>("200", "The reservations."),
-            says("400", "The query is wrong."), NO_MASTER]),
+            NO_MASTER]),
     api("Free such a reservation. Its volume is deleted.").at(Delete, "/v1/debug/reservations/{id}", Writers)
         .with(&[parameter("id", Text, "The id of the reservation."), IN_DOUBT])
         .answers(&[gives::<UnusedReservation>("200", "The reservation, which is free now."),
-            says("400", "The query is wrong."), refuses("404", "It does not exist, or a service may need it."),
+            refuses("404", "It does not exist, or a service may need it."),
             refuses("409", "This service uses it."), NO_MASTER]),
     ask("debug task_statuses", "Show the task of each step.").alias("task-statuses").with(PART)
         .reads("/v1/debug/taskStatuses",
-            &[gives::<Vec<PlanTasks>>("200", "The plans, or (as with the SDK) an `InvalidInput`.")]),
+            &[gives_or_invalid_input::<Vec<PlanTasks>>()]),
 
     ask("version", "Show the versions of this CLI, the scheduler and etcd."),
     ask("completion", "Print the completion for a shell: bash, zsh or fish.")

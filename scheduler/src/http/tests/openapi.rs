@@ -53,3 +53,20 @@ async fn the_document_is_served() {
         "#/components/schemas/PodCommandResult"
     );
 }
+
+#[tokio::test]
+async fn a_wrong_query_of_our_own_paths_gets_the_json_error() {
+    let service = healthy();
+    for (method, path) in [
+        ("POST", "/v1/backups/import?plain_copy=nope"),
+        ("GET", "/v1/backups/latest/archive?format=a&format=b"),
+        ("POST", "/v1/agents/host/drain?dry_run=nope"),
+    ] {
+        let answer = service.ask(method, path, Some(WRITE)).await;
+        assert_eq!(
+            (answer.status, &answer.json()["code"]),
+            (400, &json!("bad_query")),
+            "{path}"
+        );
+    }
+}

@@ -102,3 +102,23 @@ async fn a_paused_plan_says_who_paused_it() {
     assert_eq!(plan["phases"][0]["status"], "PENDING");
     assert_eq!(plan["phases"][0]["waiting"], Value::Null);
 }
+
+#[tokio::test]
+async fn a_trailing_slash_changes_nothing() {
+    let service = healthy();
+    for path in [
+        "/v1/plans",
+        "/v1/plans/deploy",
+        "/v1/pod",
+        "/v1/endpoints",
+        "/v1/health",
+    ] {
+        let plain = service.get(path).await;
+        let slashed = service.get(&format!("{path}/?verbose=false")).await;
+        assert_eq!((slashed.status, slashed.body), (200, plain.body), "{path}");
+    }
+    let denied = service
+        .ask("POST", "/v1/plans/deploy/stop/", Some(READ))
+        .await;
+    assert_eq!(denied.status, 403);
+}

@@ -1,0 +1,66 @@
+//! Makes requests and errors uniform before and after the routes see them.
+
+use axum::Router;
+use axum::extract::{MatchedPath, Request};
+use axum::http::uri::PathAndQuery;
+use axum::http::{StatusCode, Uri, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use etcd_api::asks;
+use etcd_api::routes::Content;
+
+use crate::api::refusal::{Refusal, Refused};
+use crate::web_ui;
+
+/// The SDK's server ignores a slash at the end of a path, and `dcos-deploy` relies on that.
+pub(super) fn ignoring_trailing_slash(router: Router) -> Router {
+    // A layer of the router itself would run after routing.
+    Router::new()
+        .fallback_service(router)
+        .layer(middleware::map_request(async |mut request: Request| {
+            if let Some(uri) = without_trailing_slash(request.uri()) {
+                *request.uri_mut() = uri;
+            }
+            request
+        }))
+}
+
+fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
+    let path = uri.path().strip_suffix('/')?;
+    if !path.starts_with("/v1/") && !path.starts_with("/v2/") {
+        return None;
+    }
+    let target = match uri.query() {
+        Some(query) => format!("{path}?{query}"),
+        None => path.to_owned(),
+    };
+    target.parse::<PathAndQuery>().ok().map(Uri::from)
+}
+
+/// Extractors reject a request in plain text. That becomes our JSON error, except on the
+/// routes that document the SDK's plain text.
+pub(super) async fn bad_request_as_json(request: Request, next: Next) -> Response {
+    let method = request.method().clone();
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let response = next.run(request).await;
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    let is_text =
+        content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
+    let Some(route) =
+        route.filter(|_| response.status() == StatusCode::BAD_REQUEST && is_text)
+    else {
+        return response;
+    };
+    let documents_text = asks::routes()
+        .filter(|row| row.path == route.as_str())
+        .filter(|row| row.method.as_str().eq_ignore_ascii_case(method.as_str()))
+        .flat_map(|row| row.answers)
+        .any(|answer| {
+            answer.status == "400" && matches!(answer.body, [Content::Text, ..])
+        });
+    if documents_text || web_ui::has(route.as_str()) {
+        return response;
+    }
+    let (_, message) = Refused::from(response).in_text().await;
+    Refusal::BadRequest(message).into_response()
+}
