@@ -54,6 +54,8 @@ mod v2_keys;
 
 use std::sync::{Arc, OnceLock};
 
+use axum::routing::put;
+use etcd_api::routes::Method;
 use etcd_config::Options;
 use mesos_v1::OperatorClient;
 use tokio::sync::mpsc;
@@ -150,6 +152,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .get("/v1/state/frameworkId", state::framework_id)
         .get("/v1/state/properties", state::properties)
         .get("/v1/state/properties/{key}", state::property)
+        .on(Method::Put, "/v1/state/refresh", put(state::refresh))
         .get("/v1/doctor", doctor::show)
         .get("/v1/health", health::health)
         .get("/v1/livez", health::livez)

@@ -3,6 +3,7 @@
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use etcd_api::Message;
 
 use super::refusal::Refused;
 use super::{ApiState, answer};
@@ -29,4 +30,11 @@ pub(crate) async fn properties() -> Response {
 
 pub(crate) async fn property(Path(key): Path<String>) -> Refused {
     Refused::not_found("Property", &key)
+}
+
+/// The SDK's schedulers cache their store. This one has nothing to refresh.
+pub(crate) async fn refresh() -> Response {
+    answer::ok(&Message {
+        message: "Received cmd: refresh".to_owned(),
+    })
 }

@@ -392,7 +392,7 @@ pub static ASKS: &[Ask] = {
         .with(&[parameter("previous", Switch, "").or("true"), DRY_RUN.excludes("wait"), WAIT]),
     ask("update package-versions", "Show to which versions DC/OS can change the package."),
     ask("update status", "Show the progress of the update.").shown_alias("show")
-        .at(Get, "/v1/plans/{plan}", Readers).with(&[UPDATE]),
+        .at(Get, "/v1/plans/{plan}", Readers).with(&[option("plan", "PLAN", "Show another plan.").or("update")]),
     ask("update pause", "Pause the update. No further member is changed until you resume it.")
         .at(Post, "/v1/plans/{plan}/interrupt", Operators).with(&[UPDATE, PHASE, STEP]).shown_alias("interrupt")
         .said_to_all("{part} has been paused."),
@@ -457,6 +457,8 @@ pub static ASKS: &[Ask] = {
             &[gives::<Value>("200", "Its value."), says("404", "There is no such property.")]),
     ask("debug state refresh_cache", "Refresh the cache of a DC/OS SDK scheduler. This scheduler has no such \
             cache.").alias("refresh-cache"),
+    api("For tools of the DC/OS SDK. There is no cache to refresh.").at(Put, "/v1/state/refresh", Operators)
+        .answers(&[gives::<Message>("200", "Nothing was done.")]),
     ask("debug offers", "Show which offers were accepted or refused, and why.").reads("/v2/debug/offers", OFFERS),
     api("The same as `/v2/debug/offers`.").reads("/v1/debug/offers", OFFERS),
     ask("debug plans", "Show the plans and steps that the scheduler is working on.").with(PART)

@@ -14,6 +14,26 @@ use toml::Table;
 pub(crate) fn variables(
     environment: &dyn Fn(&str) -> Option<String>,
 ) -> BTreeMap<&'static str, String> {
+    let mut variables = from_file(environment);
+    if let Some(value) = environment("DCOS_SSL_VERIFY") {
+        variables.retain(|name, _| !name.starts_with("DCOS_TLS_"));
+        variables.extend(tls_variable(&value));
+    }
+    variables
+}
+
+/// What a value of `core.ssl_verify` stands for.
+fn tls_variable(ssl_verify: &str) -> Option<(&'static str, String)> {
+    match ssl_verify.trim() {
+        "false" | "False" => Some(("DCOS_TLS_INSECURE", "1".to_owned())),
+        "" | "true" | "True" => None,
+        file => Some(("DCOS_TLS_CA_PATH", file.to_owned())),
+    }
+}
+
+fn from_file(
+    environment: &dyn Fn(&str) -> Option<String>,
+) -> BTreeMap<&'static str, String> {
     let mut variables = BTreeMap::new();
     let Some(settings) = file(environment).and_then(|file| read(&file)) else {
         return variables;
@@ -33,11 +53,7 @@ pub(crate) fn variables(
     set("DCOS_URL", url);
     set("DCOS_ACS_TOKEN", text("core", "dcos_acs_token"));
     set("DCOS_ETCD_SERVICE_NAME", text("etcd", "service_name"));
-    match text("core", "ssl_verify").as_deref().map(str::trim) {
-        Some("false" | "False") => set("DCOS_TLS_INSECURE", Some("1".to_owned())),
-        Some("" | "true" | "True") | None => {}
-        Some(file) => set("DCOS_TLS_CA_PATH", Some(file.to_owned())),
-    }
+    variables.extend(text("core", "ssl_verify").as_deref().and_then(tls_variable));
     variables
 }
 
@@ -115,5 +131,7 @@ mod tests {
         check("DCOS_URL=http://other", "");
         check("DCOS_URL=http://two", "t2 e2 /ca http://two");
         check("DCOS_DIR=/nowhere", "");
+        check("DCOS_SSL_VERIFY=true", "t2 e2 http://two");
+        check("DCOS_DIR=/nowhere DCOS_SSL_VERIFY=false", "1");
     }
 }

@@ -167,5 +167,12 @@ fn volume(target: &Target, owner: &Owner) -> VolumeSpec {
 fn environment(target: &Target) -> BTreeMap<String, String> {
     let flags = target.tuning.flags().into_iter();
     let variable = |flag: &str| format!("ETCD_{}", flag.replace('-', "_").to_uppercase());
-    flags.map(|(flag, value)| (variable(flag), value)).collect()
+    let mut variables: BTreeMap<String, String> =
+        flags.map(|(flag, value)| (variable(flag), value)).collect();
+    // Tools compare two specifications to learn whether tasks will restart.
+    variables.insert("PROTOCOL".to_owned(), target.tls.client_scheme().to_owned());
+    if let Some(version) = target.program.version {
+        variables.insert("ETCD_VERSION".to_owned(), version.to_string());
+    }
+    variables
 }
