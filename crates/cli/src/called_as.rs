@@ -63,6 +63,12 @@ impl Call {
         Call { module, arguments }
     }
 
+    /// Whether the Python `dcos` client has called, which may drop all but the first line of
+    /// stderr. The Go client passes stderr through, and names itself in a variable.
+    pub(crate) fn shows_only_first_line(&self) -> bool {
+        self.module.is_some() && std::env::var_os("DCOS_CLI_EXECUTABLE_PATH").is_none()
+    }
+
     /// What the user typed to get here.
     pub(crate) fn typed(&self) -> String {
         match &self.module {

@@ -61,6 +61,11 @@ fn not_understood(call: &Call, error: &clap::Error, output: &Output) -> ExitCode
     ) {
         return ended(call, false, output.prose(&text));
     }
+    if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+        // Printed like `--help`, but a script must not take it for a success.
+        let _ = output.prose(&text);
+        return exit_code(call, Failure::Usage(text).exit_code());
+    }
     let words: Vec<_> = call
         .arguments
         .iter()
@@ -93,21 +98,24 @@ fn ended(call: &Call, json: bool, done: Result<(), Failure>) -> ExitCode {
         return ExitCode::SUCCESS;
     };
     if !failure.is_silent() {
-        match (json, &call.module) {
+        match (json, call.shows_only_first_line()) {
             (true, _) => eprintln!("{}", failure.to_json()),
-            (false, None) => eprintln!(
+            (false, false) => eprintln!(
                 "{}",
                 wrap::to_fit(&Term::stderr(), &format!("dcos-etcd: error: {failure}"))
             ),
-            // The `dcos` client in Python shows only the first line for sure.
-            (false, Some(_)) => {
+            (false, true) => {
                 let text = failure.to_string();
                 let text = text.replacen("\n- ", " ", 1).replace("\n- ", "; ");
                 eprintln!("dcos-etcd: error: {}", one_line(&text));
             }
         }
     }
-    match failure.exit_code() {
+    exit_code(call, failure.exit_code())
+}
+
+fn exit_code(call: &Call, code: u8) -> ExitCode {
+    match code {
         0 => ExitCode::SUCCESS,
         _ if call.module.is_some() => exit::REFUSED.into(),
         code => code.into(),
