@@ -17,6 +17,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_config::load::variable_of;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
 
 use crate::{Package, schema};
 
@@ -161,6 +163,16 @@ fn write(path: &Path, text: &str) -> Result<(), ReleaseError> {
     fs::write(path, text).map_err(file_error(path))
 }
 
+/// The Go `dcos` client saves a bare executable without `.exe`, which Windows cannot start.
+/// Both clients unpack a ZIP file, and look in its `bin`.
+fn plugin_zip(name: &str, executable: &[u8]) -> io::Result<Vec<u8>> {
+    let mut zip = ZipWriter::new(io::Cursor::new(Vec::new()));
+    let options = SimpleFileOptions::default().unix_permissions(0o755);
+    zip.start_file(format!("bin/{name}"), options)?;
+    io::Write::write_all(&mut zip, executable)?;
+    Ok(zip.finish()?.into_inner())
+}
+
 /// Builds the release in a directory, and returns its package.
 ///
 /// # Errors
@@ -178,30 +190,41 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
         ("@etcd-version@", parts.etcd_version.clone()),
     ];
     let mut sums = String::new();
-    let mut add = |path: &Path| {
-        let bytes = fs::read(path).map_err(file_error(path))?;
+    let read = |path: &Path| fs::read(path).map_err(file_error(path));
+    let mut add = |path: &Path, bytes: Vec<u8>| {
         let file = path.file_name().unwrap_or_default();
         let sum = hex::encode(Sha256::digest(&bytes));
         let own = directory.join(&sum);
         fs::create_dir_all(&own).map_err(file_error(&own))?;
         let copy = own.join(file);
-        fs::copy(path, &copy).map_err(file_error(&copy))?;
+        fs::write(&copy, bytes).map_err(file_error(&copy))?;
+        if let Ok(metadata) = fs::metadata(path) {
+            fs::set_permissions(&copy, metadata.permissions())
+                .map_err(file_error(&copy))?;
+        }
         // Writing to a string cannot fail.
         let _ = writeln!(sums, "{sum}  {sum}/{}", file.display());
         Ok::<_, ReleaseError>(sum)
     };
     for (program, name) in PROGRAMS {
-        names.push((name, add(&parts.programs.join(program))?));
+        let path = parts.programs.join(program);
+        names.push((name, add(&path, read(&path)?)?));
     }
-    names.push(("@etcd-sha256@", add(&parts.etcd)?));
+    names.push(("@etcd-sha256@", add(&parts.etcd, read(&parts.etcd)?)?));
     let mut resource: Value = serde_json::from_str(RESOURCE)?;
     for (slot, file) in OTHER_CLIS {
         let path = parts.programs.join(slot).join(file);
         if path.exists() {
-            let sum = add(&path)?;
+            let (kind, file, bytes) = if slot == "windows" {
+                let zip = plugin_zip(file, &read(&path)?).map_err(file_error(&path))?;
+                ("zip", "dcos-etcd.zip", zip)
+            } else {
+                ("executable", file, read(&path)?)
+            };
+            let sum = add(&path.with_file_name(file), bytes)?;
             resource["cli"]["binaries"][slot]["x86-64"] = json!({
                 "contentHash": [{"algo": "sha256", "value": sum}],
-                "kind": "executable",
+                "kind": kind,
                 "url": format!("@url@/{sum}/{file}"),
             });
         }

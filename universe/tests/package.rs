@@ -426,16 +426,20 @@ fn binaries_for_macos_and_windows_fill_their_slots() {
         fs::write(folder.join(file), slot).unwrap();
     }
     let package = package_in(&directory);
-    for (slot, file) in slots {
+    let published = |slot: &str, kind: &str, file: &str| {
         let binary = &package.0["resource"]["cli"]["binaries"][slot]["x86-64"];
         let path = format!(
             "{}/{file}",
             binary["contentHash"][0]["value"].as_str().unwrap()
         );
         assert_eq!(binary["url"], format!("http://10.0.0.1/etcd/{path}"));
-        assert_eq!(
-            fs::read_to_string(directory.path().join("out").join(path)).unwrap(),
-            slot
-        );
-    }
+        assert_eq!(binary["kind"], kind);
+        fs::File::open(directory.path().join("out").join(path)).unwrap()
+    };
+    let darwin = published("darwin", "executable", "dcos-etcd");
+    assert_eq!(std::io::read_to_string(darwin).unwrap(), "darwin");
+    let mut zip =
+        zip::ZipArchive::new(published("windows", "zip", "dcos-etcd.zip")).unwrap();
+    let windows = zip.by_name("bin/dcos-etcd.exe").unwrap();
+    assert_eq!(std::io::read_to_string(windows).unwrap(), "windows");
 }

@@ -148,7 +148,7 @@ async fn the_windows_cli_of_the_repository_operates_a_cluster_under_wine() {
     );
     let slot = ".packages[0].resource.cli.binaries.windows[].contentHash[0].value";
     shell.run(&format!(
-        "cd {}; cp $(jq -r '{slot}' repo-v5.json)/dcos-etcd.exe ~",
+        "cd {}; python3 -m zipfile -e $(jq -r '{slot}' repo-v5.json)/dcos-etcd.zip ~; mv ~/bin/dcos-etcd.exe ~",
         repository.display()
     ));
     shell.run(BUILD_STAND_IN_DLL);
