@@ -101,7 +101,7 @@ pictures: setup-tests
 	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run system page::
 	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run long manual::
 
-lint:
+lint: protoc
 	$(CARGO) fmt --all -- --check
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 
