@@ -54,6 +54,7 @@ mod plan_commands;
 mod previous_release;
 mod production;
 mod real_dcos;
+mod repair_recipe;
 mod replace;
 mod restore_checks;
 mod restore_faults;

@@ -49,7 +49,16 @@ pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
             "finding out which volumes have the newest data. The members with it \
              start first"
         ),
-        false => WaitingReason::Paused { by },
+        false => match seat.running().filter(|launch| launch.paused) {
+            // A leaving member's task has the same name, so only the ID is safe.
+            Some(launch) => waits!(
+                paused,
+                "{by} has paused the pod, and etcd does not run. Enter it with `dcos task exec \
+                 -it {} bash`, and resume it with `debug pod resume`",
+                launch.task_id.0
+            ),
+            None => WaitingReason::Paused { by },
+        },
     })
 }
 

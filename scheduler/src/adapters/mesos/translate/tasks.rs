@@ -1,5 +1,6 @@
 //! A launch order as Mesos wants it.
 
+use etcd_launch::LaunchSpec;
 use etcd_launch::certificates::SELF_SIGNED_FILE;
 use etcd_launch::verification::VerifyBackup;
 use etcd_launch::{EtcdProgram, FORMAT};
@@ -7,6 +8,7 @@ use etcd_planner::effect::LaunchOrder;
 use etcd_planner::observed::Verification;
 use etcd_planner::offer::AgentId;
 use mesos_v1::v1;
+use reqwest::Url;
 
 use super::network;
 use super::reservations::Reserver;
@@ -180,24 +182,36 @@ fn fetcher_uri(file: &FetchUri) -> v1::command_info::Uri {
     }
 }
 
+/// The pod's own member, or the others while it is paused.
+fn etcdctl_endpoints(spec: &LaunchSpec) -> String {
+    let mut hosts: Vec<String> = spec
+        .peers
+        .iter()
+        .filter(|peer| spec.paused && peer.name != spec.pod.task_name())
+        .filter_map(|peer| Some(Url::parse(&peer.peer_url).ok()?.host_str()?.to_owned()))
+        .collect();
+    if hosts.is_empty() {
+        hosts.push(spec.advertise_host.clone());
+    }
+    let (scheme, port) = (spec.tls.client_scheme(), spec.client_port);
+    let urls: Vec<String> = hosts
+        .iter()
+        .map(|host| format!("{scheme}://{host}:{port}"))
+        .collect();
+    urls.join(",")
+}
+
 /// The names that tasks of the SDK find in their environment, and what an
 /// operator's shell in the container needs to use etcdctl at once.
 fn environment(frame: &LaunchFrame, order: &LaunchOrder) -> v1::Environment {
     let spec = &order.spec;
-    let endpoint = format!(
-        "{}://{}:{}",
-        spec.tls.client_scheme(),
-        spec.advertise_host,
-        spec.client_port
-    );
     let variables = [
         // The sandbox first; its absolute path is not known before the launch.
         (
             "PATH",
             ".:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned(),
         ),
-        ("ETCDCTL_API", "3".to_owned()),
-        ("ETCDCTL_ENDPOINTS", endpoint),
+        ("ETCDCTL_ENDPOINTS", etcdctl_endpoints(spec)),
         ("POD_INSTANCE_INDEX", spec.pod.0.to_string()),
         ("TASK_NAME", spec.pod.task_name()),
         ("FRAMEWORK_NAME", frame.reserver.service.clone()),
@@ -205,6 +219,7 @@ fn environment(frame: &LaunchFrame, order: &LaunchOrder) -> v1::Environment {
         ("FRAMEWORK_VIP_HOST", frame.framework_vip_host.clone()),
         ("PORT_CLIENT", spec.client_port.to_string()),
         ("PORT_PEER", spec.peer_port.to_string()),
+        ("PEER_URL", format!("{}://{}:{}", spec.tls.peer_scheme(), spec.advertise_host, spec.peer_port)),
     ];
     let certificates = match &spec.certificate_directory {
         Some(directory) => [
@@ -214,6 +229,10 @@ fn environment(frame: &LaunchFrame, order: &LaunchOrder) -> v1::Environment {
         ]
         .map(|(name, file)| (name, format!("{directory}/{file}")))
         .to_vec(),
+        // The other members' self-signed certificates are not in this container.
+        None if spec.tls.has_certificates() && spec.paused => {
+            vec![("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "true".to_owned())]
+        }
         None if spec.tls.has_certificates() => {
             vec![("ETCDCTL_CACERT", SELF_SIGNED_FILE.to_owned())]
         }
