@@ -226,8 +226,9 @@ section! {
         ///
         /// The default holds a full database of 2048 MB, its second copy, and 1 GB of
         /// WAL. The original package's default was 100 MB, which is less than an empty
-        /// member uses.
-        disk: Megabytes = Megabytes(5_120), megabytes(512), RESIZE;
+        /// member uses. It must be at least 400 MB more than `etcd.quota`, so 512 needs a
+        /// quota of 112.
+        disk: Megabytes = Megabytes(5_120), megabytes(crate::check::MIN_DISK.0), RESIZE;
 
         /// Which disk holds the volume. `ROOT` is the agent's shared disk. `PATH` is a
         /// part of another disk. `MOUNT` is a whole disk: the smallest one that has

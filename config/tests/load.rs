@@ -576,3 +576,23 @@ fn a_warning_names_what_a_repeated_section_drops() {
         ]
     );
 }
+
+#[test]
+fn the_refusal_of_a_small_disk_names_accepted_values() {
+    let load_with = |disk: u64, quota: u64| {
+        let options = json!({"node": {"disk": disk}, "etcd": {"quota": quota}});
+        load(&Scene::new(&options.to_string()).sources)
+            .map_err(|errors| errors.to_string())
+    };
+    for (disk, advised_disk, advised_quota) in [(100, 512, 112), (2000, 2000, 1600)] {
+        let refusal = load_with(disk, 2048).unwrap_err();
+        let advice =
+            format!("node.disk = {advised_disk} works with etcd.quota = {advised_quota}");
+        assert!(
+            refusal.contains("at least 2448 MB") && refusal.contains(&advice),
+            "{refusal}"
+        );
+        assert!(load_with(advised_disk, advised_quota).is_ok());
+    }
+    assert!(load_with(2448, 2048).is_ok());
+}

@@ -10,6 +10,8 @@ mod scheduler;
 use std::collections::BTreeSet;
 use std::fmt;
 
+pub(crate) use resources::{MIN_DISK, small_disk_advice};
+
 use crate::Options;
 use crate::table::{Value, find_option, option_table};
 

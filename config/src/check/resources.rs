@@ -18,6 +18,20 @@ const LOG_SPACE: Megabytes =
 /// With less memory, members were killed by clients that write large values.
 const SMALL_MEMORY: Megabytes = Megabytes(512);
 
+/// The smallest value of `node.disk`.
+pub(crate) const MIN_DISK: Megabytes = Megabytes(512);
+
+/// Both ways out for a `disk` that cannot hold `quota`, each with values that are accepted.
+pub(crate) fn small_disk_advice(disk: Megabytes, quota: Megabytes) -> String {
+    let least = Megabytes(quota.0.saturating_add(LOG_SPACE.0).max(MIN_DISK.0));
+    let disk = disk.0.max(MIN_DISK.0);
+    format!(
+        "allowed: at least {least}, {quota} for etcd.quota and {LOG_SPACE} for the WAL. Or \
+         reduce etcd.quota: node.disk = {disk} works with etcd.quota = {}",
+        disk - LOG_SPACE.0
+    )
+}
+
 impl Findings<'_> {
     /// The volume against the database and the log that it must hold.
     pub(super) fn disk(&mut self) {
@@ -28,10 +42,7 @@ impl Findings<'_> {
             self.refuse(
                 "node.disk",
                 &["etcd.quota"],
-                format!(
-                    "allowed: at least {least}, {quota} for etcd.quota and {LOG_SPACE} for \
-                     the WAL. Or reduce etcd.quota"
-                ),
+                small_disk_advice(node.disk, quota),
             );
         } else if node.disk < ample {
             self.warn(

@@ -258,6 +258,7 @@ impl Reading {
             reason: mistake
                 .map(str::to_owned)
                 .or_else(|| why_not(row.name, json))
+                .or_else(|| small_disk(row.name, json))
                 .unwrap_or_else(allowed),
         });
     }
@@ -380,4 +381,12 @@ fn shown(json: &Json) -> String {
         return text;
     }
     text.chars().take(LONGEST).chain("...".chars()).collect()
+}
+
+/// The lower bound of `node.disk` alone would name a value that the default quota refuses.
+fn small_disk(option: &str, json: &Json) -> Option<String> {
+    let disk = json.as_u64().or_else(|| json.as_str()?.parse().ok())?;
+    let default_quota = crate::Options::default().etcd.quota;
+    (option == "node.disk" && disk < crate::check::MIN_DISK.0)
+        .then(|| crate::check::small_disk_advice(crate::Megabytes(disk), default_quota))
 }
