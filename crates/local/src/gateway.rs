@@ -120,6 +120,7 @@ fn router(gateway: Gateway) -> Router {
         .route("/mesos_dns/v1/hosts/{host}", get(mesos_dns))
         .route(&format!("{FILES_PATH}/{{file}}"), get(repository))
         .route(&format!("{FILES_PATH}/{{sum}}/{{file}}"), get(program))
+        .route("/system/health/v1/nodes", get(nodes))
         .route("/capabilities", get(cosmos::capabilities))
         .route("/package/resource", get(cosmos::resource))
         .route("/package/{*endpoint}", post(cosmos::answer))
@@ -207,6 +208,21 @@ async fn mesos_dns(
 ) -> axum::Json<Value> {
     let ip = gateway.layout.master_address().ip().to_string();
     axum::Json(json!([{"host": host, "ip": ip}]))
+}
+
+/// The hosts, as DC/OS' diagnostics service lists them.
+async fn nodes(State(gateway): State<Gateway>) -> axum::Json<Value> {
+    let master = gateway.layout.master_address();
+    let state = gateway
+        .ask(format!("http://{master}/master/slaves"))
+        .await
+        .unwrap_or_default();
+    let agents = state["slaves"].as_array().into_iter().flatten();
+    let nodes: Vec<Value> = agents
+        .map(|agent| json!({"host_ip": agent["hostname"], "health": 0, "role": "agent"}))
+        .chain([json!({"host_ip": master.ip(), "health": 0, "role": "master"})])
+        .collect();
+    axum::Json(json!({"nodes": nodes}))
 }
 
 /// Tells older clients to read logs from the agents' files.

@@ -2,6 +2,7 @@
 //! command, and starts it again when it ends.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs::{self, OpenOptions};
 use std::path::Path;
 use std::process::Stdio;
@@ -62,6 +63,7 @@ pub(super) async fn supervise(
                             Err(_) => return,
                         }
                     }
+                    never = watch_health(&services, &service) => match never {},
                     () = is_gone(&services, &service), if service.is_removed() => {
                         stop(&mut scheduler).await;
                         services.forget(&service);
@@ -101,13 +103,24 @@ pub(super) async fn supervise(
 /// Waits until the deploy plan is complete. Cosmos then deletes the app, even if the framework is
 /// still registered.
 async fn is_gone(services: &Services, service: &Service) {
-    let ask = async |path: &str| {
+    wait_for_ok(services, service, "v1/plans/deploy").await;
+}
+
+/// Marathon ends a deployment when the new task passes its health check.
+async fn watch_health(services: &Services, service: &Service) -> Infallible {
+    wait_for_ok(services, service, "v1/livez").await;
+    services.note_healthy(service);
+    std::future::pending().await
+}
+
+async fn wait_for_ok(services: &Services, service: &Service, path: &str) {
+    let ask = async || {
         let url = proxy::service_url(services, service, path);
         let token = services.layout.token().unwrap_or_default();
         let answer = services.client.get(url).bearer_auth(token).send().await;
         answer.map(|answer| answer.status().as_u16()).ok()
     };
-    while ask("v1/plans/deploy").await != Some(200) {
+    while ask().await != Some(200) {
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }

@@ -1,6 +1,6 @@
 //! The installed services: what is kept of them, and what Marathon would tell of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -118,6 +118,8 @@ pub(super) struct Services {
     running: Mutex<BTreeMap<String, Supervised>>,
     /// Why a scheduler exited, until it is started again.
     failures: Mutex<BTreeMap<String, String>>,
+    /// The apps whose scheduler has not passed its health check since they changed.
+    deploying: Mutex<BTreeSet<String>>,
 }
 
 /// The task that runs a scheduler, and how it hears of changes.
@@ -159,6 +161,7 @@ impl Services {
             kept: Mutex::new(kept),
             running: Mutex::default(),
             failures: Mutex::default(),
+            deploying: Mutex::default(),
         });
         for service in services.all() {
             services.run(service);
@@ -244,6 +247,7 @@ impl Services {
                 let changes = present.app != service.app;
                 if changes {
                     self.note_failure(&service, None);
+                    lock(&self.deploying).insert(service.id().to_owned());
                 }
                 *present = service;
                 changes
@@ -251,6 +255,7 @@ impl Services {
             return;
         }
         let id = service.id().to_owned();
+        lock(&self.deploying).insert(id.clone());
         let (sender, wanted) = watch::channel(service);
         let task = tokio::spawn(process::supervise(Arc::clone(self), wanted));
         running.insert(id, (sender, task));
@@ -263,6 +268,15 @@ impl Services {
             Some(why) => failures.insert(service.id().to_owned(), why),
             None => failures.remove(service.id()),
         };
+    }
+
+    /// Ends the app's deployment, unless the app has changed since `service` was started.
+    pub(super) fn note_healthy(&self, service: &Service) {
+        let running = lock(&self.running);
+        let wanted = running.get(service.id());
+        if wanted.is_some_and(|(wanted, _)| wanted.borrow().app == service.app) {
+            lock(&self.deploying).remove(service.id());
+        }
     }
 
     /// Stops all schedulers, and waits until they have ended.
@@ -281,6 +295,11 @@ impl Services {
             "id": service.task_id(), "appId": service.id(), "state": "TASK_RUNNING",
             "host": self.layout.api_address().ip(), "ports": [service.port],
         }]);
+        app["deployments"] = if lock(&self.deploying).contains(service.id()) {
+            json!([{"id": service.task_id()}])
+        } else {
+            json!([])
+        };
         if let Some(why) = lock(&self.failures).get(service.id()) {
             app["lastTaskFailure"] = json!({"appId": service.id(), "message": why});
         }

@@ -63,6 +63,7 @@ impl MasterConfig {
         let mut flags =
             listen_flags(self.address, &self.address.ip().to_string()).to_vec();
         flags.push(path_flag("work_dir", &self.directory.join("work")));
+        flags.push("--cluster=one-machine".to_owned());
         match &self.registry {
             Registry::InMemory => flags.push("--registry=in_memory".to_owned()),
             Registry::ReplicatedLog => {}

@@ -141,6 +141,80 @@ const PATRONI: Packages = Packages {
     check: "import patroni.ctl, patroni.dcs.etcd3, psycopg2",
 };
 
+/// It names versions that Python 3.11 cannot install, and works with newer ones.
+const DCOS_DEPLOY: Packages = Packages {
+    directory: "dcos-deploy-0.4.0-1",
+    what: "dcos-deploy",
+    steps: &[
+        &[
+            "dcos-deploy==0.4.0",
+            "pystache==0.6.8",
+            "oyaml==1.0",
+            "PyYAML==6.0.5",
+        ],
+        &["click==8.5.1", "colorama==0.4.6", "PyJWT==2.15.1"],
+        &["minio==6.0.0", "configparser==7.3.0", "pytz==2026.6"],
+        &[
+            "python-dateutil==4.0.0",
+            "tzdata==2026.6",
+            "requests==2.34.2",
+        ],
+        &[
+            "urllib3==2.8.1",
+            "certifi",
+            "charset-normalizer==3.5.3",
+            "idna==3.22",
+        ],
+        &["cryptography==51.0.1", "cffi==2.1.1", "pycparser==3.12"],
+    ],
+    runs_first: "",
+    check: "import dcosdeploy.commands",
+};
+
+const SCHEMATHESIS: Packages = Packages {
+    directory: "schemathesis-4.32.5-1",
+    what: "schemathesis",
+    steps: &[
+        &[
+            "schemathesis==4.32.5",
+            "hypothesis==6.179.0",
+            "sortedcontainers==2.4.0",
+        ],
+        &[
+            "hypothesis-graphql==0.13.7",
+            "graphql-core==3.3.2",
+            "harfile==0.6.0",
+        ],
+        &[
+            "jsonschema_rs==0.60.3",
+            "pyrate-limiter==4.6.0",
+            "PyYAML==6.0.5",
+        ],
+        &[
+            "pytest==9.2.0",
+            "pluggy==1.7.0",
+            "iniconfig==2.3.1",
+            "packaging==26.4",
+        ],
+        &[
+            "rich==15.0.0",
+            "markdown-it-py==4.4.0",
+            "mdurl==0.1.2",
+            "Pygments==2.21.1",
+        ],
+        &["click==8.5.1", "anyio==4.16.0", "typing_extensions==4.16.0"],
+        &["Werkzeug==3.1.9", "MarkupSafe==3.0.4", "requests==2.34.2"],
+        &[
+            "urllib3==2.8.1",
+            "certifi",
+            "charset-normalizer==3.5.3",
+            "idna==3.22",
+        ],
+    ],
+    runs_first: "",
+    check: "import schemathesis.cli",
+};
+
 /// The time limit for downloading some megabytes.
 const INSTALL_LIMIT: Duration = Duration::from_secs(300);
 
@@ -152,6 +226,16 @@ pub fn pymesos(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
 /// Returns the `dcos` client of DC/OS.
 pub fn dcos_client(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
     ensure(&DCOS_CLIENT, "dcos", cache, progress)
+}
+
+/// Returns the deployment tool of the original package's authors.
+pub fn dcos_deploy(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
+    ensure(&DCOS_DEPLOY, "dcos-deploy", cache, progress)
+}
+
+/// Returns a fuzzer that compares an API with its OpenAPI document.
+pub fn schemathesis(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
+    ensure(&SCHEMATHESIS, "schemathesis", cache, progress)
 }
 
 /// Returns an S3 server.

@@ -219,7 +219,15 @@ fn environment(frame: &LaunchFrame, order: &LaunchOrder) -> v1::Environment {
         ("FRAMEWORK_VIP_HOST", frame.framework_vip_host.clone()),
         ("PORT_CLIENT", spec.client_port.to_string()),
         ("PORT_PEER", spec.peer_port.to_string()),
-        ("PEER_URL", format!("{}://{}:{}", spec.tls.peer_scheme(), spec.advertise_host, spec.peer_port)),
+        (
+            "PEER_URL",
+            format!(
+                "{}://{}:{}",
+                spec.tls.peer_scheme(),
+                spec.advertise_host,
+                spec.peer_port
+            ),
+        ),
     ];
     let certificates = match &spec.certificate_directory {
         Some(directory) => [
