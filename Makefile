@@ -13,7 +13,7 @@ SEEDS   ?= 10000
 RUNS    ?= 20
 
 .PHONY: help platform dist cli-macos protoc build setup up down status build-tests setup-tests test test-system test-long steady \
-	simulation chaos fuzz lint deny release packages bench pictures
+	simulation chaos fuzz lint deny semver release packages bench pictures
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
@@ -24,7 +24,7 @@ help:
 	@echo 'make down [CLEAN=1]                         stops everything; with CLEAN=1 deletes everything that make up created'
 	@echo 'make test [T=NAME]                          the quick tests, or those with this in their names'
 	@echo 'make test-system | test-long [T=NAME]       the other tiers: see docs/development/testing.md'
-	@echo 'make setup | build | steady | simulation | chaos | fuzz | lint | deny | release | packages | dist | bench | pictures'
+	@echo 'make setup | build | steady | simulation | chaos | fuzz | lint | deny | semver | release | packages | dist | bench | pictures'
 
 platform:
 	@crates/local/check-platform
@@ -108,6 +108,9 @@ lint: protoc
 # Needs `cargo install --locked cargo-deny`; what is refused stands in deny.toml.
 deny:
 	$(CARGO) deny check
+
+semver: protoc
+	tests/released-api/check
 
 # Cargo's own files there are hard links, which must not be written through.
 release: protoc

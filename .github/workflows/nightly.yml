@@ -18,6 +18,6 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/rust
       - uses: mamba-org/setup-micromamba@v2
-      - run: cargo install --locked cargo-deny
+      - run: cargo install --locked cargo-deny cargo-semver-checks
       # It ends with make deny.
       - run: git config --global --add safe.directory "$PWD" && make test-long
