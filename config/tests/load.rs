@@ -321,7 +321,7 @@ fn options_are_checked_against_each_other() {
         r#"{"node": {"disk": 1000}}"#,
         "node.disk = 1000 is refused (options file options.json; etcd.quota: default); \
          allowed: at least 2448 MB, 2048 MB for etcd.quota and 400 MB for the WAL. Or \
-         reduce etcd.quota",
+         reduce etcd.quota: node.disk = 1000 works with etcd.quota = 600",
     );
     check(
         r#"{"etcd": {"heartbeat_interval": 500}}"#,

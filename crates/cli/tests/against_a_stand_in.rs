@@ -398,7 +398,9 @@ fn wrong_arguments() {
         assert!(ended.error.contains(error), "{words}: {}", ended.error);
         assert_eq!((ended.code, ended.out.as_str()), (code, ""), "{words}");
     }
-    check("", 64, "Usage: dcos-etcd");
+    let bare = run("", &[]);
+    assert!(bare.out.contains("Usage: dcos-etcd"), "{}", bare.out);
+    assert_eq!((bare.code, bare.error.as_str()), (64, ""));
     check("plna list", 64, "unrecognized subcommand 'plna'");
     check("plan show", 64, "<PLAN>");
     check("status", 64, "no scheduler address");

@@ -219,7 +219,7 @@ mod tests {
         check(
             |_| (),
             "--ip=127.0.0.1 --hostname=127.0.0.1 --port=5050 --work_dir=/c/master/work \
-             --agent_ping_timeout=3secs --max_agent_ping_timeouts=5",
+             --cluster=one-machine --agent_ping_timeout=3secs --max_agent_ping_timeouts=5",
         );
         check(
             |config| {
@@ -235,7 +235,7 @@ mod tests {
                 });
             },
             "--ip=127.0.0.1 --hostname=127.0.0.1 --port=5050 --work_dir=/c/master/work \
-             --registry=in_memory --agent_ping_timeout=1secs --max_agent_ping_timeouts=2 \
+             --cluster=one-machine --registry=in_memory --agent_ping_timeout=1secs --max_agent_ping_timeouts=2 \
              --domain={\"fault_domain\":{\"region\":\
              {\"name\":\"r\"},\"zone\":{\"name\":\"z\"}}} --weights=etcd=2 \
              --allocation_interval=1secs",

@@ -121,6 +121,7 @@ async fn the_target() {
     let environment = json!({
         "ETCD_ELECTION_TIMEOUT": "1000", "ETCD_HEARTBEAT_INTERVAL": "100",
         "ETCD_QUOTA_BACKEND_BYTES": "2147483648", "ETCD_SNAPSHOT_COUNT": "100000",
+        "PROTOCOL": "http",
     });
     let task = json!({
         "name": "node", "goal": "RUNNING", "essential": true,

@@ -11,7 +11,8 @@ use super::*;
 const CHECK_EVERY: u64 = 7;
 
 /// What stands in backticks, and is read-only or not judged by the planner.
-const NOT_JUDGED: [&str; 13] = [
+const NOT_JUDGED: [&str; 14] = [
+    "dcos task exec",
     "backup create",
     "logs",
     "agent list",
