@@ -171,8 +171,13 @@ fn pods_to_change(draft: &Draft<'_>) -> Vec<PodIndex> {
 fn is_held(draft: &Draft<'_>, index: PodIndex) -> bool {
     let (record, target) = (&draft.record, &draft.model.target);
     match draft.seat(index).membership {
-        // The operator who has paused the pod may be about to add it by hand.
-        Membership::Absent if draft.seat(index).wish.paused.is_some() => true,
+        // The operator in a paused container may be about to add it by hand. A pod that has no
+        // container yet gets one only as a member.
+        Membership::Absent
+            if draft.seat(index).wish.paused.is_some() && draft.seat(index).runs() =>
+        {
+            true
+        }
         // The old member stays, so the pod needs no new one.
         Membership::Absent
             if record
