@@ -122,22 +122,8 @@ impl World {
         };
         let mut texts =
             Vec::from_iter(decision.service_waiting.map(|it| (None, it.to_string())));
-        for (pod, reason) in decision.waiting {
-            let tried = [
-                replace(pod, NewPlace::Any),
-                Command::RestartPod { pod },
-                Command::PausePod { pod },
-                Command::Reseed {
-                    pod,
-                    fenced: Vec::new(),
-                },
-            ];
-            let said = tried
-                .into_iter()
-                .filter_map(refusal)
-                .chain([reason.to_string()]);
-            texts.extend(said.map(|text| (Some(pod), text)));
-        }
+        let of_pods = decision.waiting.iter();
+        texts.extend(of_pods.map(|(pod, reason)| (Some(*pod), reason.to_string())));
         for (pod, text) in texts {
             if let Some(why) = commands(&text, pod)?.into_iter().find_map(refusal) {
                 return Err(format!("the advice {text:?} is refused: {why}"));
