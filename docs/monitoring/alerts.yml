@@ -100,19 +100,31 @@ groups:
           summary: "{{ $labels.service }} refuses writes: etcd has raised the alarm {{ $labels.kind }}."
           description: Run `dcos-etcd status` for the cause and the next step.
 
+      # Serious faults, except those with an alert of their own.
       - alert: EtcdAtRisk
         expr: |
-          max by (service, reason) (
-            last_over_time(etcd_scheduler_waiting{reason=~"unmanaged_member|peer_link_down|data_deleted"}[3m])) > 0
+          max by (service, reason) (last_over_time(etcd_scheduler_condition{
+            category=~"waiting|health", severity="serious", reason!~"no_quorum|no_space|corrupt_alarm|data_differs"}[3m]))
         for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.service }} has a serious fault: {{ $labels.reason }}."
+          description: Run `dcos-etcd status` for the cause and the next step.
+
+      - alert: EtcdNeedsAttention
+        expr: |
+          max by (service, reason) (last_over_time(etcd_scheduler_condition{
+            category=~"waiting|health", severity="warning", reason!~"degraded|slow_disk"}[3m]))
+        for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.service }} may not survive the restart of a member ({{ $labels.reason }})."
+          summary: "{{ $labels.service }} has a fault: {{ $labels.reason }}."
           description: Run `dcos-etcd status` for the cause and the next step.
 
       - alert: EtcdDataDiffers
-        expr: max by (service, reason) (last_over_time(etcd_scheduler_waiting{reason="data_differs"}[3m])) > 0
+        expr: max by (service, reason) (last_over_time(etcd_scheduler_condition{reason="data_differs"}[3m]))
         labels:
           severity: critical
         annotations:

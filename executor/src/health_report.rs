@@ -18,7 +18,7 @@ pub(crate) async fn run(reporter: &MesosReporter, sandbox: &Path) -> Infallible 
     let mut changes = reporter.links.subscribe();
     let data = sandbox.join(DATA_DIRECTORY);
     loop {
-        let _ = timeout(REPORT_INTERVAL, changes.changed()).await;
+        let is_periodic = timeout(REPORT_INTERVAL, changes.changed()).await.is_err();
         // A starting etcd may not have created its files yet.
         let has_started =
             reporter.seen.borrow().serves || !changes.borrow().outgoing.is_empty();
@@ -30,6 +30,13 @@ pub(crate) async fn run(reporter: &MesosReporter, sandbox: &Path) -> Infallible 
             links: changes.borrow_and_update().clone(),
             is_data_deleted,
         });
+        if is_periodic {
+            // A peer that is still rejected tries again before the next report.
+            reporter.links.send_if_modified(|links| {
+                links.rejected = None;
+                false
+            });
+        }
         let json = serde_json::to_vec(&message).unwrap_or_default();
         if let Err(error) = reporter.handle.message(json).await {
             tracing::debug!(%error, "a health report is lost; the next one follows");

@@ -64,7 +64,7 @@ tests:
       - {series: 'up{job="etcd", service="s", pod="etcd-0", instance="m0"}', values: 1x30}
       - {series: 'etcd_scheduler_standby_enabled{job="etcd-scheduler", service="s", instance="a"}', values: 0x30}
       - {series: 'etcd_scheduler_ready_standbys{job="etcd-scheduler", service="s", instance="a"}', values: 0x30}
-      - {series: 'etcd_scheduler_waiting{job="etcd-scheduler", service="s", instance="a", reason="reconciling"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{job="etcd-scheduler", service="s", instance="a", reason="reconciling"}', values: 1x30}
       - {series: 'etcd_scheduler_backup_trouble{job="etcd-scheduler", service="s", instance="a", kind="failed"}', values: 1x4 stale}
       - {series: 'etcd_scheduler_backup_trouble{job="etcd-scheduler", service="s", instance="a", kind="store_changed"}', values: 1x30}
       - {series: 'etcd_scheduler_backup_trouble{job="etcd-scheduler", service="s", instance="a", kind="not_deleted"}', values: 1x30}
@@ -93,8 +93,8 @@ tests:
       - {series: 'etcd_scheduler_continuous_backup_lag_seconds{job="etcd-scheduler", service="s", instance="b"}', values: _x8 0 90x21}
       - {series: 'etcd_scheduler_newest_backup_timestamp_seconds{job="etcd-scheduler", service="s", instance="a"}', values: -172801x6 stale}
       - {series: 'etcd_scheduler_newest_backup_timestamp_seconds{job="etcd-scheduler", service="s", instance="b"}', values: _x8 -172801 -172801x21}
-      - {series: 'etcd_scheduler_waiting{job="etcd-scheduler", service="s", instance="a", reason="data_differs"}', values: 1x6 stale}
-      - {series: 'etcd_scheduler_waiting{job="etcd-scheduler", service="s", instance="b", reason="data_differs"}', values: _x8 1 1x21}
+      - {series: 'etcd_scheduler_condition{job="etcd-scheduler", service="s", instance="a", reason="data_differs"}', values: 1x6 stale}
+      - {series: 'etcd_scheduler_condition{job="etcd-scheduler", service="s", instance="b", reason="data_differs"}', values: _x8 1 1x21}
       - {series: 'etcd_scheduler_backup_trouble{job="etcd-scheduler", service="s", instance="a", kind="failed"}', values: 1x6 stale}
       - {series: 'etcd_scheduler_backup_trouble{job="etcd-scheduler", service="s", instance="b", kind="failed"}', values: _x8 1 1x21}
       - {series: 'etcd_scheduler_backup_trouble{job="etcd-scheduler", service="s", instance="a", kind="not_verified"}', values: 1x6 stale}
@@ -112,16 +112,19 @@ tests:
           - {labels: '{alertname="EtcdBackupFailing", severity="warning", service="s", kind="failed"}', value: 21}
           - {labels: '{alertname="EtcdBackupNotVerified", severity="warning", service="s", kind="not_verified"}', value: 26}
 
-  - name: a link between healthy members is down
+  - name: faults alert by their severity
     interval: 1m
     input_series:
-      - {series: 'etcd_scheduler_waiting{service="s", reason="peer_link_down"}', values: 1x30}
-      - {series: 'etcd_scheduler_waiting{service="s", reason="launching"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="peer_link_down", severity="serious", category="waiting"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="agent_unreachable", severity="warning", category="waiting"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="launching", severity="info", category="waiting"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="no_tls", severity="serious", category="setup"}', values: 1x30}
     promql_expr_test:
-      - expr: count by (reason) (ALERTS{alertname="EtcdAtRisk", alertstate="firing"})
-        eval_time: 6m
+      - expr: count by (alertname, severity, reason) (ALERTS{reason!="", alertstate="firing"})
+        eval_time: 11m
         exp_samples:
-          - {labels: '{reason="peer_link_down"}', value: 1}
+          - {labels: '{alertname="EtcdAtRisk", severity="critical", reason="peer_link_down"}', value: 1}
+          - {labels: '{alertname="EtcdNeedsAttention", severity="warning", reason="agent_unreachable"}', value: 1}
 
   - name: the other kinds of backup trouble
     interval: 1m

@@ -1,14 +1,17 @@
 //! What operators can ask for. Each request is one row of [`ASKS`].
 //!
 //! The command line and its help, who is let in, the routes of orders, the actions of the page and the
-//! OpenAPI document are made from the rows. A new order is a row, a line in
-//! `scheduler/src/http/orders.rs`, and a `Command` of the planner.
+//! OpenAPI document are made from the rows. A new command is a row and a [`CommandId`]. The compiler
+//! then names each dispatch that lacks it.
 
+pub mod arg;
 mod argument;
+mod command_id;
 mod given;
 mod table;
 
 pub use argument::{Argument, Kind, Sent, Typed};
+pub use command_id::CommandId;
 pub use given::Given;
 pub use table::ASKS;
 

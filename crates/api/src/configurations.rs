@@ -301,6 +301,9 @@ pub struct ChangeReason {
     pub option: Option<String>,
     /// The reason, and what to do instead.
     pub reason: String,
+    /// The same without the option's name and value, if `reason` has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
 }
 
 /// `GET /v1/configurations/{id}/diff/{other}`.

@@ -1,5 +1,6 @@
 //! `/v1/doctor`: what makes the service unfit for production.
 
+use etcd_conditions::{Action, Condition, Remedy, Report, explanation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -8,9 +9,26 @@ use serde::{Deserialize, Serialize};
 pub struct DoctorReport {
     /// Serious ones first. Their commands work in this order.
     pub findings: Vec<Finding>,
+    /// The same findings as data. Absent before 1.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Vec<Condition>>,
 }
 
 impl DoctorReport {
+    /// The report on these conditions. `cli` is how the CLI is called in its commands.
+    #[must_use]
+    pub fn of(mut conditions: Vec<Condition>, cli: &str) -> Self {
+        conditions.retain(|condition| Severity::of(condition.severity).is_some());
+        conditions.sort_by_key(|condition| std::cmp::Reverse(condition.severity));
+        DoctorReport {
+            findings: conditions
+                .iter()
+                .filter_map(|condition| Finding::of(condition, cli))
+                .collect(),
+            conditions: Some(conditions),
+        }
+    }
+
     /// The number of serious findings.
     #[must_use]
     pub fn serious(&self) -> usize {
@@ -32,6 +50,54 @@ pub struct Finding {
     pub text: String,
     /// The command that fixes it. Words in capitals are placeholders.
     pub command: String,
+}
+
+impl Finding {
+    fn of(condition: &Condition, cli: &str) -> Option<Self> {
+        // A fault changes quickly, and `status` shows whether its remedies still apply.
+        let is_fix = |remedy: &Remedy| {
+            !condition.is_current()
+                && remedy.only_if.is_none()
+                && remedy.refused.is_none()
+        };
+        let mut advice = condition.remedies.clone();
+        let fix = advice.iter().position(|remedy| {
+            is_fix(remedy) && command_line(&remedy.actions, cli).is_some()
+        });
+        let actions = fix.map_or(
+            vec![Action::Show {
+                report: Report::Status,
+            }],
+            |index| advice.remove(index).actions,
+        );
+        let text = explanation(&condition.statement(), &advice);
+        Some(Finding {
+            code: condition.code.finding_name().to_owned(),
+            severity: Severity::of(condition.severity)?,
+            text: format!("{}.", text.trim_end_matches('.')),
+            command: command_line(&actions, cli)?,
+        })
+    }
+}
+
+/// `None` unless there are actions, and all are commands.
+fn command_line(actions: &[Action], cli: &str) -> Option<String> {
+    let lines: Vec<String> = actions
+        .iter()
+        .map(|action| action.command_line(cli))
+        .collect::<Option<_>>()?;
+    (!lines.is_empty()).then(|| lines.join(" && "))
+}
+
+impl Severity {
+    /// `None` for a condition that is no finding.
+    pub(crate) const fn of(severity: etcd_conditions::Severity) -> Option<Self> {
+        match severity {
+            etcd_conditions::Severity::Info => None,
+            etcd_conditions::Severity::Warning => Some(Severity::Warning),
+            etcd_conditions::Severity::Serious => Some(Severity::Serious),
+        }
+    }
 }
 
 /// How much a finding matters.

@@ -256,6 +256,18 @@ pub enum What {
         /// The id of the cluster that ends.
         cluster_id: String,
     },
+    /// A fault that is no waiting reason of the pod or the service has begun.
+    FaultBegan {
+        /// The code of its condition.
+        code: String,
+        /// The severity of its condition.
+        severity: etcd_conditions::Severity,
+    },
+    /// Such a fault has ended.
+    FaultEnded {
+        /// The code of its condition.
+        code: String,
+    },
     /// Something that a newer scheduler knows of and this reader does not.
     #[serde(other, skip_serializing)]
     #[schemars(skip)]

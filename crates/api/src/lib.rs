@@ -22,6 +22,7 @@ pub mod configurations;
 pub mod debug;
 pub mod diagnostic;
 pub mod doctor;
+mod earlier_scheduler;
 pub mod endpoints;
 pub mod events;
 pub mod health;

@@ -4,12 +4,17 @@
 //! `_ms`, sizes end in `_bytes`, ids are hexadecimal text as `etcdctl` prints
 //! them. What is not known is `null`, never a zero.
 
+use etcd_conditions::{Code, Condition, Verdict};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Waiting codes of a service that is not healthy, even if all its pods are.
-pub const RISK_CODES: [&str; 3] = ["unmanaged_member", "peer_link_down", "data_deleted"];
+pub const RISK_CODES: [&str; 3] = [
+    Code::RISKS[0].name(),
+    Code::RISKS[1].name(),
+    Code::RISKS[2].name(),
+];
 
 /// `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -55,6 +60,12 @@ pub struct ServiceStatus {
     /// What an operator should know although nothing is blocked: known data bugs of
     /// the etcd version, alarms, reservations that nobody knows.
     pub warnings: Vec<String>,
+    /// All that holds now, the most urgent first. Absent before 1.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Vec<Condition>>,
+    /// What follows from `conditions`. Absent before 1.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
 }
 
 /// A member that was added by hand.
@@ -275,6 +286,14 @@ pub struct Waiting {
     pub code: String,
     /// For people.
     pub text: String,
+}
+
+impl Waiting {
+    /// Its code in the table of conditions.
+    #[must_use]
+    pub fn condition_code(&self) -> Code {
+        Code::named(&self.code)
+    }
 }
 
 /// Failed launches of a pod.

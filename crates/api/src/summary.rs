@@ -2,28 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use etcd_conditions::{Category, Code, Condition, Progress, Subject, Verdict};
+
 use crate::status::{ClusterState, PlanSummary, PodStatus, Role, ServiceStatus, Waiting};
 
 /// Characters of a cause in the first line.
 const LONGEST_REASON: usize = 100;
 
-/// Codes of pods that wait for another pod. The other one's reason says more.
-const WAITS_FOR_ANOTHER: [&str; 5] = [
-    "earlier_step",
-    "one_at_a_time",
-    "other_founders",
-    "others_not_well",
-    "update_stopped",
-];
-
-/// Reason codes of a healthy member that will be replaced.
-const LOOKS_FOR_AGENT: [&str; 2] = ["looking_elsewhere", "no_agent_left"];
-
-/// Reason codes of a service that the scheduler does not reach. Clients may do.
-const SHUT_OUT: [&str; 2] = ["users_are_on", "shut_out"];
-
-/// The reason of a pod that comes before all others: no member stays up until it is mended.
-pub(crate) const TOO_LITTLE_MEMORY: &str = "too_little_memory";
+/// Conditions of the service that say all: the count of healthy voters would mislead.
+const SAYS_ALL: [Code; 3] = [Code::CertificateExpired, Code::UsersAreOn, Code::ShutOut];
 
 /// The old member of a pod that is being replaced has this suffix.
 const LEAVING: &str = "-leaving";
@@ -52,6 +39,24 @@ pub struct Summary {
     pub why: Option<String>,
 }
 
+/// Counts of voters.
+#[derive(Clone, Copy)]
+pub(crate) struct Voters {
+    /// All that etcd counts: a lost member too, until it is removed.
+    all: usize,
+    pub(crate) healthy: usize,
+    /// Healthy for the scheduler, or for their own executors.
+    pub(crate) serving: usize,
+    /// Not probed since the scheduler's start.
+    pub(crate) unchecked: usize,
+}
+
+impl Voters {
+    pub(crate) fn needed(self) -> usize {
+        self.all / 2 + 1
+    }
+}
+
 impl ServiceStatus {
     /// How the cluster is, and what is under way, in one line.
     pub fn headline(&self) -> String {
@@ -63,76 +68,76 @@ impl ServiceStatus {
 
     /// How the cluster is, and what is under way.
     pub fn summary(&self) -> Summary {
-        let only = |safety, health| Summary {
+        let conditions = self.all_conditions();
+        let verdict = Verdict::of(&conditions);
+        let voters = self.voters();
+        let spare = voters.healthy.saturating_sub(voters.needed());
+        let spare = spare.min(self.tolerated_failures.unwrap_or(spare));
+        let safety = match verdict {
+            Verdict::Down => Safety::Down,
+            Verdict::Healthy if spare > 0 => Safety::Safe,
+            _ => Safety::AtRisk,
+        };
+        let only = |health| Summary {
             safety,
             health,
             activity: None,
             why: None,
         };
-        if let Some(waiting) = &self.waiting
-            && waiting.code.starts_with("uninstall")
-        {
-            let health = format!("{}: {}", self.service, waiting.text);
-            return only(Safety::Down, health);
+        let of_service = |codes: &[Code]| {
+            let mut found = conditions.iter();
+            found.find(|condition| {
+                condition.subject == Subject::Service && codes.contains(&condition.code)
+            })
+        };
+        if let Some(uninstall) = of_service(&[Code::Uninstalling, Code::Uninstalled]) {
+            return only(format!("{}: {uninstall}", self.service));
         }
-        if let Some(waiting) = &self.waiting
-            && SHUT_OUT.contains(&waiting.code.as_str())
-        {
-            let (cause, _) = waiting.text.split_once(". ").unwrap_or((&waiting.text, ""));
-            return only(Safety::AtRisk, capitalized(cause));
+        if let Some(condition) = of_service(&SAYS_ALL) {
+            return only(condition.statement());
         }
-        let (healthy, voters) = self.voters();
-        let needed = voters / 2 + 1;
         let is_formed = self.cluster.state == ClusterState::Formed;
-        let is_asked =
-            |pod: &&PodStatus| pod.role == Role::Voter && pod.probed_at_ms.is_none();
-        let not_asked = self.pods.iter().filter(is_asked).count();
-        let may_have_quorum = healthy < needed && healthy + not_asked >= needed;
-        if is_formed && may_have_quorum && self.waiting.is_none() {
-            let health = "The scheduler has just started and is checking the members";
-            return only(Safety::AtRisk, health.to_owned());
-        }
-        let serving = self.pods.iter().filter(|pod| pod.serves == Some(true));
-        if (1..needed).contains(&healthy)
-            && serving.count() >= needed
-            && !self.refuses_writes()
-        {
-            let health = format!(
-                "Clients are served, but the scheduler sees only {healthy} of {voters} voters healthy"
-            );
-            return only(Safety::AtRisk, health);
-        }
-        if is_formed && healthy < needed {
-            let health = format!(
-                "No quorum: {healthy} of {voters} voters healthy, {needed} needed"
-            );
-            let killed = self
-                .slowest()
-                .filter(|(_, it)| it.code == TOO_LITTLE_MEMORY);
-            let why = killed.map(|(pod, it)| format!("{}: {}", pod.name, it.text));
+        let Voters { healthy, all, .. } = voters;
+        let (needed, count) = (
+            voters.needed(),
+            format!("{healthy} of {all} voters healthy"),
+        );
+        let health = if !is_formed {
+            let is_restoring = self
+                .plans
+                .iter()
+                .any(|plan| plan.name == "restore" && plan.has_work());
+            if is_restoring {
+                "The members restart for a restore"
+            } else {
+                "No cluster yet"
+            }
+            .to_owned()
+        } else if healthy >= needed && verdict == Verdict::Down {
+            format!("Clients cannot write; {count}")
+        } else if healthy >= needed {
+            format!("{count}; {}", self.tolerance(spare))
+        } else if verdict == Verdict::Down {
+            let killed = conditions
+                .iter()
+                .find(|condition| condition.code == Code::TooLittleMemory);
+            let why = killed.map(Condition::labelled_cause);
             return Summary {
                 why,
-                ..only(Safety::Down, health)
+                ..only(format!("No quorum: {count}, {needed} needed"))
             };
-        }
-        let (safety, health) = match is_formed {
-            true if self.refuses_writes() => {
-                let health =
-                    format!("Clients cannot write; {healthy} of {voters} voters healthy");
-                (Safety::Down, health)
-            }
-            true => self.spare(healthy, voters),
-            false
-                if self
-                    .plans
-                    .iter()
-                    .any(|plan| plan.name == "restore" && plan.has_work()) =>
-            {
-                (Safety::Down, "The members restart for a restore".to_owned())
-            }
-            false => (Safety::Down, "No cluster yet".to_owned()),
+        } else if healthy + voters.unchecked >= needed && self.waiting.is_none() {
+            return only(
+                "The scheduler has just started and is checking the members".to_owned(),
+            );
+        } else if voters.serving >= needed {
+            return only(format!(
+                "The members have a quorum, but the scheduler sees only {count}"
+            ));
+        } else {
+            count
         };
-        let (activity, why) = self.under_way(is_formed);
+        let (activity, why) = self.under_way(&conditions, is_formed);
         Summary {
             safety,
             health,
@@ -141,39 +146,18 @@ impl ServiceStatus {
         }
     }
 
-    /// The alarms count also while the service waits for something else.
-    fn refuses_writes(&self) -> bool {
-        let mut alarms = self.pods.iter().flat_map(|pod| &pod.alarms);
-        alarms.any(|it| it.starts_with("NOSPACE") || it.starts_with("CORRUPT"))
-            || self
-                .waiting
-                .as_ref()
-                .is_some_and(|it| it.code == "no_space")
-    }
-
-    /// How many members may fail, while there is a quorum.
-    fn spare(&self, healthy: usize, voters: usize) -> (Safety, String) {
-        let count = healthy - (voters / 2 + 1);
-        let count = count.min(self.tolerated_failures.unwrap_or(count));
-        let is_troubled =
-            |pod: &PodStatus| !pod.alarms.is_empty() || pod.slow_write_ms.is_some();
-        let has_trouble = self.waiting.is_some() || self.pods.iter().any(is_troubled);
-        let safety = match count == 0 || has_trouble {
-            true => Safety::AtRisk,
-            false => Safety::Safe,
-        };
-        let may_fail = match count {
+    /// How many members may fail, in words.
+    fn tolerance(&self, spare: usize) -> String {
+        let may_fail = match spare {
             0 => "cannot tolerate another failure".to_owned(),
             1 => "tolerates 1 failure".to_owned(),
             count => format!("tolerates {count} failures"),
         };
-        let zone = self.too_large_a_zone(count);
-        let zone = zone.map(|zone| format!(", but not the loss of zone {zone}"));
-        let health = format!(
-            "{healthy} of {voters} voters healthy; {may_fail}{}",
-            zone.unwrap_or_default()
-        );
-        (safety, health)
+        let zone = self.too_large_a_zone(spare);
+        may_fail
+            + &zone
+                .map(|zone| format!(", but not the loss of zone {zone}"))
+                .unwrap_or_default()
     }
 
     /// The zone with the most members, if more are there than may fail.
@@ -187,20 +171,58 @@ impl ServiceStatus {
         (may_fail > 0 && *members > may_fail && zones.len() > 1).then_some(zone)
     }
 
-    /// What is under way, and what is waited for.
-    fn under_way(&self, is_formed: bool) -> (Option<String>, Option<String>) {
+    /// What is under way, and the most urgent fault or else what is waited for.
+    fn under_way(
+        &self,
+        conditions: &[Condition],
+        is_formed: bool,
+    ) -> (Option<String>, Option<String>) {
+        let pod_of = |condition: &Condition| {
+            let name = condition.pod()?.to_string();
+            self.pods.iter().find(|pod| pod.name == name)
+        };
+        let described = |condition: &Condition| {
+            shortened(&condition.labelled_cause())
+                + &pod_of(condition)
+                    .map(|pod| self.down_for(pod))
+                    .unwrap_or_default()
+        };
+        // The reason for which an unhealthy pod waits says more than that it is unhealthy.
+        let fault = conditions
+            .iter()
+            .find(|condition| condition.is_fault() && condition.code != Code::Degraded);
         let slowest = self.slowest();
+        let cause = |pod: &PodStatus, waiting: &Waiting| {
+            let find = |code| {
+                conditions.iter().find(|condition| {
+                    condition.code == code && pod_of(condition) == Some(pod)
+                })
+            };
+            // "does not answer" is shorter than the probe's error.
+            let short = find(Code::Degraded).filter(|_| {
+                waiting.condition_code() == Code::NotHealthy && pod.probe_error.is_some()
+            });
+            let found = short.or_else(|| find(waiting.condition_code()));
+            shortened(found.map_or(&waiting.text, |condition| &condition.cause))
+                + &self.down_for(pod)
+        };
         if is_formed
             && let Some((pod, waiting)) = slowest
             && self.is_being_replaced(pod, waiting)
         {
             let pod_name = pod.name.trim_end_matches(LEAVING);
-            let down = self.down_for(pod);
-            let why = shortened(&waiting.text);
             let step = self.replacement_step(pod_name);
-            let activity =
-                format!("{pod_name} is being replaced (step {step} of 4: {why}{down})");
-            return (Some(activity), None);
+            let activity = format!(
+                "{pod_name} is being replaced (step {step} of 4: {})",
+                cause(pod, waiting)
+            );
+            let other = fault.filter(|fault| {
+                fault.code != waiting.condition_code() || pod_of(fault) != Some(pod)
+            });
+            return match other {
+                Some(fault) => (Some(format!("{activity}; {}", described(fault))), None),
+                None => (Some(activity), None),
+            };
         }
         let mut plans = self.plans.iter();
         let moving = plans.find(|plan| plan.name != "recovery" && plan.is_moving());
@@ -208,30 +230,42 @@ impl ServiceStatus {
             let (done, all, unit) = plan.progress();
             format!("Plan {}: {done} of {all} {unit} complete", plan.name)
         });
-        let of_service = self.waiting.as_ref().map(|it| shortened(&it.text));
-        let of_pod = slowest.map(|(pod, waiting)| {
-            let why = shortened(&waiting.text);
-            format!("{}: {why}{}", pod.name, self.down_for(pod))
-        });
+        let of_service = self
+            .waiting
+            .as_ref()
+            .map(|waiting| shortened(&waiting.text));
+        let of_pod = slowest
+            .map(|(pod, waiting)| format!("{}: {}", pod.name, cause(pod, waiting)));
         let of_plan = moving.and_then(|plan| plan.waiting.as_ref());
-        let of_plan = of_plan.map(|it| shortened(&it.text));
-        (activity, of_service.or(of_pod).or(of_plan))
+        let of_plan = of_plan.map(|waiting| shortened(&waiting.text));
+        (
+            activity,
+            fault.map(described).or(of_service).or(of_pod).or(of_plan),
+        )
     }
 
-    /// Healthy voters, and all that etcd counts: a lost member too, until it is removed.
-    fn voters(&self) -> (usize, usize) {
-        let has_vote = |pod: &&PodStatus| matches!(pod.role, Role::Voter | Role::Lost);
-        let voters = self.pods.iter().filter(has_vote);
-        let healthy = voters.clone().filter(|pod| pod.healthy);
+    pub(crate) fn voters(&self) -> Voters {
+        let voters = self
+            .pods
+            .iter()
+            .filter(|pod| matches!(pod.role, Role::Voter | Role::Lost));
         let unmanaged = self
             .unmanaged_members
             .iter()
             .filter(|member| member.role == Role::Voter);
         let connected = unmanaged.clone().filter(|member| member.connected);
-        (
-            healthy.count() + connected.count(),
-            voters.count() + unmanaged.count(),
-        )
+        Voters {
+            healthy: voters.clone().filter(|pod| pod.healthy).count() + connected.count(),
+            serving: voters
+                .clone()
+                .filter(|pod| pod.healthy || pod.serves == Some(true))
+                .count(),
+            unchecked: voters
+                .clone()
+                .filter(|pod| pod.role == Role::Voter && pod.probed_at_ms.is_none())
+                .count(),
+            all: voters.count() + unmanaged.count(),
+        }
     }
 
     /// The pod that the others wait for, if any pod waits.
@@ -239,8 +273,10 @@ impl ServiceStatus {
         let pods = self.pods.iter();
         let waiting = pods.filter_map(|pod| Some((pod, pod.waiting.as_ref()?)));
         waiting.min_by_key(|(pod, waiting)| {
-            let for_another = WAITS_FOR_ANOTHER.contains(&waiting.code.as_str());
-            (waiting.code != TOO_LITTLE_MEMORY, for_another, pod.healthy)
+            let code = waiting.condition_code();
+            let for_another = code.category() == Category::Waiting(Progress::Queued)
+                || code == Code::OthersNotWell;
+            (code != Code::TooLittleMemory, for_another, pod.healthy)
         })
     }
 
@@ -263,7 +299,8 @@ impl ServiceStatus {
         let is_deployed = any_plan(|it| it.name == "deploy" && it.status == "COMPLETE");
         let leaves = any_plan(|it| it.name == "decommission" && it.is_moving());
         pod.name.ends_with(LEAVING)
-            || LOOKS_FOR_AGENT.contains(&waiting.code.as_str())
+            || [Code::LookingElsewhere, Code::NoAgentLeft]
+                .contains(&waiting.condition_code())
             || pod.role != Role::Voter && is_deployed && !leaves
     }
 
@@ -285,35 +322,54 @@ impl ServiceStatus {
     /// The warnings, with one line for all known bugs of one etcd version. `details`
     /// says how to see them all.
     pub fn warnings_in_short(&self, details: &str) -> Vec<String> {
-        let mut bugs: BTreeMap<&str, usize> = BTreeMap::new();
-        let mut fixes: BTreeMap<&str, (&str, Option<&str>)> = BTreeMap::new();
-        let mut others = Vec::new();
-        for warning in &self.warnings {
-            if let Some((etcd, _)) = warning.split_once(" has a known data bug") {
-                *bugs.entry(etcd).or_default() += 1;
-            } else if let Some((etcd, fix)) = warning.split_once(" should be updated: ")
-                && let Some((better, left)) = fix.split_once(" has ")
-            {
-                let left = left.strip_suffix(" of these bugs").unwrap_or(left);
-                fixes.insert(etcd, (better, left.strip_prefix("only ")));
-            } else {
-                others.push(warning.clone());
-            }
-        }
-        let bugs = bugs.into_iter().map(|(etcd, count)| {
-            let (bugs, them) = if count == 1 {
-                ("bug", "it")
-            } else {
-                ("bugs", "them")
-            };
-            let fix = match fixes.get(etcd) {
-                Some((better, Some(left))) => format!("; {better} fixes all but {left}"),
-                Some((better, None)) => format!("; {better} fixes {them}"),
-                None => String::new(),
-            };
-            format!("{etcd} has {count} known {bugs}{fix}. Details: {details}")
+        let Some(conditions) = &self.conditions else {
+            return self.warnings.clone();
+        };
+        // The fault names the alarm.
+        let is_told = conditions.iter().any(|condition| {
+            [Code::NoSpace, Code::CorruptAlarm].contains(&condition.code)
         });
-        others.into_iter().chain(bugs).collect()
+        let notices = conditions
+            .iter()
+            .filter(|condition| condition.code.category() == Category::Notice);
+        notices
+            .filter(|notice| !(is_told && notice.code == Code::Alarm))
+            .map(|notice| {
+                if notice.details.is_empty() {
+                    notice.to_string()
+                } else {
+                    format!("{}. Details: {details}", notice.cause)
+                }
+            })
+            .collect()
+    }
+
+    /// The faults, and then what else the service, its pods and its plans wait for. Each with its advice.
+    #[must_use]
+    pub fn faults_and_waits(&self) -> (Vec<Condition>, Vec<Condition>) {
+        let conditions = self.all_conditions();
+        let has_cause = |symptom: &Condition| {
+            conditions.iter().any(|cause| {
+                cause.is_fault()
+                    && cause.code != symptom.code
+                    && cause.subject == symptom.subject
+            })
+        };
+        let shown =
+            conditions
+                .iter()
+                .filter(|condition| match condition.code.category() {
+                    Category::Waiting(_) => true,
+                    Category::Health => {
+                        condition.is_fault()
+                            && !(condition.code == Code::Degraded && has_cause(condition))
+                    }
+                    Category::Notice | Category::Setup => false,
+                });
+        let (faults, mut waits): (Vec<Condition>, Vec<Condition>) =
+            shown.cloned().partition(Condition::is_fault);
+        waits.sort_by(|one, other| one.subject.cmp(&other.subject));
+        (faults, waits)
     }
 }
 
@@ -335,26 +391,17 @@ impl PlanSummary {
     /// Whether there is something to do. Some plans wait until they are started.
     pub fn has_work(&self) -> bool {
         let waiting = self.waiting.as_ref();
-        let is_idle = waiting.is_some_and(|waiting| waiting.code == "not_started");
+        let is_idle =
+            waiting.is_some_and(|waiting| waiting.condition_code() == Code::NotStarted);
         self.status != "COMPLETE" && !is_idle
     }
 }
 
-pub(crate) fn capitalized(text: &str) -> String {
-    let mut letters = text.chars();
-    let first = letters.next().map(|it| it.to_ascii_uppercase());
-    first.into_iter().chain(letters).collect()
-}
-
-/// A long reason without the end of its first sentence. What follows says what to do.
-fn shortened(text: &str) -> String {
-    let (cause, remedy) = text.split_once(". ").unwrap_or((text, ""));
+/// The lists below the headline have the whole cause.
+fn shortened(cause: &str) -> String {
     match cause.char_indices().nth(LONGEST_REASON) {
-        Some((end, _)) => {
-            let text = format!("{} ... {remedy}", cause[..end].trim_end());
-            text.trim_end().to_owned()
-        }
-        None => text.to_owned(),
+        Some((end, _)) => format!("{} ...", cause[..end].trim_end()),
+        None => cause.to_owned(),
     }
 }
 
@@ -405,7 +452,7 @@ pub(crate) mod tests {
         pod.waiting = Some(Waiting { code, text });
     }
 
-    pub(crate) fn unhealthy(pod: &mut PodStatus, code: &str, text: &str) {
+    fn unhealthy(pod: &mut PodStatus, code: &str, text: &str) {
         pod.healthy = false;
         wait(pod, code, text);
     }
@@ -476,13 +523,9 @@ pub(crate) mod tests {
         check(
             |status| {
                 status.pods.iter_mut().for_each(|pod| pod.healthy = false);
-                service_waits(
-                    status,
-                    "users_are_on",
-                    "clients are served. Run `auth disable`",
-                );
+                service_waits(status, "users_are_on", "etcd rejects the scheduler");
             },
-            "Clients are served",
+            "Etcd rejects the scheduler",
         );
         check(
             |status| {
@@ -575,7 +618,13 @@ pub(crate) mod tests {
             |status| status.pods[0].alarms = vec!["NOSPACE".to_owned()],
             Safety::Down,
         );
-        check(|it| it.pods[0].slow_write_ms = Some(200), Safety::AtRisk);
+        check(
+            |it| {
+                (it.pods[0].host, it.pods[0].slow_write_ms) =
+                    (Some("a".into()), Some(200))
+            },
+            Safety::AtRisk,
+        );
         check(|it| it.cluster.state = ClusterState::Forming, Safety::Down);
         check(
             |status| {
@@ -586,43 +635,21 @@ pub(crate) mod tests {
         );
     }
 
-    /// The list below the first line has the whole reason.
     #[test]
-    fn what_to_do_is_never_cut_off() {
-        let cause =
-            "no offer is suitable: ".to_owned() + &"port 2379 is in use; ".repeat(9);
-        let text = format!("{cause}. Add ports. Or set etcd.client_port");
-        let short = shortened(&text);
-        assert!(
-            short.ends_with("port 2379 is in ... Add ports. Or set etcd.client_port"),
-            "{short}"
-        );
-        assert!(short.len() < 150, "{short}");
-        assert!(shortened(&cause).ends_with(" ..."));
-    }
-
-    #[test]
-    fn known_bugs_are_counted() {
+    fn a_fault_is_in_the_headline_and_rules_out_safe() {
         let status = status(|status| {
-            status.warnings = [
-                "etcd 3.5.30 has a known data bug: a (fixed in 3.5.33)",
-                "etcd 3.5.30 has a known data bug: b (fixed in 3.5.31)",
-                "etcd 3.5.30 should be updated: 3.5.33 has none of these bugs",
-                "etcd 3.5.9 has a known data bug: a (fixed in 3.5.33)",
-                "etcd 3.5.9 should be updated: 3.5.33 has only 1 of these bugs",
-                "alarm NOSPACE",
-            ]
-            .map(str::to_owned)
-            .to_vec();
+            let pod = etcd_conditions::Pod::try_from("etcd-1".to_owned()).unwrap();
+            let cause = "agent b is unreachable; ".repeat(9);
+            status.conditions =
+                Some(vec![Condition::new(Code::AgentUnreachable, pod.0, cause)]);
         });
-        assert_eq!(
-            status.warnings_in_short("--verbose"),
-            [
-                "alarm NOSPACE",
-                "etcd 3.5.30 has 2 known bugs; 3.5.33 fixes them. Details: --verbose",
-                "etcd 3.5.9 has 1 known bug; 3.5.33 fixes all but 1. Details: --verbose",
-            ]
+        let headline = status.headline();
+        assert!(
+            headline.contains("(etcd-1: agent b is unreachable")
+                && headline.ends_with(" ...)"),
+            "{headline}"
         );
+        assert_eq!(status.summary().safety, Safety::AtRisk);
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub(crate) struct Common {
     /// Print each request to stderr. `status` shows all plans and warnings, and `--wait` all reasons.
     #[arg(long, short, global = true)]
     pub(crate) verbose: bool,
-    /// Seconds to wait for one answer: 30 if not given. With `--wait`, it also limits the
+    /// Seconds to wait for one answer, or a time such as 5m: 30 if not given. With `--wait`, it also limits the
     /// whole wait.
     #[arg(long, global = true, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) timeout: Option<Duration>,
@@ -197,6 +197,10 @@ fn argument(argument: &Argument) -> Arg {
     if let Typed::Option(letter) = argument.typed {
         arg = arg.long(argument.name).short(letter);
     }
+    // As with docker and kubectl.
+    if argument.name == "lines" {
+        arg = arg.alias("tail");
+    }
     if argument.is_repeated {
         arg = arg.action(ArgAction::Append);
     }
@@ -264,11 +268,16 @@ fn setting(text: &str) -> Result<(), &'static str> {
 const LONGEST_WAIT_SECONDS: f64 = 86_400.0;
 
 pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
+    let with_unit = || Some(humantime::parse_duration(text).ok()?.as_secs_f64());
     text.parse()
         .ok()
+        .or_else(with_unit)
         .filter(|seconds| *seconds > 0.0 && *seconds <= LONGEST_WAIT_SECONDS)
         .map(Duration::from_secs_f64)
-        .ok_or_else(|| "must be more than 0 and at most 86400 seconds".to_owned())
+        .ok_or_else(|| {
+            "must be more than 0 and at most 86400 seconds, or a time such as 5m"
+                .to_owned()
+        })
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ mod wish;
 use std::fs;
 use std::path::PathBuf;
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{CommandId as Id, Given, arg};
 use etcd_api::configurations::{ConfigurationOptions, TargetChange};
 
 use self::operation::Operation;
@@ -72,80 +72,134 @@ pub(crate) async fn carry_out(
         ends: None,
         operation: None,
     };
-    let words = match (given.ask.words, given.text("name")) {
+    let id = match (given.ask.id(), given.required(arg::NAME)) {
         // As with etcdctl.
-        ("endpoints <name>", word @ ("health" | "status")) => word,
-        (words, _) => words,
+        (Some(Id::Endpoint), "health") => Id::Health,
+        (Some(Id::Endpoint), "status") => Id::Status,
+        (Some(id), _) => id,
+        (None, _) => {
+            return Err(Failure::Usage(format!(
+                "`{}` is no command",
+                given.ask.words
+            )));
+        }
     };
-    match words {
-        "status" => show_status(&client()?, output, common.verbose).await,
-        "health" => show_health(&client()?, output).await,
-        "member list" => {
+    match id {
+        Id::Status => show_status(&client()?, output, common.verbose).await,
+        Id::Health => show_health(&client()?, output).await,
+        Id::MemberList => {
             let status = client()?.read(&status_request()).await?;
             let drawn = |_: &_| overview::members(&status, output.paint);
             output.data(&overview::member_list(&status), drawn)
         }
-        "doctor" => doctor::run(&client()?, given, &call.typed(), common, output).await,
-        "endpoints <name>" if given.is("watch") => {
+        Id::Doctor => doctor::run(&client()?, given, &call.typed(), common, output).await,
+        Id::Endpoint if given.is_set(arg::WATCH) => {
             endpoints::watch(&client()?, given, output).await
         }
-        "plan watch" => watch::plan(&client()?, given, output).await,
-        "agent gone" => agents::gone(&client()?, given, output).await,
-        "agent drain" if given.is("wait") => {
+        Id::PlanWatch => watch::plan(&client()?, given, output).await,
+        Id::AgentGone => agents::gone(&client()?, given, output).await,
+        Id::AgentDrain if given.is_set(arg::WAIT) => {
             agents::drain(&client()?, given, &waiting, output).await
         }
-        "tls issue" => tls::issue(&client()?, given, output).await,
-        "tls export-ca" => tls::export(&client()?, given, output).await,
-        "events" if given.is("follow") => events::follow(&client()?, given, output).await,
-        "events" => events::list(&client()?, given, output).await,
-        "logs" => logs::show(&client()?, given, output).await,
-        "backup create" | "backup import" | "backup verify" => {
+        Id::TlsIssue => tls::issue(&client()?, given, output).await,
+        Id::TlsExportCa => tls::export(&client()?, given, output).await,
+        Id::Events if given.is_set(arg::FOLLOW) => {
+            events::follow(&client()?, given, output).await
+        }
+        Id::Events => events::list(&client()?, given, output).await,
+        Id::Logs => logs::show(&client()?, given, output).await,
+        Id::BackupCreate | Id::BackupImport | Id::BackupVerify => {
             backup::run(&client()?, given, output).await
         }
-        "backup download" | "backup save" => {
+        Id::BackupDownload | Id::BackupSave => {
             backup::save(&client()?, given, output).await
         }
-        "backup delete" => backup::delete(&client()?, given, output).await,
-        "restore" => restore::restore(&client()?, given, waiting, output).await,
-        restore::DISCARD => restore::discard(&client()?, given, output).await,
-        "backup keys" | "backup get" | "backup diff" => {
+        Id::BackupDelete => backup::delete(&client()?, given, output).await,
+        Id::Restore => restore::restore(&client()?, given, waiting, output).await,
+        Id::BackupDiscardKeptData => restore::discard(&client()?, given, output).await,
+        Id::BackupKeys | Id::BackupGet | Id::BackupDiff => {
             keys::look(client, given, output).await
         }
-        "backup history" => history::show(&client()?, given, output).await,
-        "restore --prefix" => partial_restore::run(&client()?, given, output).await,
-        "partial-restore status" | "partial-restore stop" => {
+        Id::BackupHistory => history::show(&client()?, given, output).await,
+        Id::RestorePrefix => partial_restore::run(&client()?, given, output).await,
+        Id::PartialRestoreStatus | Id::PartialRestoreStop => {
             let restore = client()?.read(&Request::of(given)).await?;
             output.data(&restore, partial_restore::drawn)
         }
-        "migrate" => Box::pin(migrate::run(&client()?, given, waiting, output)).await,
-        "usage" => usage::show(&client()?, given, output).await,
-        "reseed" => restore::reseed(&client()?, given, output).await,
-        "snapshot save" => snapshot::save(client, given, output).await,
-        "describe" => describe(&client()?, given.is("all"), output).await,
-        "update start" | "update cancel" => {
+        Id::Migrate => Box::pin(migrate::run(&client()?, given, waiting, output)).await,
+        Id::Usage => usage::show(&client()?, given, output).await,
+        Id::Reseed => restore::reseed(&client()?, given, output).await,
+        Id::SnapshotSave => snapshot::save(client, given, output).await,
+        Id::Describe => describe(&client()?, given.is_set(arg::ALL), output).await,
+        Id::UpdateStart | Id::UpdateCancel => {
             let named = common.name.as_ref().map(|name| format!(" --name={name}"));
             change_options(&client()?, given, call, named, waiting, output).await
         }
-        "update package-versions" => package_versions(&client()?, output).await,
-        "diagnostic" => diagnostic::save(&client()?, given, output).await,
-        "uninstall" => {
+        Id::UpdatePackageVersions => package_versions(&client()?, output).await,
+        Id::Diagnostic => diagnostic::save(&client()?, given, output).await,
+        Id::Uninstall => {
             agree_to_uninstall(given)?;
             plain::run(&client()?, given, &waiting, output).await
         }
-        "debug reservations" => reservations::run(&client()?, given, output).await,
-        "debug state refresh_cache" => output.print(&pretty(&serde_json::json!({
+        Id::DebugReservations => reservations::run(&client()?, given, output).await,
+        Id::DebugStateRefreshCache => output.print(&pretty(&serde_json::json!({
             "message": "This scheduler has no cache: it reads its state from its store."
         }))?),
-        "version" => version::show(client(), output).await,
-        "completion" => output.print(&completion(given.text("shell"))?),
-        "manual" => {
-            let directory = given.file("directory");
+        Id::Version => version::show(client(), output).await,
+        Id::Completion => output.print(&completion(given.required(arg::SHELL))?),
+        Id::Manual => {
+            let directory = given.path(arg::DIRECTORY);
             let made = fs::create_dir_all(directory);
             let written =
                 made.and_then(|()| clap_mangen::generate_to(grammar(), directory));
             written.map_err(|why| cannot_write(directory, why))
         }
-        _ => plain::run(&client()?, given, &waiting, output).await,
+        Id::PlanList
+        | Id::PlanStatus
+        | Id::PlanStart
+        | Id::PlanStop
+        | Id::PlanPause
+        | Id::PlanResume
+        | Id::PlanForceRestart
+        | Id::PlanForceComplete
+        | Id::PodList
+        | Id::PodStatus
+        | Id::PodStatusOfOne
+        | Id::PodInfo
+        | Id::PodRestart
+        | Id::PodReplace
+        | Id::PodReplaceCancel
+        | Id::PodReset
+        | Id::AgentList
+        | Id::AgentDrain
+        | Id::AgentMayDelete
+        | Id::Endpoints
+        | Id::Endpoint
+        | Id::TlsStatus
+        | Id::TlsAuthority
+        | Id::BackupList
+        | Id::BackupShow
+        | Id::BackupAccept
+        | Id::ConfigList
+        | Id::ConfigShow
+        | Id::ConfigTarget
+        | Id::ConfigTargetId
+        | Id::ConfigDiff
+        | Id::UpdateStatus
+        | Id::UpdatePause
+        | Id::UpdateResume
+        | Id::UpdateForceComplete
+        | Id::UpdateForceRestart
+        | Id::Defragment
+        | Id::DefragmentFreeSpace
+        | Id::DebugPodPause
+        | Id::DebugPodResume
+        | Id::DebugStateFrameworkId
+        | Id::DebugStateProperties
+        | Id::DebugStateProperty
+        | Id::DebugOffers
+        | Id::DebugPlans
+        | Id::DebugTaskStatuses => plain::run(&client()?, given, &waiting, output).await,
     }
 }
 
@@ -180,7 +234,7 @@ async fn change_options(
 ) -> Result<(), Failure> {
     if let Some(service) = client.dcos_service() {
         let typed = call.typed() + &named.unwrap_or_default();
-        if given.is("wait") {
+        if given.is_set(arg::WAIT) {
             waiting.ends = wait::connected_since(client).await;
         }
         waiting.operation =
@@ -200,7 +254,7 @@ async fn change_options(
             update::told(&change, &call.typed(), output.paint)
         })?;
     }
-    match given.is("wait") {
+    match given.is_set(arg::WAIT) {
         true => wait::until_complete(client, &waiting).await,
         false => Ok(()),
     }
@@ -232,10 +286,10 @@ async fn package_versions(client: &Client, output: &Output) -> Result<(), Failur
 
 /// Asks before everything is deleted. Scripts go on as they did before there was a question.
 fn agree_to_uninstall(given: &Given) -> Result<(), Failure> {
-    if given.is("yes") || !terminal::can_ask() {
+    if given.is_set(arg::YES) || !terminal::can_ask() {
         return Ok(());
     }
-    let service = given.text("service");
+    let service = given.required(arg::SERVICE);
     let loses = format!(
         "All members of {service} stop, and their data is deleted. This cannot be cancelled.\n\
          To keep the data, run `backup save FILE` first."

@@ -67,33 +67,47 @@ pub(crate) fn judge_file(
 
 /// Words of other tools, and what does it here.
 const WORDS: [(&str, &str); 6] = [
-    ("scale", "`update start --set node.count=5`"),
-    ("compact", "the option etcd.auto_compaction_period"),
-    ("defrag", "`defragment`"),
-    ("alarm", "`status`, and `defragment --free-space`"),
-    ("install", "`dcos package install etcd`"),
-    ("get", "`etcdctl`, for keys and values"),
+    ("scale", "To scale, run `update start --set node.count=5`."),
+    (
+        "compact",
+        "To compact, set the option etcd.auto_compaction_period.",
+    ),
+    ("defrag", "To defragment, run `defragment`."),
+    (
+        "alarm",
+        "`status` shows alarms, and `defragment --free-space` clears NOSPACE.",
+    ),
+    ("install", "To install, run `dcos package install etcd`."),
+    (
+        "get",
+        "For pods, run `status` or `pod list`. For keys and values, use `etcdctl`.",
+    ),
 ];
 
 /// The same for words after `member` or `pod`.
 const OF_MEMBERS: [(&str, &str); 3] = [
     (
         "remove",
-        "`pod replace POD`, or for fewer members `update start`",
+        "Run `pod replace POD`, or for fewer members `update start`.",
     ),
-    ("add", "`update start --set node.count=5`"),
-    ("promote", "done by the scheduler"),
+    (
+        "add",
+        "To add members, run `update start --set node.count=5`.",
+    ),
+    ("promote", "The scheduler promotes learners by itself."),
 ];
 
 /// What does here what a word of another tool does there, after other words.
-pub(crate) fn here(before: &[impl AsRef<str>], word: &str) -> Option<String> {
+pub(crate) fn here(before: &[impl AsRef<str>], word: &str) -> Option<&'static str> {
     let of_members = ["member", "members", "pod", "pods"];
     let known: &[_] = match before.last() {
         Some(last) if of_members.contains(&last.as_ref()) => &OF_MEMBERS,
         _ => &WORDS,
     };
-    let (_, here) = known.iter().find(|(known, _)| *known == word)?;
-    Some(format!("Here it is {here}."))
+    known
+        .iter()
+        .find(|(known, _)| *known == word)
+        .map(|(_, here)| *here)
 }
 
 #[cfg(test)]
@@ -104,15 +118,15 @@ mod tests {
     fn words_of_other_tools() {
         let check = |before: &[&str], word: &str, expected: Option<&str>| {
             let found = here(before, word);
-            assert_eq!(found.as_deref(), expected, "{word}");
+            assert_eq!(found, expected, "{word}");
         };
         check(
             &["member"],
             "promote",
-            Some("Here it is done by the scheduler."),
+            Some("The scheduler promotes learners by itself."),
         );
         check(&["backup"], "remove", None);
-        check(&["-v"], "defrag", Some("Here it is `defragment`."));
+        check(&["-v"], "defrag", Some("To defragment, run `defragment`."));
     }
 
     #[test]

@@ -86,7 +86,7 @@ fn not_understood(call: &Call, error: &clap::Error, output: &Output) -> ExitCode
         && let Some(place) = words.iter().position(|it| it == word)
         && let Some(here) = foreign::here(&words[..place], word)
     {
-        text = format!("{here} {text}");
+        text = format!("unrecognized subcommand '{word}'. {here}");
     }
     ended(call, json, Err(Failure::Usage(text)))
 }

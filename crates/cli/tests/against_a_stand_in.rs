@@ -81,7 +81,7 @@ fn changes_of_options() {
     for (words, error) in [
         (
             "update start",
-            "Either --options and/or --package-version must be specified",
+            "Either --options, --set and/or --package-version must be specified",
         ),
         (
             "update start --options /nowhere/x",

@@ -25,12 +25,21 @@ fn a_plan_that_nobody_has_started_is_not_waited_for() {
     );
     // A command may show a moment after its answer.
     let begun = plan("IN_PROGRESS", "null");
-    let stand_in = StandIn::answering(&[&idle, &begun, &idle, &idle]);
+    let status = response(
+        "200 OK",
+        JSON,
+        r#"{"service": "etcd", "version": "", "at_ms": 0, "mesos": {"state": "connected"},
+            "cluster": {"state": "formed"}, "pods": [], "warnings": [],
+            "plans": [{"name": "restore", "status": "WAITING", "complete_steps": 0, "total_steps": 0,
+                       "waiting": {"code": "not_started", "text": ""}}]}"#,
+    );
+    let stand_in =
+        StandIn::answering(&[&idle, &status, &begun, &idle, &status, &idle, &status]);
     let ended = run(&format!("plan watch restore --url {}", stand_in.url()), &[]);
     assert_eq!(ended.code, 75, "{}", ended.error);
     let expected = "plan restore was not started";
     assert!(ended.error.contains(expected), "{}", ended.error);
-    assert_eq!(stand_in.asked().len(), 4);
+    assert_eq!(stand_in.asked().len(), 7);
 }
 
 #[test]

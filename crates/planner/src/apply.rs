@@ -29,6 +29,7 @@ impl Model {
     /// before it acknowledges the event or acts on it.
     pub fn apply(&mut self, event: Event, now: Timestamp) {
         self.clock = now;
+        self.started.get_or_insert(now);
         match event {
             // What Mesos says.
             Event::Subscribed {

@@ -1,9 +1,11 @@
 //! What was observed of the cluster: quorum, members, alarms.
 
 pub mod alarms;
+pub(crate) mod certificates;
 pub(crate) mod defragmenting;
 pub(crate) mod links;
 pub(crate) mod member_list;
+pub mod planned;
 pub mod quorum;
 pub(crate) mod quorum_loss;
 pub mod serving;

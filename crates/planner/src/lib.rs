@@ -18,6 +18,7 @@ pub mod words;
 mod apply;
 pub mod changes;
 pub mod commands;
+pub mod conditions;
 pub mod cycle;
 mod floor;
 pub mod health;

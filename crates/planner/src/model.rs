@@ -74,6 +74,8 @@ pub struct Model {
     pub next_due: fn(schedule: &str, last_ms: u64, missed_ms: u64) -> Option<u64>,
     /// Number of the next effect.
     pub(crate) next_effect: EffectId,
+    /// When the first event came.
+    pub(crate) started: Option<Timestamp>,
 }
 
 impl Model {
@@ -89,6 +91,7 @@ impl Model {
             clock: Timestamp::default(),
             next_due: |_, _, _| None,
             next_effect: EffectId(1),
+            started: None,
         }
     }
 

@@ -51,7 +51,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
         let not_adopted = model.observed.not_adopted.clone();
         draft.service_waiting = Some(match not_adopted {
             Some(why) => WaitingReason::NotAdopted { why },
-            None => waits!(not_connected, "not connected to a Mesos master: {why}"),
+            None => waits!(NotConnected, "not connected to a Mesos master: {why}"),
         });
         explain::explain(&mut draft);
         return draft.finish();

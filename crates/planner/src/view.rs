@@ -1,6 +1,7 @@
 //! What operators see: plans, and why pods wait.
 
 pub(crate) mod explain;
+pub(crate) mod kept_volumes;
 pub mod notes;
 pub mod plans;
-mod risks;
+pub(crate) mod risks;

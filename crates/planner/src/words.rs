@@ -7,7 +7,7 @@
 macro_rules! waits {
     ($code:ident, $($text:tt)+) => {
         $crate::words::WaitingReason::Said {
-            code: stringify!($code),
+            code: etcd_conditions::Code::$code.name(),
             text: format!($($text)+),
         }
     };
@@ -20,12 +20,14 @@ macro_rules! cause {
     };
 }
 
+mod advice;
 mod cause;
 mod offers_refused;
 mod quorum_cost;
 
 use std::collections::BTreeMap;
 
+use etcd_conditions::{Code, Condition};
 use etcd_launch::PodIndex;
 use thiserror::Error;
 
@@ -50,27 +52,20 @@ pub enum WaitingReason {
     NoStore { why: String },
     #[error("waiting for Mesos to report the task's status")]
     Reconciling,
-    #[error("{}{why}", earlier_service(why))]
+    #[error("{}", self.explanation())]
     NotAdopted { why: NotAdopted },
     #[error("waiting for an offer: no agent has offered resources yet")]
     NoOffer { since: Timestamp },
-    #[error(
-        "the Mesos master does not list its agents, which may have an earlier service of this \
-         name. Set scheduler.mesos_credential. If there was no such service, set \
-         service.new_cluster"
-    )]
+    #[error("{}", self.explanation())]
     AgentsNotListed,
     #[error("{} received; waiting briefly for more", counted(.offers, "offer"))]
     CollectingOffers { offers: usize },
-    #[error("the service is being uninstalled{}", uninstalling(.hosts, .lost))]
+    #[error("{}", self.explanation())]
     Uninstalling {
         hosts: Vec<Hostname>,
         lost: Vec<Hostname>,
     },
-    #[error(
-        "the service was uninstalled. Stop the scheduler, then delete its state{}",
-        still_reserved(.left_behind)
-    )]
+    #[error("{}", self.explanation())]
     Uninstalled { left_behind: Vec<Hostname> },
     /// The agents of the Mesos cluster can never hold all members.
     #[error("cannot be placed: {why}{}", refusal::after("; ", .refusals))]
@@ -78,7 +73,7 @@ pub enum WaitingReason {
         why: String,
         refusals: BTreeMap<OfferRefusal, usize>,
     },
-    #[error("no offer is suitable{}", .0.after(": "))]
+    #[error("{}", self.explanation())]
     OffersRefused(OffersRefused),
     #[error("waiting for agent {hostname} to offer the pod's reserved resources")]
     OwnResourcesNotOffered { hostname: Hostname },
@@ -91,17 +86,17 @@ pub enum WaitingReason {
     AgentDeactivated { hostname: Hostname },
 
     // What operators have told plans and pods.
-    #[error("{by} has paused {part}. Resume it with `{}`", .part.resume_command())]
+    #[error("{}", self.explanation())]
     Interrupted { part: PlanPart, by: String },
     #[error(
         "{by} has paused the pod, and etcd does not run. Resume it with `debug pod resume`"
     )]
     Paused { by: String },
-    #[error("not started. Start it with `plan start {plan}`")]
+    #[error("{}", self.explanation())]
     NotStarted { plan: PlanName },
     #[error("waiting for the step of {pod}, which comes first")]
     EarlierStep { pod: PodIndex },
-    #[error("waiting for approval. Continue with `{}`", .part.resume_command())]
+    #[error("{}", self.explanation())]
     AwaitsApproval { part: PlanPart },
 
     #[error("the member gets no certificates: {why}")]
@@ -126,16 +121,13 @@ pub enum WaitingReason {
     // New options.
     #[error("{}", trial(.not_had.as_deref()))]
     TryingOptions { not_had: Option<String> },
-    #[error("the update failed: {why}. {}", advice(.went_back))]
+    #[error("{}", self.explanation())]
     UpdateFailed { why: String, went_back: bool },
     #[error("before the upgrade: {why}")]
     BeforeAnotherEtcd { why: Cause },
 
     // Other sizes.
-    #[error(
-        "agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing. \
-         Free up resources there, set service.move_on_resize, or run `pod replace {pod}`"
-    )]
+    #[error("{}", self.explanation())]
     NoRoomToGrow {
         pod: PodIndex,
         hostname: Hostname,
@@ -167,10 +159,7 @@ pub enum WaitingReason {
         seconds: u64,
         refusals: OffersRefused,
     },
-    #[error(
-        "waiting for an agent for the new member. Add an agent{}",
-        or_bring_back(.hostname.as_ref())
-    )]
+    #[error("{}", self.explanation())]
     NoAgentLeft { hostname: Option<Hostname> },
     #[error("{why}")]
     MembershipUnsettled { why: Cause },
@@ -200,7 +189,7 @@ pub enum WaitingReason {
     AbandoningBirth { why: String },
     #[error("no quorum: {what}")]
     NoQuorum { what: String },
-    #[error("{}", shut_out(*.is_served, .members))]
+    #[error("{}", self.explanation())]
     ShutOut { is_served: bool, members: String },
     #[error("{why}")]
     DataDiffers { why: Cause },
@@ -215,52 +204,69 @@ impl WaitingReason {
     pub fn code(&self) -> &'static str {
         match self {
             WaitingReason::Said { code, .. } => code,
-            WaitingReason::NoStore { .. } => "no_store",
-            WaitingReason::Reconciling => "reconciling",
-            WaitingReason::NotAdopted { .. } => "not_adopted",
-            WaitingReason::NoOffer { .. } => "no_offer",
-            WaitingReason::AgentsNotListed => "agents_not_listed",
-            WaitingReason::CollectingOffers { .. } => "collecting_offers",
-            WaitingReason::Uninstalling { .. } => "uninstalling",
-            WaitingReason::Uninstalled { .. } => "uninstalled",
-            WaitingReason::CannotBePlaced { .. } => "cannot_be_placed",
-            WaitingReason::OffersRefused(_) => "no_suitable_offer",
-            WaitingReason::OwnResourcesNotOffered { .. } => "own_resources_not_offered",
-            WaitingReason::Interrupted { .. } => "interrupted",
-            WaitingReason::Paused { .. } => "paused",
-            WaitingReason::WaitingForOthers { .. } => "others_not_well",
-            WaitingReason::TryingOptions { .. } => "trying_options",
-            WaitingReason::NoRoomToGrow { .. } => "no_room_to_grow",
-            WaitingReason::NoPlaceToMove { .. } => "no_place_to_move",
-            WaitingReason::LookingElsewhere { .. } => "looking_elsewhere",
-            WaitingReason::NoAgentLeft { .. } => "no_agent_left",
-            WaitingReason::RoomUnknown { .. } => "room_unknown",
-            WaitingReason::Growing { .. } => "growing",
-            WaitingReason::UpdateFailed { .. } => "update_failed",
-            WaitingReason::NotStarted { .. } => "not_started",
-            WaitingReason::EarlierStep { .. } => "earlier_step",
-            WaitingReason::AwaitsApproval { .. } => "awaits_approval",
-            WaitingReason::NoCertificates { .. } => "no_certificates",
-            WaitingReason::OtherFounders { .. } => "other_founders",
-            WaitingReason::BackOff { .. } => "back_off",
-            WaitingReason::DataBehind { .. } => "data_behind",
-            WaitingReason::DataDamaged { .. } => "data_damaged",
-            WaitingReason::DataDiffers { .. } => "data_differs",
-            WaitingReason::BeforeAnotherEtcd { .. } => "before_another_etcd",
-            WaitingReason::Launching { .. } => "launching",
-            WaitingReason::NoQuorum { .. } => "no_quorum",
-            WaitingReason::ShutOut { .. } => "shut_out",
-            WaitingReason::NotHealthy { .. } => "not_healthy",
-            WaitingReason::AgentUnreachable { .. } => "agent_unreachable",
-            WaitingReason::AgentDeactivated { .. } => "agent_deactivated",
-            WaitingReason::StopWouldCostQuorum { .. } => "stop_would_cost_quorum",
-            WaitingReason::OneAtATime { .. } => "one_at_a_time",
-            WaitingReason::Maintenance { .. } => "maintenance",
-            WaitingReason::NoSpace { .. } => "no_space",
-            WaitingReason::Stopping => "stopping",
-            WaitingReason::AbandoningBirth { .. } => "abandoning_birth",
-            WaitingReason::RemovalBlocked { .. } => "removal_blocked",
-            WaitingReason::MembershipUnsettled { .. } => "membership_unsettled",
+            _ => self.condition_code().name(),
+        }
+    }
+
+    /// Its row in the table of conditions.
+    pub fn condition_code(&self) -> Code {
+        match self {
+            WaitingReason::Said { code, .. } => Code::named(code),
+            WaitingReason::NoStore { .. } => Code::NoStore,
+            WaitingReason::Reconciling => Code::Reconciling,
+            WaitingReason::NotAdopted { .. } => Code::NotAdopted,
+            WaitingReason::NoOffer { .. } => Code::NoOffer,
+            WaitingReason::AgentsNotListed => Code::AgentsNotListed,
+            WaitingReason::CollectingOffers { .. } => Code::CollectingOffers,
+            WaitingReason::Uninstalling { .. } => Code::Uninstalling,
+            WaitingReason::Uninstalled { .. } => Code::Uninstalled,
+            WaitingReason::CannotBePlaced { .. } => Code::CannotBePlaced,
+            WaitingReason::OffersRefused(_) => Code::NoSuitableOffer,
+            WaitingReason::OwnResourcesNotOffered { .. } => Code::OwnResourcesNotOffered,
+            WaitingReason::Interrupted { .. } => Code::Interrupted,
+            WaitingReason::Paused { .. } => Code::Paused,
+            WaitingReason::WaitingForOthers { .. } => Code::OthersNotWell,
+            WaitingReason::TryingOptions { .. } => Code::TryingOptions,
+            WaitingReason::NoRoomToGrow { .. } => Code::NoRoomToGrow,
+            WaitingReason::NoPlaceToMove { .. } => Code::NoPlaceToMove,
+            WaitingReason::LookingElsewhere { .. } => Code::LookingElsewhere,
+            WaitingReason::NoAgentLeft { .. } => Code::NoAgentLeft,
+            WaitingReason::RoomUnknown { .. } => Code::RoomUnknown,
+            WaitingReason::Growing { .. } => Code::Growing,
+            WaitingReason::UpdateFailed { .. } => Code::UpdateFailed,
+            WaitingReason::NotStarted { .. } => Code::NotStarted,
+            WaitingReason::EarlierStep { .. } => Code::EarlierStep,
+            WaitingReason::AwaitsApproval { .. } => Code::AwaitsApproval,
+            WaitingReason::NoCertificates { .. } => Code::NoCertificates,
+            WaitingReason::OtherFounders { .. } => Code::OtherFounders,
+            WaitingReason::BackOff { .. } => Code::BackOff,
+            WaitingReason::DataBehind { .. } => Code::DataBehind,
+            WaitingReason::DataDamaged { .. } => Code::DataDamaged,
+            WaitingReason::DataDiffers { .. } => Code::DataDiffers,
+            WaitingReason::BeforeAnotherEtcd { .. } => Code::BeforeAnotherEtcd,
+            WaitingReason::Launching { .. } => Code::Launching,
+            WaitingReason::NoQuorum { .. } => Code::NoQuorum,
+            WaitingReason::ShutOut { .. } => Code::ShutOut,
+            WaitingReason::NotHealthy { .. } => Code::NotHealthy,
+            WaitingReason::AgentUnreachable { .. } => Code::AgentUnreachable,
+            WaitingReason::AgentDeactivated { .. } => Code::AgentDeactivated,
+            WaitingReason::StopWouldCostQuorum { .. } => Code::StopWouldCostQuorum,
+            WaitingReason::OneAtATime { .. } => Code::OneAtATime,
+            WaitingReason::Maintenance { .. } => Code::Maintenance,
+            WaitingReason::NoSpace { .. } => Code::NoSpace,
+            WaitingReason::Stopping => Code::Stopping,
+            WaitingReason::AbandoningBirth { .. } => Code::AbandoningBirth,
+            WaitingReason::RemovalBlocked { .. } => Code::RemovalBlocked,
+            WaitingReason::MembershipUnsettled { .. } => Code::MembershipUnsettled,
+        }
+    }
+}
+
+impl From<Condition> for WaitingReason {
+    fn from(condition: Condition) -> Self {
+        WaitingReason::Said {
+            code: condition.code.name(),
+            text: condition.to_string(),
         }
     }
 }
@@ -286,24 +292,6 @@ impl From<&Interruption> for WaitingReason {
 /// How rustls says that it does not know the CA of a certificate.
 pub const UNKNOWN_ISSUER: &str = "UnknownIssuer";
 
-fn shut_out(is_served: bool, members: &str) -> String {
-    let check = "the network, the firewall and the certificates between the scheduler and the members";
-    match is_served {
-        true if members.contains(UNKNOWN_ISSUER) => format!(
-            "clients are served, but the scheduler does not know the CA of {members}. If the members \
-             have pre-issued certificates, add their CA to etcd.tls_ca_certificate"
-        ),
-        true => format!(
-            "clients are served, but the scheduler gets no answer from {members}. Check {check}"
-        ),
-        false => format!(
-            "not known whether clients are served: the scheduler gets no answer from {members}. Ask a \
-             member with `etcdctl endpoint health` before you restore anything. Then check whether the hosts \
-             are up, and {check}"
-        ),
-    }
-}
-
 fn counted(number: &usize, thing: &str) -> String {
     let plural = if *number == 1 { "" } else { "s" };
     format!("{number} {thing}{plural}")
@@ -314,49 +302,6 @@ fn times(failures: &u32) -> String {
         1 => "once".to_owned(),
         failures => format!("{failures} times in a row"),
     }
-}
-
-/// What the master hides may be a service, or nothing.
-fn earlier_service(why: &NotAdopted) -> &'static str {
-    match why {
-        NotAdopted::Hidden { .. } => "",
-        _ => "an earlier service of this name is not taken over yet: ",
-    }
-}
-
-fn uninstalling(hosts: &[Hostname], lost: &[Hostname]) -> String {
-    let mut text = String::new();
-    if !hosts.is_empty() {
-        let hosts = hosts_listed(hosts);
-        text = format!(": waiting for {hosts} to release volumes and resources");
-    }
-    if !lost.is_empty() {
-        let hosts = hosts_listed(lost);
-        text += &format!(
-            ". Lost agents: {hosts}. Bring them back within 10 min, or use \
-             `uninstall --skip-lost-agents`"
-        );
-    }
-    text
-}
-
-fn still_reserved(hosts: &[Hostname]) -> String {
-    match hosts {
-        [] => String::new(),
-        hosts => format!(
-            ". Agents that are lost or have unwritable volumes still have reservations of the service: {}",
-            hosts_listed(hosts)
-        ),
-    }
-}
-
-fn hosts_listed(hosts: &[Hostname]) -> String {
-    let hosts: Vec<&str> = hosts.iter().map(|host| host.0.as_str()).collect();
-    hosts.join(", ")
-}
-
-fn or_bring_back(hostname: Option<&Hostname>) -> String {
-    hostname.map_or_else(String::new, |it| format!(", or bring back {it}"))
 }
 
 fn listed(pods: &[PodIndex]) -> String {
@@ -372,14 +317,5 @@ fn trial(not_had: Option<&str>) -> String {
                 "the agent cannot get the new etcd, and the member keeps running: {why}"
             )
         }
-    }
-}
-
-fn advice(went_back: &bool) -> &'static str {
-    if *went_back {
-        "The member runs with its old options again. Change the options, or retry with \
-         `plan force-restart update`"
-    } else {
-        "Change the options, or retry with `plan force-restart update`"
     }
 }

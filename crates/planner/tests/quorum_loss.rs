@@ -137,8 +137,8 @@ fn what_is_said_of_voters_that_are_down() {
     check(
         "shut-out silent dead",
         &format!(
-            "clients are served, but the scheduler gets no answer from etcd-0 (connection refused), \
-             etcd-1 (connection refused). Check {check_way}"
+            "the members have a quorum, but the scheduler gets no answer from etcd-0 (connection refused), \
+             etcd-1 (connection refused). Clients may get none either: check {check_way}"
         ),
     );
     check(

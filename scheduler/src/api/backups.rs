@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use etcd_api::asks;
+use etcd_api::asks::{CommandId, arg};
 use etcd_api::backups::RestoreCheck;
 use etcd_backup::BackupError;
 use etcd_backup::unpacking::Unpacker;
@@ -89,7 +90,7 @@ async fn check(
     Query(query): Query<Vec<(String, String)>>,
     body: Body,
 ) -> Answer {
-    let mut given = asks::Given::to(asks::named("restore"));
+    let mut given = asks::Given::to(CommandId::Restore.ask());
     for (name, value) in &query {
         if let Some(argument) = given.ask.argument(&name.replace('_', "-")) {
             given
@@ -98,7 +99,7 @@ async fn check(
         }
     }
     let checker = &state.backups.restore;
-    let checked = if let Some(id) = given.get("backup") {
+    let checked = if let Some(id) = given.optional(arg::BACKUP) {
         let (manifest, _) = checker.check_stored(id).await?;
         RestoreCheck {
             etcd_version: manifest.etcd_version,
@@ -118,7 +119,7 @@ async fn check(
         orders::command(&given).map_err(Refused::bad_request)?,
     )
     .await?;
-    if given.is("delete-old-data") {
+    if given.is_set(arg::DELETE_OLD_DATA) {
         checker.check_can_save().await?;
     }
     Ok(answer::ok(&checked))

@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use etcd_api::status::RISK_CODES;
+use etcd_conditions::{Code, Condition};
 
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
-use etcd_planner::WaitingReason;
 use etcd_planner::observed::MesosLink;
 use etcd_planner::plans::{PlanView, Status};
 use etcd_planner::record::Cluster;
@@ -31,7 +30,11 @@ pub(crate) async fn health(
     let verbose = query.get("verbose").is_some_and(|value| value != "false");
     let published = state.published();
     let (code, mut reasons) = judge(&published);
-    reasons.extend(published.service_waiting.iter().map(ToString::to_string));
+    let faults = published
+        .conditions
+        .iter()
+        .filter(|condition| condition.is_fault());
+    reasons.extend(faults.map(Condition::labelled_cause));
     let body = Health {
         value: code.number(),
         reasons: verbose.then_some(reasons),
@@ -82,13 +85,13 @@ fn questions(published: &Published) -> [(HealthCode, bool, String); 7] {
         .filter(|plan| plan.status == Status::Error || !plan.errors.is_empty())
         .map(|plan| plan.name)
         .collect();
-    let is_full = matches!(
-        published.service_waiting,
-        Some(WaitingReason::NoSpace { .. })
-    );
-    let waiting = published.service_waiting.as_ref();
-    let waits_for_user = is_full
-        || waiting.is_some_and(|reason| RISK_CODES.contains(&reason.code()))
+    let mut faults = published
+        .conditions
+        .iter()
+        .filter(|condition| condition.is_fault());
+    let is_degraded = faults.clone().any(Condition::fails_health_check);
+    let waits_for_user = faults
+        .any(|fault| fault.code == Code::NoSpace || Code::RISKS.contains(&fault.code))
         || published
             .plans
             .iter()
@@ -122,7 +125,7 @@ fn questions(published: &Published) -> [(HealthCode, bool, String); 7] {
         ),
         (
             HealthCode::Recovering,
-            recovery.is_under_way() || recovery.is_delayed(),
+            recovery.is_under_way() || recovery.is_delayed() || is_degraded,
             recovery.to_string(),
         ),
         (

@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::asks::{self, Given};
+use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder};
 use etcd_keys::Wanted;
 use etcd_keys::looks::{self, Tell};
@@ -34,18 +34,23 @@ const SENT_AT_ONCE: usize = 64 << 10;
 type Pairs = Vec<(String, String)>;
 
 pub(crate) fn routes() -> Routes {
-    let path = |words| asks::named(words).path;
-    let looks = ["backup keys", "backup get", "backup diff"].into_iter();
-    let routes = looks.fold(Routes::new(), |routes, words| {
-        let handler = move |state, by, path, query| look(words, state, by, path, query);
-        routes.get(path(words), handler)
+    let path = |id: CommandId| id.ask().path;
+    let looks = [
+        CommandId::BackupKeys,
+        CommandId::BackupGet,
+        CommandId::BackupDiff,
+    ]
+    .into_iter();
+    let routes = looks.fold(Routes::new(), |routes, id| {
+        let handler = move |state, by, path, query| look(id, state, by, path, query);
+        routes.get(path(id), handler)
     });
     routes
-        .get(path("backup history"), history)
-        .get(path("usage"), usage)
-        .post(path("restore --prefix"), restore)
-        .get(path("partial-restore status"), show)
-        .delete(path("partial-restore stop"), stop)
+        .get(path(CommandId::BackupHistory), history)
+        .get(path(CommandId::Usage), usage)
+        .post(path(CommandId::RestorePrefix), restore)
+        .get(path(CommandId::PartialRestoreStatus), show)
+        .delete(path(CommandId::PartialRestoreStop), stop)
 }
 
 /// Where the lines of an answer go.
@@ -145,23 +150,27 @@ fn require(given: &Given, name: &str) -> Result<(), Refused> {
 }
 
 async fn look(
-    words: &'static str,
+    command: CommandId,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
     Path(path): Path<Pairs>,
     Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = received(asks::named(words), &path, &query)?;
+    let given = received(command.ask(), &path, &query)?;
     if given.ask.argument("key").is_some() {
         require(&given, "key")?;
     }
-    let id = complete(&state, given.text("id")).await?;
-    let other = match given.get("other") {
+    let id = complete(&state, given.required(arg::ID)).await?;
+    let other = match given.optional(arg::OTHER) {
         Some(other) if other != NOW => Some(complete(&state, other).await?),
         other => other.map(str::to_owned),
     };
-    let wanted = Wanted::of(given.text("prefix"), given.get("key"), given.is("values"));
-    let limit = given.count("limit").unwrap_or(u64::MAX);
+    let wanted = Wanted::of(
+        given.required(arg::PREFIX),
+        given.optional(arg::KEY),
+        given.is_set(arg::VALUES),
+    );
+    let limit = given.number(arg::LIMIT).unwrap_or(u64::MAX);
     info!(%by, id, other, with_values = wanted.values, "showing keys");
     Ok(in_lines(async move |lines| {
         let (backups, doing) = (&state.backups, &lines.doing);
@@ -184,16 +193,16 @@ async fn history(
     Extension(by): Extension<Actor>,
     Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = received(asks::named("backup history"), &[], &query)?;
-    if !given.is("prefix") {
+    let given = received(CommandId::BackupHistory.ask(), &[], &query)?;
+    if !given.is_set(arg::BY_PREFIX) {
         require(&given, "key")?;
     }
     let wanted = Wanted {
-        is_exact: !given.is("prefix"),
-        ..Wanted::of(given.text("key"), None, given.is("values"))
+        is_exact: !given.is_set(arg::BY_PREFIX),
+        ..Wanted::of(given.required(arg::KEY), None, given.is_set(arg::VALUES))
     };
-    let since_ms = given.count("since-ms").unwrap_or_default();
-    let mut left = given.count("limit").unwrap_or(u64::MAX);
+    let since_ms = given.number(arg::SINCE_MS).unwrap_or_default();
+    let mut left = given.number(arg::LIMIT).unwrap_or(u64::MAX);
     info!(%by, with_values = wanted.values, "showing the history of keys");
     Ok(in_lines(async move |lines| {
         let (sender, mut found) = mpsc::channel(1);
@@ -223,14 +232,14 @@ async fn history(
 }
 
 async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Answer {
-    let given = received(asks::named("usage"), &[], &query)?;
-    let depth = given.text("depth").parse().ok().filter(|it| *it > 0);
+    let given = received(CommandId::Usage.ask(), &[], &query)?;
+    let depth = given.required(arg::DEPTH).parse().ok().filter(|it| *it > 0);
     let depth =
         depth.ok_or_else(|| Refused::bad_request("depth must be from 1 to 255"))?;
     Ok(in_lines(async move |lines| {
         let usage = state
             .backups
-            .usage(given.text("prefix"), depth, &lines.doing);
+            .usage(given.required(arg::PREFIX), depth, &lines.doing);
         lines.send(KeyLine::Usage(usage.await?)).await;
         Ok(())
     }))
@@ -242,37 +251,37 @@ async fn restore(
     Path(path): Path<Pairs>,
     Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = received(asks::named("restore --prefix"), &path, &query)?;
+    let given = received(CommandId::RestorePrefix.ask(), &path, &query)?;
     // An empty variable in a script must not mean all keys.
-    let prefixes = given.all("prefix");
-    if prefixes.contains(&"") || prefixes.is_empty() != given.is("all-keys") {
+    let prefixes = given.repeated(arg::PREFIX);
+    if prefixes.contains(&"") || prefixes.is_empty() != given.is_set(arg::ALL_KEYS) {
         return Err(Refused::bad_request(
             "prefix must be given, or else all_keys=true",
         ));
     }
-    if given.is("only-missing") && given.is("delete-new") {
+    if given.is_set(arg::ONLY_MISSING) && given.is_set(arg::DELETE_NEW) {
         return Err(Refused::bad_request("only_missing excludes delete_new"));
     }
     let mut prefixes = prefixes.into_iter().map(str::to_owned);
-    let revision = match given.get("revision").map(str::parse) {
+    let revision = match given.optional(arg::REVISION).map(str::parse) {
         Some(Ok(revision @ 1..)) => revision,
-        None if given.is("dry-run") => 0,
+        None if given.is_set(arg::DRY_RUN) => 0,
         _ => return Err(Refused::bad_request("revision must be that of a dry run")),
     };
-    let cluster_id = given.get("cluster-id").map(str::to_owned);
+    let cluster_id = given.optional(arg::CLUSTER_ID).map(str::to_owned);
     let order = PrefixOrder {
-        backup: complete(&state, given.text("backup")).await?,
+        backup: complete(&state, given.required(arg::BACKUP)).await?,
         prefix: prefixes.next().unwrap_or_default(),
         more_prefixes: prefixes.collect(),
-        only_missing: given.is("only-missing"),
-        skip_leased: given.is("skip-leased"),
-        overwrite_leased: given.is("overwrite-leased"),
-        delete_new: given.is("delete-new"),
-        drop_ended_leases: given.is("drop-ended-leases"),
+        only_missing: given.is_set(arg::ONLY_MISSING),
+        skip_leased: given.is_set(arg::SKIP_LEASED),
+        overwrite_leased: given.is_set(arg::OVERWRITE_LEASED),
+        delete_new: given.is_set(arg::DELETE_NEW),
+        drop_ended_leases: given.is_set(arg::DROP_ENDED_LEASES),
         cluster_id: cluster_id.unwrap_or_else(|| state.backups.cluster_id()),
         revision,
     };
-    if given.is("dry-run") {
+    if given.is_set(arg::DRY_RUN) {
         return Ok(in_lines(async move |lines| {
             let preview = state.backups.preview(order, &lines.doing).await?;
             lines.send(KeyLine::Preview(preview)).await;

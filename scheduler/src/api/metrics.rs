@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::pods::known_pod;
 use super::refusal::{Answer, Refused};
-use super::{ApiState, answer};
+use super::{ApiState, answer, conditions};
 use crate::adapters::members::metrics_page;
 use crate::adapters::members::probing::running_members;
 use crate::told::metrics::{SchedulerGauges, is_suppressed, plan_status_number};
@@ -52,7 +52,11 @@ pub(crate) async fn openmetrics(State(state): State<ApiState>) -> Response {
             .count(),
         is_ca_unusable: state.ca_failure().is_some(),
     });
-    match state.metrics.openmetrics(&state.published()) {
+    let published = state.published();
+    match state
+        .metrics
+        .page(&published, &conditions::all(&state, &published))
+    {
         Ok(page) => ([(header::CONTENT_TYPE, OPENMETRICS)], page).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }

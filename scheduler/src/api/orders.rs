@@ -4,7 +4,7 @@
 use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
 use etcd_api::agents::AgentCommandResult;
-use etcd_api::asks::{self, Ask, Given, Sent};
+use etcd_api::asks::{self, Ask, CommandId as Id, Given, Sent, arg};
 use etcd_api::backup_id::UNLEASED;
 use etcd_api::routes::Method;
 use etcd_api::{Message, PodCommandResult};
@@ -22,77 +22,146 @@ use crate::state::commands::{Actor, Command, CommandRefusal};
 
 /// The command for a request, or which of its values is wrong.
 pub(crate) fn command(given: &Given) -> Result<Command, String> {
-    let pod = pod_named(given.text("pod"));
-    let host = Hostname(given.text("host").to_owned());
-    let fenced = given.get("fenced").into_iter().flat_map(|it| it.split(','));
+    let pod = pod_named(given.required(arg::POD));
+    let host = Hostname(given.required(arg::HOST).to_owned());
+    let fenced = given
+        .optional(arg::FENCED)
+        .into_iter()
+        .flat_map(|it| it.split(','));
     let fenced = fenced.map(pod_named).collect::<Result<_, _>>()?;
-    let dry_run = given.is("dry-run");
+    let dry_run = given.is_set(arg::DRY_RUN);
     let tell = |verb| {
-        let plan = PlanName::parse(given.text("plan")).ok_or("there is no such plan");
+        let plan =
+            PlanName::parse(given.required(arg::PLAN)).ok_or("there is no such plan");
         plan.map(PlanPart::plan)
             .map(|part| Command::TellPlan { verb, part })
     };
-    Ok(match given.ask.words {
-        "pod restart" => Command::RestartPod { pod: pod? },
-        "pod replace" | "pod reset" => Command::ReplacePod {
+    let unknown = || format!("`{}` is not a command of the scheduler", given.ask.words);
+    Ok(match given.ask.id().ok_or_else(unknown)? {
+        Id::PodRestart => Command::RestartPod { pod: pod? },
+        Id::PodReplace | Id::PodReset => Command::ReplacePod {
             pod: pod?,
             how: how_to_replace(given),
             dry_run,
         },
-        "pod replace --cancel" => Command::CancelReplace { pod: pod? },
-        "debug pod pause" => Command::PausePod { pod: pod? },
-        "debug pod resume" => Command::ResumePod { pod: pod? },
-        "agent gone" => Command::AgentGone { host, dry_run },
-        "agent drain" => Command::DrainAgent { host, dry_run },
-        "plan start" => tell(PlanVerb::Start)?,
-        "plan pause" => tell(PlanVerb::Interrupt)?,
-        "plan resume" => tell(PlanVerb::Continue)?,
-        "defragment" | "defragment --free-space" => Command::Maintain {
-            pod: given.get("pod").map(pod_named).transpose()?,
-            keep_revisions: match given.count("keep-revisions") {
-                keep if given.is("free-space") => keep.or(Some(0)),
+        Id::PodReplaceCancel => Command::CancelReplace { pod: pod? },
+        Id::DebugPodPause => Command::PausePod { pod: pod? },
+        Id::DebugPodResume => Command::ResumePod { pod: pod? },
+        Id::AgentGone => Command::AgentGone { host, dry_run },
+        Id::AgentDrain => Command::DrainAgent { host, dry_run },
+        Id::PlanStart => tell(PlanVerb::Start)?,
+        Id::PlanPause => tell(PlanVerb::Interrupt)?,
+        Id::PlanResume => tell(PlanVerb::Continue)?,
+        Id::Defragment | Id::DefragmentFreeSpace => Command::Maintain {
+            pod: given.optional(arg::POD).map(pod_named).transpose()?,
+            keep_revisions: match given.number(arg::KEEP_REVISIONS) {
+                keep if given.is_set(arg::FREE_SPACE) => keep.or(Some(0)),
                 Some(_) => return Err("KEEP_REVISIONS needs FREE_SPACE=true".to_owned()),
                 None => None,
             },
         },
-        "restore" => Command::Restore {
-            backup: given.text("backup").to_owned()
-                + if given.is("drop-leased-keys") {
+        Id::Restore => Command::Restore {
+            backup: given.required(arg::BACKUP).to_owned()
+                + if given.is_set(arg::DROP_LEASED_KEYS) {
                     UNLEASED
                 } else {
                     ""
                 },
-            deletes_old: given.is("delete-old-data"),
-            without_saving: given.is("without-saving-present-data"),
+            deletes_old: given.is_set(arg::DELETE_OLD_DATA),
+            without_saving: given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA),
             fenced,
         },
-        "backup discard-kept-data" => Command::DiscardKeptData,
-        "reseed" => Command::Reseed { pod: pod?, fenced },
-        "uninstall" => Command::Uninstall {
-            service: given.text("service").to_owned(),
-            skip_lost_agents: given.is("skip-lost-agents"),
+        Id::BackupDiscardKeptData => Command::DiscardKeptData,
+        Id::Reseed => Command::Reseed { pod: pod?, fenced },
+        Id::Uninstall => Command::Uninstall {
+            service: given.required(arg::SERVICE).to_owned(),
+            skip_lost_agents: given.is_set(arg::SKIP_LOST_AGENTS),
         },
-        words => return Err(format!("`{words}` is not a command of the scheduler")),
+        // These have handlers of their own, or only the CLI has them.
+        Id::Status
+        | Id::Health
+        | Id::Doctor
+        | Id::PlanList
+        | Id::PlanStatus
+        | Id::PlanWatch
+        | Id::PlanStop
+        | Id::PlanForceRestart
+        | Id::PlanForceComplete
+        | Id::PodList
+        | Id::PodStatus
+        | Id::PodStatusOfOne
+        | Id::PodInfo
+        | Id::AgentList
+        | Id::AgentMayDelete
+        | Id::MemberList
+        | Id::Endpoints
+        | Id::Endpoint
+        | Id::TlsStatus
+        | Id::TlsAuthority
+        | Id::TlsIssue
+        | Id::TlsExportCa
+        | Id::Events
+        | Id::Logs
+        | Id::BackupCreate
+        | Id::BackupList
+        | Id::BackupShow
+        | Id::BackupKeys
+        | Id::BackupGet
+        | Id::BackupDiff
+        | Id::BackupHistory
+        | Id::BackupDownload
+        | Id::BackupSave
+        | Id::BackupImport
+        | Id::BackupVerify
+        | Id::BackupAccept
+        | Id::BackupDelete
+        | Id::RestorePrefix
+        | Id::Migrate
+        | Id::PartialRestoreStatus
+        | Id::PartialRestoreStop
+        | Id::SnapshotSave
+        | Id::ConfigList
+        | Id::ConfigShow
+        | Id::ConfigTarget
+        | Id::ConfigTargetId
+        | Id::ConfigDiff
+        | Id::Describe
+        | Id::UpdateStart
+        | Id::UpdateCancel
+        | Id::UpdatePackageVersions
+        | Id::UpdateStatus
+        | Id::UpdatePause
+        | Id::UpdateResume
+        | Id::UpdateForceComplete
+        | Id::UpdateForceRestart
+        | Id::Usage
+        | Id::Diagnostic
+        | Id::DebugStateFrameworkId
+        | Id::DebugStateProperties
+        | Id::DebugStateProperty
+        | Id::DebugStateRefreshCache
+        | Id::DebugOffers
+        | Id::DebugPlans
+        | Id::DebugReservations
+        | Id::DebugTaskStatuses
+        | Id::Version
+        | Id::Completion
+        | Id::Manual => return Err(unknown()),
     })
 }
 
 fn how_to_replace(given: &Given) -> HowToReplace {
-    let place = match (given.ask.words, given.text("place")) {
-        ("pod reset", _) | (_, "in-place") => NewPlace::InPlace,
+    let place = match (given.ask.id(), given.required(arg::PLACE)) {
+        (Some(Id::PodReset), _) | (_, "in-place") => NewPlace::InPlace,
         (_, "elsewhere") => NewPlace::Elsewhere,
         _ => NewPlace::Any,
     };
-    let force = given.is("force");
+    let force = given.is_set(arg::FORCE);
     HowToReplace { place, force }
 }
 
 fn pod_named(name: &str) -> Result<PodIndex, String> {
-    let pod = match name.strip_suffix("-leaving") {
-        // The status calls the old member of a pod so.
-        Some(pod) => pod.parse().map(PodIndex::leaving),
-        None => name.parse(),
-    };
-    pod.map_err(|_| format!("{name:?} is not the name of a pod such as etcd-0"))
+    etcd_conditions::Pod::try_from(name.to_owned()).map(|pod| pod.0)
 }
 
 /// Gives a route to each row that changes something and has no handler of its own.
@@ -141,14 +210,16 @@ async fn take(
     body: Bytes,
 ) -> Answer {
     let given = received(ask, &path, &query)?;
-    let pod = given.get("pod").map(|it| known_pod(&state.published(), it));
+    let pod = given
+        .optional(arg::POD)
+        .map(|it| known_pod(&state.published(), it));
     let pod = pod.transpose()?;
     if let Some(pod) = pod.filter(|_| ask.argument("tasks").is_some()) {
         check_tasks(pod, &body)?;
     }
     let command = command(&given).map_err(Refused::bad_request)?;
     let message = carry_out(&state, by, command).await?;
-    Ok(match (pod, given.get("host")) {
+    Ok(match (pod, given.optional(arg::HOST)) {
         (Some(pod), _) => answer::ok(&PodCommandResult {
             pod: pod.to_string(),
             tasks: vec![pod.task_name()],

@@ -9,7 +9,7 @@ use axum::extract::{Extension, Path, Query, State};
 use serde::Deserialize;
 
 use etcd_api::Message;
-use etcd_api::asks::{self, Given, Kind, Sent};
+use etcd_api::asks::{CommandId, Given, Kind, Sent, arg};
 use etcd_api::backup_id::UNLEASED;
 use etcd_api::routes::Who;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
@@ -105,7 +105,7 @@ fn understand(
     };
     let found = published.plan(&named.plan);
     let found = found.and_then(|view| Some((view, PlanName::parse(view.name)?)));
-    let (view, plan) = found.ok_or_else(|| Refused::not_found("Plan", &named.plan))?;
+    let (view, plan) = found.ok_or_else(|| super::plans::no_such_plan(&named.plan))?;
     let part = selected(&published.target.service, view, plan, selection)?;
     let mut asks_for = None;
     let message = match verb {
@@ -179,18 +179,19 @@ fn request_to_start(
     parameters: &BTreeMap<String, String>,
 ) -> Result<Given, String> {
     let has = |name| parameters.contains_key(name);
-    let ask = asks::named(match plan {
-        PlanName::Maintenance => "defragment",
+    let ask = match plan {
+        PlanName::Maintenance => CommandId::Defragment,
         PlanName::Restore if has("BACKUP") == has("POD") => {
             let why =
                 "set BACKUP to the id of a backup, latest or a URL, or POD to a pod";
             return Err(why.to_owned());
         }
-        PlanName::Restore if has("BACKUP") => "restore",
-        PlanName::Restore => "reseed",
-        _ => "plan start",
-    });
-    let mut given = Given::to(ask).with("plan", plan.as_str());
+        PlanName::Restore if has("BACKUP") => CommandId::Restore,
+        PlanName::Restore => CommandId::Reseed,
+        _ => CommandId::PlanStart,
+    }
+    .ask();
+    let mut given = Given::to(ask).with_value(arg::PLAN, plan.as_str());
     for (name, text) in parameters {
         let mut all = ask.arguments.iter().filter(|it| it.kind != Kind::Pair);
         // To drop parameters in silence would be worse than to refuse them.

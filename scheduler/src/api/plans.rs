@@ -36,7 +36,7 @@ async fn list(State(state): State<ApiState>) -> Response {
 async fn show(State(state): State<ApiState>, Path(name): Path<String>) -> Answer {
     let published = state.published();
     let plan = deploy_plan::shown(&published, &name);
-    let plan = plan.ok_or_else(|| Refused::not_found("Plan", &name))?;
+    let plan = plan.ok_or_else(|| no_such_plan(&name))?;
     let status = if !plan.errors.is_empty() || plan.status == Status::Error {
         StatusCode::EXPECTATION_FAILED
     } else if plan.status == Status::Complete {
@@ -53,6 +53,16 @@ pub(crate) fn progress(plan: &PlanView) -> (usize, usize) {
     let steps = || plan.phases.iter().flat_map(|phase| &phase.steps);
     let complete = steps().filter(|step| step.status == Status::Complete);
     (complete.count(), steps().count())
+}
+
+pub(super) fn no_such_plan(name: &str) -> Refused {
+    let names = etcd_planner::overrides::PlanName::ALL
+        .map(|plan| plan.as_str())
+        .join(", ");
+    Refused::in_words(
+        StatusCode::NOT_FOUND,
+        format!("Plan {name} not found. There are: {names}"),
+    )
 }
 
 /// A plan as the SDK writes it.

@@ -1,19 +1,16 @@
 //! `/v1/status`: the whole service on one page.
 
-use std::collections::BTreeSet;
-
 use axum::extract::State;
 use axum::response::Response;
-use etcd_planner::record::{Cluster, Fate, Membership, Seat, SnapshotTaken};
+use etcd_planner::record::{Cluster, Membership, Seat, SnapshotTaken};
 
-use etcd_admin::{known_data_bugs, update_against_bugs};
 use etcd_api::ServiceStatus;
 use etcd_api::status::{
     ClusterState, ClusterStatus, Leader, MesosState, MesosStatus, PlanSummary,
     PodFailures, PodStatus, Role, SnapshotFile, UnmanagedMember, Waiting,
 };
-use etcd_api::tls::LATE_DAYS;
-use etcd_launch::{EtcdVersion, MemberId, OpenFiles, PodIndex};
+use etcd_conditions::{Category, Code, Condition, Verdict};
+use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::Serving;
 use etcd_planner::observed::{MesosLink, OfferStream};
@@ -21,7 +18,7 @@ use etcd_planner::overrides::PlanName;
 use etcd_planner::plans::PlanView;
 
 use super::plans::progress;
-use super::{ApiState, alarms, answer, certificates as of_tls, standbys};
+use super::{ApiState, alarms, answer, conditions};
 use crate::state::published::Published;
 
 pub(crate) async fn status(State(state): State<ApiState>) -> Response {
@@ -31,40 +28,20 @@ pub(crate) async fn status(State(state): State<ApiState>) -> Response {
 /// The whole service.
 pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     let published = state.published();
-    let mut status = service_status(&published);
+    let mut status = service_status(&published, conditions::all(state, &published));
     for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
         pod.slow_write_ms = state.history.slow_write_ms(index);
-        let slow = pod
-            .slow_disk()
-            .map(|it| format!("{}. {}", it.cause, it.advice));
-        status.warnings.extend(slow);
     }
     status.standbys = state.store.standbys();
-    let of_standbys =
-        standbys::warnings(state.options.scheduler.standby, &status.standbys);
-    status
-        .warnings
-        .extend(of_standbys.iter().map(ToString::to_string));
-    let why = state.ca_failure();
-    status
-        .warnings
-        .extend(why.map(|why| format!("The scheduler cannot use its CAs: {why}")));
-    status.warnings.extend(of_tls::warnings(state, &published));
-    status.warnings.extend(state.access.warning());
-    status.warnings.extend(state.backups.warnings());
-    status.warnings.extend(state.backups.usage_warning());
-    status
-        .warnings
-        .extend(state.backups.comparison.comparison_warning());
-    status
-        .warnings
-        .extend(state.backups.partial_restore_warning());
     status.newest_backup_at_ms = state.backups.newest();
     status.recovery_point_ms = state.backups.repository.catalog().recovery_point_ms();
     status
 }
 
-fn service_status(published: &Published) -> ServiceStatus {
+pub(super) fn service_status(
+    published: &Published,
+    conditions: Vec<Condition>,
+) -> ServiceStatus {
     ServiceStatus {
         service: published.target.service.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -107,7 +84,9 @@ fn service_status(published: &Published) -> ServiceStatus {
             })
             .collect(),
         waiting: published.service_waiting.as_ref().map(waiting),
-        warnings: warnings(published),
+        warnings: warnings(&conditions),
+        verdict: Some(Verdict::of(&conditions)),
+        conditions: Some(conditions),
     }
 }
 
@@ -257,7 +236,7 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
         complete_rounds: super::progress::complete_tls_rounds(published).filter(|_| {
             plan.name == PlanName::SwitchTls.as_str()
                 && complete_steps < total_steps
-                && waits.is_none_or(|reason| reason.code() != "not_started")
+                && waits.is_none_or(|reason| reason.condition_code() != Code::NotStarted)
         }),
         operation: match PlanName::parse(plan.name) {
             Some(PlanName::Update) => Some(published.target_id.0.clone()),
@@ -278,120 +257,20 @@ fn snapshot_file(taken: &SnapshotTaken) -> SnapshotFile {
     }
 }
 
-fn warnings(published: &Published) -> Vec<String> {
-    let mut warnings = alarms::warnings(published);
-    let deploy = published.plan(PlanName::Deploy.as_str());
-    for error in deploy.iter().flat_map(|plan| &plan.errors) {
-        warnings.push(format!(
-            "The scheduler refused the options that it was started with. It uses the last \
-             accepted ones: {}",
-            error.trim_end_matches('.')
-        ));
-    }
-    warnings.extend(
-        published
-            .set_since
-            .iter()
-            .map(|option| format!("{option}. Correct the options file")),
-    );
-    warnings.extend_from_slice(&published.notes);
-    warnings.extend(data_bugs(published));
-    if let Some(why) = &published.users_refused {
-        warnings.push(format!(
-            "etcd authentication does not match the options yet; retrying: {why}"
-        ));
-    }
-    warnings.extend(many_open_files(published));
-    for (pod, port, days) in published.days_left().filter(|it| it.2 < LATE_DAYS) {
-        warnings.push(format!(
-            "{pod} has not renewed its certificate for {port}, which expires in {days} days. \
-             See `tls status`"
-        ));
-    }
-    let record = &published.record;
-    let found = record.seats.iter();
-    let found = found.filter(|(_, it)| record.runs_as_found(it));
-    let found: Vec<String> = found.map(|(pod, _)| pod.to_string()).collect();
-    if !found.is_empty() {
-        warnings.push(format!(
-            "The scheduler had lost its state, and took over {}. Their options are not known. \
-             Restart them with the current options: `plan start rolling-restart`",
-            found.join(", ")
-        ));
-    }
-    for reservation in &published.unknown_reservations {
-        warnings.push(format!(
-            "Reservation {reservation} has the labels of this service, and the scheduler does \
-             not know it. To free it, run `debug reservations --release {reservation}`."
-        ));
-    }
-    if let Some(why) = &published.cannot_be_placed {
-        warnings.push(format!(
-            "{why}. Running members stay. A lost member could not be replaced."
-        ));
-    }
-    warnings.extend(left_as_they_are(published));
-    warnings
-}
-
-/// Members that soon accept no more clients. etcd itself warns at the same share.
-fn many_open_files(published: &Published) -> impl Iterator<Item = String> {
-    let files = published.disk_room.iter();
-    let files = files.filter_map(|(pod, told)| Some((pod, told.etcd?.open_files?)));
-    let many = files.filter(|(_, files)| files.used * 10 >= files.limit * 8);
-    many.map(|(pod, OpenFiles { used, limit })| {
-        format!(
-            "The etcd of {pod} has {used} files and connections open, and may have {limit}. At the limit \
-             it accepts no more clients. Raise LimitNOFILE of the Mesos agent, and restart the pod"
-        )
-    })
-}
-
-/// Known bugs of the etcd that members run.
-fn data_bugs(published: &Published) -> Vec<String> {
-    let versions: BTreeSet<EtcdVersion> = published
-        .probes
-        .values()
-        .filter_map(|probe| EtcdVersion::parse(&probe.answer.as_ref().ok()?.version))
-        .collect();
-    let mut warnings = Vec::new();
-    for version in versions {
-        for bug in known_data_bugs(version) {
-            warnings.push(format!("etcd {version} has a known data bug: {bug}"));
-        }
-        if let Some(better) = update_against_bugs(version) {
-            let left = match known_data_bugs(better).len() {
-                0 => "none".to_owned(),
-                left => format!("only {left}"),
-            };
-            warnings.push(format!(
-                "etcd {version} should be updated: etcd {better} has {left} of these bugs"
-            ));
-        }
-    }
-    warnings
-}
-
-/// Members and volumes that are not as the target wants them.
-fn left_as_they_are(published: &Published) -> Vec<String> {
-    let plans = published.plans.iter();
-    let mut warnings: Vec<String> =
-        plans.flat_map(|plan| plan.left_undone.clone()).collect();
-    for abandoned in &published.record.abandoned {
-        let what_follows = if published.record.is_unwritable(&abandoned.placement) {
-            "The volume is unwritable, and is kept until you release it."
-        } else if abandoned.fate == Fate::GiveBack {
-            "The volume is deleted when the agent offers it."
+fn warnings(conditions: &[Condition]) -> Vec<String> {
+    let is_warning = |condition: &&Condition| {
+        condition.code.category() == Category::Notice || condition.code == Code::SlowDisk
+    };
+    let lines = |condition: &Condition| {
+        if condition.details.is_empty() {
+            vec![condition.to_string()]
         } else {
-            "The volume is kept until all members are healthy without it."
-        };
-        warnings.push(format!(
-            "{} left its volume {} on agent {} ({}). {what_follows}",
-            abandoned.pod,
-            abandoned.placement.volume_id,
-            abandoned.placement.hostname,
-            abandoned.why
-        ));
-    }
-    warnings
+            condition.details.clone()
+        }
+    };
+    conditions
+        .iter()
+        .filter(is_warning)
+        .flat_map(lines)
+        .collect()
 }

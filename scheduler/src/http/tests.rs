@@ -34,6 +34,7 @@ use crate::told::events::EventLog;
 
 mod certificates;
 mod changing;
+mod conditions;
 mod configurations;
 mod debug;
 mod events;

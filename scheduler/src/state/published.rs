@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use etcd_conditions::Condition;
 use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
-use etcd_planner::health::tolerance;
+use etcd_planner::health::{planned, tolerance};
 use etcd_planner::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
 };
@@ -94,6 +95,10 @@ pub struct Published {
     pub notes: Vec<String>,
     /// For each waiting pod, the commands that must not be advised, and why.
     pub refused_advice: BTreeMap<PodIndex, BTreeMap<String, String>>,
+    /// The conditions that follow from the model, the most urgent first.
+    pub conditions: Vec<Condition>,
+    /// The pods whose members the scheduler removes on request.
+    pub being_removed: BTreeSet<PodIndex>,
 }
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
@@ -120,7 +125,20 @@ impl Published {
             .names()
             .filter(|pod| quorum::is_healthy_voter_seen(model, *pod))
             .collect();
+        let plans = plans(model, &waiting);
         Published {
+            conditions: etcd_planner::conditions::all(
+                model,
+                &waiting,
+                service_waiting.as_ref(),
+                &plans,
+            ),
+            being_removed: model
+                .record
+                .seats
+                .names()
+                .filter(|pod| planned::is_being_removed(model, *pod))
+                .collect(),
             at,
             taken: Instant::now(),
             record: model.record.clone(),
@@ -164,7 +182,7 @@ impl Published {
                 .map(|pod| (*pod, refused_advice(model, *pod)))
                 .collect(),
             staging: etcd_planner::changes::restore::staging::capacity(model),
-            plans: plans(model, &waiting),
+            plans,
             waiting,
             service_waiting,
             cannot_be_placed: etcd_planner::impossible(model),
@@ -179,6 +197,13 @@ impl Published {
     /// Whether a pod or the service waits for anything. If not, the service is at rest.
     pub fn is_waiting(&self) -> bool {
         !self.waiting.is_empty() || self.service_waiting.is_some()
+    }
+
+    /// The faults of a pod.
+    pub(crate) fn faults_of(&self, pod: PodIndex) -> impl Iterator<Item = &Condition> {
+        self.conditions
+            .iter()
+            .filter(move |condition| condition.is_fault() && condition.pod() == Some(pod))
     }
 
     /// Why the scheduler cannot use its state store, and so must not act.

@@ -10,6 +10,7 @@
 //! service. Between two pictures lies one turn of the loop, so of a task that
 //! changes twice within milliseconds, the second change is told.
 
+pub(crate) mod faults;
 pub(crate) mod narrator;
 #[cfg(test)]
 mod narrator_tests;

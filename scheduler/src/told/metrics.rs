@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
+use etcd_conditions::Condition;
 use etcd_planner::alarm::{Alarm, AlarmKind};
 use etcd_planner::effect::Operation;
 use etcd_planner::observed::{MesosLink, OfferStream};
@@ -292,9 +293,18 @@ impl Metrics {
     ///
     /// Never in practice: writing to a string cannot fail.
     pub fn openmetrics(&self, published: &Published) -> Result<String, std::fmt::Error> {
+        self.page(published, &published.conditions)
+    }
+
+    pub(crate) fn page(
+        &self,
+        published: &Published,
+        conditions: &[Condition],
+    ) -> Result<String, std::fmt::Error> {
         let mut page = String::new();
         text::encode_registry(&mut page, &self.registry)?;
         text::encode_registry(&mut page, &gauges(published))?;
+        text::encode_registry(&mut page, &condition_gauges(conditions))?;
         text::encode_eof(&mut page)?;
         Ok(page)
     }
@@ -368,6 +378,22 @@ fn one(key: &'static str, value: &str) -> One {
 
 fn count(number: usize) -> u64 {
     u64::try_from(number).unwrap_or(u64::MAX)
+}
+
+fn condition_gauges(conditions: &[Condition]) -> Registry {
+    let gauges = Family::<[(&str, String); 4], Level>::default();
+    for condition in conditions {
+        let labels = [
+            ("reason", condition.code.to_string()),
+            ("severity", condition.severity.name().to_owned()),
+            ("category", condition.code.category().name().to_owned()),
+            ("subject", condition.subject.to_string()),
+        ];
+        gauges.get_or_create(&labels).set(1);
+    }
+    let mut registry = Registry::with_prefix(PREFIX);
+    registry.register("condition", "1 for each condition that holds", gauges);
+    registry
 }
 
 /// What the picture shows, as gauges. Made anew each time, so that a waiting
@@ -520,7 +546,8 @@ mod tests {
             .unwrap()
             .errors
             .push("memberID:1 alarm:NOSPACE".into());
-        metrics.openmetrics(&published).unwrap()
+        let conditions = [Condition::of_service(etcd_conditions::Code::NoTls, "")];
+        metrics.page(&published, &conditions).unwrap()
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use axum::extract::{Extension, Form, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::asks::{ASKS, Ask, Given, Kind};
+use etcd_api::asks::{ASKS, Ask, CommandId, Given, Kind};
 use etcd_api::backup_id::UNLEASED;
 use etcd_api::backups::RESTORE_IMPACT;
 use etcd_api::routes::Who;
@@ -67,8 +67,8 @@ fn understood(Asked { action, on, .. }: &Asked) -> Option<Action> {
     Some(Action {
         ask,
         title: given.fill(title),
-        command: match ask.words {
-            "backup create" => None,
+        command: match ask.id() {
+            Some(CommandId::BackupCreate) => None,
             _ => Some(orders::command(&given).ok()?),
         },
     })
@@ -101,7 +101,7 @@ pub(super) async fn ask(
         None => Ok(None),
     };
     let mut outage = None;
-    if action.ask.words == "restore" {
+    if action.ask.id() == Some(CommandId::Restore) {
         let backup = state
             .backups
             .show(asked.on.trim_end_matches(UNLEASED))

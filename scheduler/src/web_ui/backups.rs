@@ -93,7 +93,7 @@ fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
                 p {
                     span class={ "mark " (tone) } { (word) } " "
                     (since(backup.begun_at_ms, now)) " ago, " (bytes(backup.database_bytes))
-                    @if let Some(keys) = backup.content.as_ref().and_then(|it| it.keys) { ", " (keys) " keys" }
+                    @if let Some(keys) = backup.content.as_ref().and_then(|it| it.keys) { ", " (keys) @if keys == 1 { " key" } @else { " keys" } }
                     ", by " (backup.by)
                 }
                 @if let Some(why) = why { p.trouble { (why) } }

@@ -11,7 +11,7 @@ pub(super) fn all(report: &DoctorReport) -> Markup {
         details #doctor {
             summary.mark.busy[serious > 0].idle[serious == 0] {
                 span.opens {} "Production check: "
-                @if all == 0 { "passed" } @else { (serious) " serious, " (all - serious) " minor" }
+                @if all == 0 { "passed" } @else { (serious) " serious, " (all - serious) @if all - serious == 1 { " warning" } @else { " warnings" } }
             }
             ul.findings.panel {
                 @if report.findings.is_empty() { li { "No findings." } }

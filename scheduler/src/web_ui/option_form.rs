@@ -27,16 +27,9 @@ impl Entered<'_> {
     fn wrong_with(&self, row: &OptionRow) -> Vec<&str> {
         let all = self.mistakes.iter();
         let own = all.filter(|it| it.option.as_deref() == Some(row.name));
-        own.map(|it| without_field(&it.reason)).collect()
+        own.map(|it| it.detail.as_deref().unwrap_or(&it.reason))
+            .collect()
     }
-}
-
-/// Beside its field, a reason needs neither the name nor the value. The API has both in two forms.
-fn without_field(reason: &str) -> &str {
-    let of_sdk = reason.split_once("; Message: '");
-    let of_sdk = of_sdk.and_then(|(_, rest)| rest.strip_suffix("'; Fatal: false"));
-    let of_loader = reason.split_once(" is refused (request); ");
-    of_sdk.or(of_loader.map(|it| it.1)).unwrap_or(reason)
 }
 
 /// Why the form cannot change an option.

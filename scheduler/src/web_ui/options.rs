@@ -205,7 +205,11 @@ async fn reasons(refused: Refused) -> Vec<ChangeReason> {
         Err(_) => String::from_utf8_lossy(&body).into_owned(),
     };
     let option = None;
-    vec![ChangeReason { option, reason }]
+    vec![ChangeReason {
+        option,
+        reason,
+        detail: None,
+    }]
 }
 
 /// `again` is the field by which the second form repeats the request.

@@ -6,10 +6,12 @@ use std::time::Duration;
 use axum::extract::{Extension, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
+use etcd_api::doctor::DoctorReport;
+use etcd_api::next_step::most_urgent;
 use etcd_api::routes::Who;
-use etcd_api::status::Waiting;
 use etcd_api::summary::{Safety, Summary};
 use etcd_api::{Event, ServiceStatus};
+use etcd_conditions::{Condition, Subject, Verdict};
 use maud::{Markup, html};
 
 use super::actions::button;
@@ -31,7 +33,7 @@ pub(super) async fn show(
     let published = state.published();
     let status = status::whole(&state);
     let summary = status.summary();
-    let report = doctor::report(&state);
+    let report = DoctorReport::of(status.all_conditions().into_owned(), doctor::CLI);
     let events = events::newest(&state.events);
     let (span, plots) =
         plots::all(&state.history.up_to(&published), &events, status.at_ms);
@@ -80,13 +82,16 @@ fn safety(
     summary: &Summary,
     status: &ServiceStatus,
     backups: &Backups,
-    report: &etcd_api::doctor::DoctorReport,
+    report: &DoctorReport,
     scope: Who,
 ) -> Markup {
-    let (tone, word) = match summary.safety {
-        Safety::Safe => ("good", "Healthy"),
-        Safety::AtRisk => ("busy", "At risk"),
-        Safety::Down => ("bad", "Down"),
+    let conditions = status.all_conditions();
+    let (tone, word) = match Verdict::of(&conditions) {
+        Verdict::Healthy if summary.safety == Safety::Safe => ("good", "Healthy"),
+        Verdict::Healthy | Verdict::Degraded => ("busy", "At risk"),
+        Verdict::Changing => ("busy", "Changing"),
+        Verdict::Attention => ("busy", "Needs attention"),
+        Verdict::Down => ("bad", "Down"),
     };
     let backup = match (status.newest_backup_at_ms, backups.is_newest_verified()) {
         (None, _) => "no backup yet".to_owned(),
@@ -106,7 +111,7 @@ fn safety(
             @if let Some(point) = status.recovery_point_ms {
                 p { "Continuous backup: RPO " (since(point, status.at_ms)) " (the writes that are lost if all members fail)." }
             }
-            @if let Some(step) = status.next_step() { (next_step::shown(&step, scope)) }
+            @if let Some(condition) = most_urgent(&conditions) { (next_step::shown(condition, scope)) }
             (findings::all(report))
         }
     }
@@ -127,41 +132,38 @@ fn hangs(published: &Published) -> Markup {
 
 /// What the scheduler does, and what is waited for since when.
 fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -> Markup {
-    let of_service = status.waiting.iter().map(|waiting| (None, waiting));
-    let pods = status.pods.iter();
-    let of_pods = pods.filter_map(|pod| Some((Some(&*pod.name), pod.waiting.as_ref()?)));
-    let waiting: Vec<(Option<&str>, &Waiting)> = of_service.chain(of_pods).collect();
-    let mut warnings = status.warnings_in_short("`dcos-etcd status --verbose`");
-    // Each member raises its own alarm for the same full database.
-    let mut is_shown = waiting.iter().any(|(_, it)| it.code == "no_space");
-    warnings.retain(|it| {
-        !it.starts_with("alarm NOSPACE") || !std::mem::replace(&mut is_shown, true)
-    });
+    let (faults, waits) = status.faults_and_waits();
+    let warnings = status.warnings_in_short("`dcos-etcd status --verbose`");
     html! {
         @if let Some(activity) = &summary.activity { p.activity { (activity) } }
-        @if waiting.is_empty() && summary.activity.is_none() {
+        @if faults.is_empty() && waits.is_empty() && summary.activity.is_none() {
             p { "Nothing is in progress, and nothing waits." }
         }
         ul.waiting {
-            @for (pod, reason) in waiting {
-                li {
-                    @if let Some(pod) = pod {
-                        a href={ "pod?name=" (pod) } { (pod) } ": "
-                    }
-                    (with_code(&reason.text))
-                    @if let Some(at) = events::waits_since(events, pod, &reason.code) {
-                        span.faint {
-                            " since " (moment(at, status.at_ms))
-                            " (" (since(at, status.at_ms)) ")"
-                        }
-                    }
-                }
-            }
+            @for condition in faults.iter().chain(&waits) { (list_item(condition, events, status.at_ms)) }
         }
         @if !warnings.is_empty() {
             details open {
                 summary { "Warnings" }
                 ul.warnings { @for warning in &warnings { li { (with_code(warning)) } } }
+            }
+        }
+    }
+}
+
+fn list_item(condition: &Condition, events: &[Arc<Event>], now_ms: u64) -> Markup {
+    let pod = condition.pod().map(|pod| pod.to_string());
+    html! {
+        li {
+            @if condition.is_fault() { span.mark.busy { (condition.severity.name()) } " " }
+            @if let Some(pod) = &pod {
+                a href={ "pod?name=" (pod) } { (pod) } ": "
+            } @else if let Subject::Plan(_) = &condition.subject {
+                (condition.subject) ": "
+            }
+            (with_code(&condition.to_string()))
+            @if let Some(at) = events::waits_since(events, pod.as_deref(), condition.code.name()) {
+                span.faint { " since " (moment(at, now_ms)) " (" (since(at, now_ms)) ")" }
             }
         }
     }

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use etcd_api::keys::size;
 use etcd_api::{Event, What};
 use maud::{Markup, html};
 
-use super::quantities::moment;
+use super::quantities::{bytes, moment};
 use crate::told::history::Sample;
 
 /// Of the drawing, in units of its own.
@@ -65,7 +64,7 @@ pub(super) fn all(
             (plot("Healthy voters", samples, span, &marks, healthy, |it| it.to_string()))
             (plot("Requests", samples, span, &marks, |it| it.requests_per_s.map(u64::from), |it| format!("{it}/s")))
             (plot("WAL fsync, slowest member", samples, span, &marks, write, milliseconds))
-            (plot("Largest database", samples, span, &marks, |it| Some(it.database_bytes), size))
+            (plot("Largest database", samples, span, &marks, |it| Some(it.database_bytes), bytes))
             p.faint {
                 svg.key viewBox="0 0 4 12" aria-hidden="true" { (line("asked", 2, 12)) }
                 " an operator asked for something "

@@ -127,7 +127,7 @@ fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Mark
             @for needs in needs {
                 dt { "Resources" }
                 dd {
-                    (needs.cpus.0 as f64 / 1000.0) " cpus, " (needs.mem.0) " MB of memory, "
+                    (needs.cpus.0 as f64 / 1000.0) " CPU, " (needs.mem.0) " MB of memory, "
                     (needs.volume.0) " MB of disk"
                 }
             }

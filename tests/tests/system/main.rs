@@ -62,6 +62,7 @@ mod restore_checks;
 mod restore_faults;
 mod roles;
 mod rolling;
+mod routine_work;
 mod scale;
 mod scheduler_crashes;
 mod shell;

@@ -200,7 +200,7 @@ async fn a_quota_below_it_is_refused(service: &UnderClients) {
     let words = format!("update start --options {}", file.display());
     let refused = service.refused(&words).await.unwrap();
     println!("{refused}");
-    assert!(refused.contains("Transition: '64' => '16'"), "{refused}");
+    assert!(refused.contains("etcd.quota = 16 is refused"), "{refused}");
     assert!(refused.contains("a database has "), "{refused}");
 }
 

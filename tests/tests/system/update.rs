@@ -148,7 +148,7 @@ async fn what_is_refused_keeps_everything_as_it_is() {
 
     let bad = json!({"node": {"count": 1}, "etcd": {"initial_cluster_token": "x"}});
     let refused = update(&service, &bad, "").await.unwrap_err().to_string();
-    for words in ["Field: 'node.count'", "Field: 'etcd.initial_cluster_token'"] {
+    for words in ["node.count = 1 is refused", "etcd.initial_cluster_token = "] {
         assert!(refused.contains(words), "{refused}");
     }
     let process = json!({"scheduler": {"masters": "127.0.0.1:1"}});

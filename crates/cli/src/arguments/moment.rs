@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Command;
-use etcd_api::asks::Given;
+use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backup_id::{self, LATEST, Point, is_id};
 
 use crate::output::utc;
@@ -42,12 +42,14 @@ pub(super) fn in_id(mut given: Given, is_implied: bool) -> Result<Given, String>
         return Ok(given);
     };
     // There, `--revision` otherwise names a dry run.
-    let is_partial = given.ask.words == "restore --prefix";
-    let preview = given.get("unchanged-since").map(str::to_owned);
-    let is_explicit = given.get("at-revision").is_some();
+    let is_partial = given.is_command(CommandId::RestorePrefix);
+    let preview = given.optional(arg::UNCHANGED_SINCE).map(str::to_owned);
+    let is_explicit = given.optional(arg::AT_REVISION).is_some();
     let point = match (
-        given.get("at"),
-        given.get("at-revision").or(given.get("revision")),
+        given.optional(arg::AT),
+        given
+            .optional(arg::AT_REVISION)
+            .or(given.optional(arg::REVISION)),
     ) {
         (Some(_), Some(_)) if !is_partial => {
             return Err("--at cannot be used with --revision".to_owned());
@@ -68,7 +70,7 @@ pub(super) fn in_id(mut given: Given, is_implied: bool) -> Result<Given, String>
         _ => None,
     };
     if let Some(revision) = preview {
-        given = given.with("revision", revision);
+        given = given.with_value(arg::REVISION, revision);
     }
     let Some(point) = point else { return Ok(given) };
     match given.text(name).to_owned() {

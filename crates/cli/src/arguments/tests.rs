@@ -268,3 +268,86 @@ fn every_row_can_be_typed() {
         assert_eq!(given(&typed).ask.words, ask.words);
     }
 }
+
+#[test]
+fn every_command_has_an_id() {
+    let has_below = |ask: &Ask| {
+        ASKS.iter()
+            .any(|other| other.command().0.starts_with(&format!("{} ", ask.words)))
+    };
+    for ask in ASKS
+        .iter()
+        .filter(|ask| !["", "debug config"].contains(&ask.words))
+    {
+        assert_eq!(ask.id().is_none(), has_below(ask), "{}", ask.words);
+    }
+}
+
+#[test]
+fn every_action_is_the_command_that_it_names() {
+    use etcd_api::asks::CommandId as Id;
+    use etcd_conditions::{Action, PlanCommand, Pod, Report};
+    let pod = Pod::try_from("etcd-1".to_owned()).unwrap();
+    let show = |report| Action::Show { report };
+    let of_step = Action::Plan {
+        command: PlanCommand::Resume,
+        plan: "update".into(),
+        phase: Some("agents".into()),
+        step: Some(pod),
+    };
+    for (action, id) in [
+        (Action::RestartPod { pod }, Id::PodRestart),
+        (
+            Action::ReplacePod {
+                pod,
+                elsewhere: true,
+            },
+            Id::PodReplace,
+        ),
+        (Action::ResetPod { pod }, Id::PodReset),
+        (Action::ResumePod { pod }, Id::DebugPodResume),
+        (
+            Action::ShowLogs {
+                pod,
+                executor: true,
+            },
+            Id::Logs,
+        ),
+        (show(Report::Status), Id::Status),
+        (show(Report::Offers), Id::DebugOffers),
+        (show(Report::Certificates), Id::TlsStatus),
+        (show(Report::Authority), Id::TlsAuthority),
+        (show(Report::Usage), Id::Usage),
+        (Action::AgentGone { host: "a".into() }, Id::AgentGone),
+        (Action::Reseed { pod }, Id::Reseed),
+        (
+            Action::Restore {
+                backup: "latest".into(),
+                without_saving: true,
+            },
+            Id::Restore,
+        ),
+        (Action::CreateBackup, Id::BackupCreate),
+        (Action::VerifyBackup, Id::BackupVerify),
+        (Action::DiscardKeptData, Id::BackupDiscardKeptData),
+        (Action::FreeSpace, Id::DefragmentFreeSpace),
+        (Action::plan(PlanCommand::Start, "rotate-ca"), Id::PlanStart),
+        (
+            Action::plan(PlanCommand::ForceRestart, "update"),
+            Id::PlanForceRestart,
+        ),
+        (of_step, Id::PlanResume),
+        (
+            Action::set(&[("node.mem", "512"), ("node.cpus", "2")]),
+            Id::UpdateStart,
+        ),
+        (Action::CancelUpdate, Id::UpdateCancel),
+        (Action::ReleaseReservations, Id::DebugReservations),
+    ] {
+        assert_eq!(
+            given(&action.command_line("").unwrap()).ask.id(),
+            Some(id),
+            "{action}"
+        );
+    }
+}

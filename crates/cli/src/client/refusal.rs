@@ -12,9 +12,6 @@ use crate::output::one_line;
 
 pub(crate) const COMPLETE: &str = "COMPLETE";
 
-/// How the scheduler's reason begins if no operator has started a plan.
-pub(crate) const NOT_STARTED: &str = "not started";
-
 /// A longer answer is a web page and no message.
 const LONGEST_SENTENCE: usize = 2000;
 
@@ -175,7 +172,7 @@ fn text(answered: &Answered<'_>, said: &Said, through: &Through) -> String {
 }
 
 /// The sentence for a plan command that changes nothing. The SDK leaves open which it is.
-pub(crate) fn nothing_to_do(request: &Request, plan: &PlanInfo) -> String {
+pub(crate) fn nothing_to_do(request: &Request, plan: &PlanInfo, is_idle: bool) -> String {
     let wanted = |kind: &str, name: &str, id: &str| {
         let wanted = request.query.iter().find(|(it, _)| *it == kind);
         wanted.is_some_and(|(_, wanted)| wanted == name || wanted == id)
@@ -191,7 +188,7 @@ pub(crate) fn nothing_to_do(request: &Request, plan: &PlanInfo) -> String {
         };
     let why = match waiting.as_deref().map(one_line) {
         _ if status == COMPLETE => format!("The {part} has completed"),
-        Some(why) if why.starts_with(NOT_STARTED) => format!("The {part} was {why}"),
+        Some(why) if is_idle => format!("The {part} was {why}"),
         Some(why) => format!("Command has already been issued: {why}"),
         None => format!("Command has already been issued: the {part} is {status}"),
     };
@@ -337,7 +334,8 @@ mod tests {
             let request = Request::post(&["v1", "plans", "x", "interrupt"]);
             let request = request.with("phase", query[0]).with("step", query[1]);
             let expected = format!("Cannot execute command. {expected}");
-            assert_eq!(nothing_to_do(&request, plan), expected);
+            let is_idle = plan.waiting.as_deref() == Some("not started. Start it");
+            assert_eq!(nothing_to_do(&request, plan, is_idle), expected);
         }
         let (whole, complete) = ([None, None], plan("COMPLETE", None));
         check(whole, &complete, "The plan has completed");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, MAY_PASS};
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 
 use crate::client::Client;
 use crate::client::request::{DRY_RUN, Request, status_request};
@@ -56,9 +56,9 @@ pub(crate) async fn gone(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let host = given.text("host");
+    let host = given.required(arg::HOST);
     let request = || Request::of(given);
-    if !given.is("yes") {
+    if !given.is_set(arg::YES) {
         let tried = request().with(DRY_RUN, Some("true"));
         let means: AgentCommandResult = client.read(&tried).await?;
         confirm(
@@ -80,7 +80,7 @@ pub(crate) async fn drain(
     waiting: &Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    let host = given.text("host");
+    let host = given.required(arg::HOST);
     let question = Request::get(&["v1", "agents", host, "may-delete"]);
     let late = format!("{host} is not empty. Do not delete it yet");
     // Whether the command was taken, or why not.
@@ -103,8 +103,7 @@ pub(crate) async fn drain(
                     Ok(())
                 }
                 Err(Failure::Refused(why)) if may_pass(&why) => {
-                    let why =
-                        Row::working(host, "waiting for its turn", cause(&why.text));
+                    let why = Row::working(host, "waiting for its turn", &why.text);
                     comes_later = Some((Instant::now(), why.clone()));
                     return Ok(Look::Waits(vec![why]));
                 }
@@ -126,7 +125,7 @@ pub(crate) async fn drain(
             }
             Err(Failure::Refused(mut why)) if why.status == CONFLICT => {
                 if let Some(Err(refusal)) = &taken {
-                    why.text = format!("{}\n- {}", cause(&why.text), refusal.text);
+                    why.text = format!("{}\n- {}", why.text, refusal.text);
                 }
                 Look::Failed(Failure::Refused(why))
             }
@@ -139,12 +138,6 @@ pub(crate) async fn drain(
 /// What the scheduler answers if something is in the way.
 const CONFLICT: u16 = 409;
 
-/// A refusal without its advice to run the command that is running.
-fn cause(refusal: &str) -> &str {
-    refusal
-        .split_once(". Drain ")
-        .map_or(refusal, |(cause, _)| cause)
-}
 fn may_pass(refusal: &Refusal) -> bool {
     refusal.code.as_deref() == Some(MAY_PASS)
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList, BackupState, RecoveryRange};
 use etcd_api::summary::bytes as mb;
@@ -33,11 +33,16 @@ pub(crate) async fn run(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let backup = match given.ask.words {
-        "backup import" => {
-            import(client, given.text("from"), given.is("plain-copy")).await?
+    let backup = match given.ask.id() {
+        Some(CommandId::BackupImport) => {
+            import(
+                client,
+                given.required(arg::FROM),
+                given.is_set(arg::PLAIN_COPY),
+            )
+            .await?
         }
-        "backup verify" => verify(client, given).await?,
+        Some(CommandId::BackupVerify) => verify(client, given).await?,
         _ => create(client).await?,
     };
     output.data(&backup, drawn)
@@ -49,7 +54,7 @@ pub(crate) async fn save(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let id = match given.get("id") {
+    let id = match given.optional(arg::ID) {
         Some(id) => id.to_owned(),
         None => {
             // Found out before anything is written.
@@ -57,7 +62,7 @@ pub(crate) async fn save(
             create(client).await?.id
         }
     };
-    let (backup, file) = (download(client, &id, given).await?, given.file("file"));
+    let (backup, file) = (download(client, &id, given).await?, given.path(arg::FILE));
     output.data(&backup, |it| {
         format!("Backup {} is in {}.", it.id, file.display())
     })
@@ -69,8 +74,10 @@ pub(crate) async fn delete(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    if can_ask() && !given.is("yes") {
-        let backup: Backup = client.read(&Request::get(&path(given.text("id")))).await?;
+    if can_ask() && !given.is_set(arg::YES) {
+        let backup: Backup = client
+            .read(&Request::get(&path(given.required(arg::ID))))
+            .await?;
         if let Some(cost) = backup.deletion_cost {
             confirm(
                 &format!("These will no longer be restorable: {cost}."),

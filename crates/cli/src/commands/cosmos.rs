@@ -1,6 +1,6 @@
 //! Options and versions of a service that DC/OS keeps: they change through Cosmos.
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::configurations::TargetChange;
 use etcd_config::merged;
 use serde::Deserialize;
@@ -81,12 +81,12 @@ pub(crate) async fn update(
     typed: &str,
     output: &Output,
 ) -> Result<Option<Operation>, Failure> {
-    let mut options = match given.is("previous") {
+    let mut options = match given.is_set(arg::PREVIOUS) {
         true => Some(update::previous(client, given).await?),
         false => update::options(given)?.map(|(_, options)| options),
     };
     if options.is_none()
-        && (given.get("package-version").is_none() || given.is("replace"))
+        && (given.optional(arg::PACKAGE_VERSION).is_none() || given.is_set(arg::REPLACE))
     {
         return Err(Failure::Usage(update::NOTHING_GIVEN.to_owned()));
     }
@@ -98,7 +98,7 @@ pub(crate) async fn update(
             .resolved_options
             .iter()
             .for_each(|it| take_types(options, it));
-        let whole = match given.is("replace") {
+        let whole = match given.is_set(arg::REPLACE) {
             true => None,
             // DC/OS may keep options that the scheduler refused. They come again with
             // this change.
@@ -110,25 +110,25 @@ pub(crate) async fn update(
         let tried =
             update::request_with(given, whole.to_string()).with(DRY_RUN, Some(true));
         match client.ask(&tried).await {
-            Ok(answer) if given.is("dry-run") && output.json => {
+            Ok(answer) if given.is_set(arg::DRY_RUN) && output.json => {
                 return output.print(&laid_out(&answer)).map(|()| None);
             }
             Ok(answer) => {
                 let mut change: TargetChange = answer.parse()?;
-                restarts =
-                    !change.changes.is_empty() || given.get("package-version").is_some();
+                restarts = !change.changes.is_empty()
+                    || given.optional(arg::PACKAGE_VERSION).is_some();
                 changed = update::changed_options(&change);
-                change.dry_run = given.is("dry-run");
+                change.dry_run = given.is_set(arg::DRY_RUN);
                 told = update::told(&change, typed, output.paint);
             }
             // New options may be what a scheduler needs that does not start.
-            Err(failure) if failure.may_pass() && !given.is("dry-run") => {
+            Err(failure) if failure.may_pass() && !given.is_set(arg::DRY_RUN) => {
                 told = format!("{UNCHECKED}\n\n{told}");
             }
             Err(failure) => return Err(failure),
         }
     }
-    if given.is("dry-run") {
+    if given.is_set(arg::DRY_RUN) {
         if options.is_none() {
             told = "Dry run: nothing was changed. `update package-versions` lists the versions \
                     that DC/OS allows."
@@ -137,8 +137,8 @@ pub(crate) async fn update(
         return output.prose(&told).map(|()| None);
     }
     let body = json!({
-        "appId": service, "options": options, "replace": given.is("replace"),
-        "packageVersion": given.get("package-version"),
+        "appId": service, "options": options, "replace": given.is_set(arg::REPLACE),
+        "packageVersion": given.optional(arg::PACKAGE_VERSION),
     });
     let request = Request::cosmos("update", body.to_string());
     let answer = client.at_cluster().ask(&request).await?;

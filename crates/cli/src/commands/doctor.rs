@@ -23,11 +23,13 @@ pub(crate) async fn run(
         .as_ref()
         .map(|name| format!(" --name={name}"))
         .unwrap_or_default();
-    for finding in &mut report.findings {
-        if let Some(arguments) = finding.command.strip_prefix("dcos-etcd") {
-            let arguments =
-                arguments.replace("&& dcos-etcd", &format!("&& {typed}{name}"));
-            finding.command = format!("{typed}{name}{arguments}");
+    if let Some(conditions) = report.conditions.clone() {
+        let local = DoctorReport::of(conditions, &format!("{typed}{name}"));
+        for (finding, local) in report.findings.iter_mut().zip(local.findings) {
+            // Only the scheduler knows the actions of a later release.
+            if finding.code == local.code {
+                finding.command = local.command;
+            }
         }
     }
     let serious = report.serious();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_api::Endpoint;
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -21,7 +21,7 @@ pub(crate) async fn watch(
 ) -> Result<(), Failure> {
     // A cluster that is being bootstrapped or restored has no endpoint.
     let is_forming = |why: &Failure| {
-        given.text("name") == "api"
+        given.required(arg::NAME) == "api"
             && matches!(why, Failure::Refused(it) if it.status == NOT_FOUND && !it.is_wrong_address)
     };
     let (mut printed, mut is_waiting) = (String::new(), false);

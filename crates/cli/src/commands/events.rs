@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::events::{Event, EventList, Missed};
 use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
@@ -63,7 +63,7 @@ pub(crate) async fn list(
 
 /// The event after which others are shown.
 async fn after(client: &Client, given: &Given) -> Result<Option<u64>, Failure> {
-    let seconds = match given.get("since").and_then(|it| since(it).ok()) {
+    let seconds = match given.optional(arg::SINCE).and_then(|it| since(it).ok()) {
         Some(Since::Seconds(seconds)) => seconds,
         Some(Since::Sequence(sequence)) => return Ok(Some(sequence)),
         None => return Ok(None),

@@ -1,13 +1,14 @@
 //! `health`: one line for each member, then one for the cluster.
 
 use etcd_api::ServiceStatus;
-use etcd_api::status::{ClusterState, PodStatus, RISK_CODES, Role};
+use etcd_api::status::{PodStatus, Role, Waiting};
+use etcd_conditions::{Code, Condition};
 use serde::Serialize;
 
 use crate::output::{Paint, Tone, one_line};
 
-/// Codes of reasons that say more than the first line of the status.
-const SAYS_ALL: [&str; 3] = ["no_quorum", "users_are_on", "shut_out"];
+/// These conditions name the members that have to come back, or what keeps the scheduler out.
+const SAYS_ALL: [Code; 3] = [Code::NoQuorum, Code::UsersAreOn, Code::ShutOut];
 
 /// How the members and the cluster are.
 #[derive(Debug, Serialize)]
@@ -18,6 +19,8 @@ pub(crate) struct HealthReport {
     cluster: String,
     /// One entry for each pod.
     members: Vec<MemberHealth>,
+    /// The faults and the work in progress.
+    conditions: Vec<Condition>,
 }
 
 #[derive(Debug, Serialize)]
@@ -32,27 +35,29 @@ struct MemberHealth {
 /// The health report of a status.
 pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
     let members: Vec<MemberHealth> = status.pods.iter().map(member).collect();
-    let is_formed = status.cluster.state == ClusterState::Formed;
-    let is_at_risk = status
-        .waiting
-        .as_ref()
-        .is_some_and(|waiting| RISK_CODES.contains(&waiting.code.as_str()));
-    let healthy = is_formed
-        && !is_at_risk
-        && !members.is_empty()
-        && members.iter().all(|member| member.healthy);
-    let cluster = match &status.waiting {
-        _ if healthy => "cluster is healthy".to_owned(),
-        // These texts name the members that have to come back, or what shuts the scheduler out.
-        Some(waiting) if is_at_risk || SAYS_ALL.contains(&waiting.code.as_str()) => {
-            one_line(&waiting.text)
+    let mut conditions = status.all_conditions().into_owned();
+    conditions.retain(Condition::is_current);
+    let healthy = !conditions.iter().any(Condition::fails_health_check);
+    let fault = conditions.iter().find(|condition| condition.is_fault());
+    let cluster = match fault {
+        None if healthy => "cluster is healthy".to_owned(),
+        Some(fault) if healthy => format!(
+            "cluster is healthy, but needs attention: {}",
+            fault.labelled_cause()
+        ),
+        Some(fault)
+            if Code::RISKS.contains(&fault.code)
+                || SAYS_ALL.contains(&fault.code) && status.waiting.is_some() =>
+        {
+            fault.to_string()
         }
-        _ => one_line(&status.headline()),
+        _ => status.headline(),
     };
     HealthReport {
         healthy,
-        cluster,
+        cluster: one_line(&cluster),
         members,
+        conditions,
     }
 }
 
@@ -73,7 +78,15 @@ fn why_not(pod: &PodStatus) -> String {
     if !pod.alarms.is_empty() {
         reasons.push(format!("alarm {}", pod.alarms.join(", ")));
     }
-    if let Some(waiting) = &pod.waiting {
+    // That reason would only repeat the probe's error.
+    let adds_nothing = |waiting: &&Waiting| {
+        waiting.condition_code() == Code::NotHealthy && pod.probe_error.is_some()
+    };
+    if let Some(waiting) = pod
+        .waiting
+        .as_ref()
+        .filter(|waiting| !adds_nothing(waiting))
+    {
         reasons.push(one_line(&waiting.text));
     }
     if let Some(error) = &pod.probe_error {
@@ -90,25 +103,7 @@ fn why_not(pod: &PodStatus) -> String {
     if reasons.is_empty() {
         reasons.push("etcd has not answered yet".to_owned());
     }
-    said_once(&reasons)
-}
-
-/// All reasons in one line. Several may end with the same cause.
-fn said_once(reasons: &[String]) -> String {
-    let mut said: Vec<&str> = Vec::new();
-    let mut line: Vec<String> = Vec::new();
-    for reason in reasons {
-        let known = said.len();
-        for part in reason.split(": ") {
-            if !said.contains(&part) {
-                said.push(part);
-            }
-        }
-        if said.len() > known {
-            line.push(said[known..].join(": "));
-        }
-    }
-    line.join("; ")
+    reasons.join("; ")
 }
 
 /// The report as text.
@@ -140,7 +135,7 @@ fn line(member: &MemberHealth, paint: Paint) -> String {
 
 #[cfg(test)]
 mod tests {
-    use etcd_api::status::Waiting;
+    use etcd_api::status::ClusterState;
 
     use super::*;
     use crate::samples::status;
@@ -192,12 +187,9 @@ member a2 etcd-2 is healthy: http://10.0.0.3:2379
         pod.probe_error = Some(silent.to_owned());
         pod.waiting = Some(Waiting {
             code: "not_healthy".to_owned(),
-            text: format!("etcd is not healthy: {silent}: tcp connect error"),
+            text: format!("etcd is not healthy: {silent}"),
         });
-        assert_eq!(why_not(&pod), format!("etcd is not healthy: {silent}"));
-        pod.probe_error = Some("no answer within 2 s".to_owned());
-        let expected = format!("etcd is not healthy: {silent}; no answer within 2 s");
-        assert_eq!(why_not(&pod), expected);
+        assert_eq!(why_not(&pod), silent);
     }
 
     #[test]
@@ -233,7 +225,7 @@ member a2 etcd-2 is healthy: http://10.0.0.3:2379
         );
         check(
             |status| status.pods[0].alarms.push("NOSPACE".to_owned()),
-            "Clients cannot write; 3 of 3 voters healthy",
+            "Clients cannot write; 3 of 3 voters healthy (alarm NOSPACE)",
         );
         check(
             |status| status.cluster.state = ClusterState::Forming,

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::keys::{KeyChange, KeyLine};
 
 use crate::client::Client;
@@ -16,7 +16,7 @@ pub(crate) async fn show(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let since = given.get("since").map(utc::parse).transpose();
+    let since = given.optional(arg::SINCE).map(utc::parse).transpose();
     let request = Request::of(given).with("since_ms", since.map_err(Failure::Usage)?);
     let (mut out, mut count) = (io::stdout(), 0);
     key_lines::ask(client, &request, &mut |line| {
@@ -34,7 +34,7 @@ pub(crate) async fn show(
     match count {
         _ if output.json => {}
         0 => eprintln!("The continuous backup has no such change."),
-        _ if Some(count) == given.count("limit") => {
+        _ if Some(count) == given.number(arg::LIMIT) => {
             eprintln!("These are the newest {count} changes. Raise --limit for more.");
         }
         _ => {}

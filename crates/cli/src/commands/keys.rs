@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Cursor, Read, Write};
 use std::path::Path;
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::keys::{KeyLine, NOW, ShownKey, size};
 use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Scratch, Wanted, looks, text};
@@ -42,7 +42,7 @@ pub(crate) async fn look(
     }
     let given = &given;
     let (mut out, mut is_found) = (BufWriter::new(io::stdout()), false);
-    let mut show = |line: KeyLine| match (given.get("key"), line) {
+    let mut show = |line: KeyLine| match (given.optional(arg::KEY), line) {
         (Some(_), KeyLine::Key(key)) => {
             is_found = true;
             Ok(out.write_all(&value(&key, output)?)?)
@@ -52,23 +52,34 @@ pub(crate) async fn look(
         (None, line) => Ok(writeln!(out, "{}", drawn(&line, output.paint))?),
     };
     if let Some(other) = given
-        .get("other")
+        .optional(arg::OTHER)
         .filter(|it| is_file(it) && !Path::new(it).exists())
     {
-        let (id, other) = (given.text("id"), etcd_config::hide_url_passwords(other));
+        let (id, other) = (
+            given.required(arg::ID),
+            etcd_config::hide_url_passwords(other),
+        );
         return Err(Failure::Usage(format!(
             "there is no file {other}. To compare a key or a prefix with the cluster, run `backup diff {id} now {other}`"
         )));
     }
-    let names = || given.get("id").into_iter().chain(given.get("other"));
+    let names = || {
+        given
+            .optional(arg::ID)
+            .into_iter()
+            .chain(given.optional(arg::OTHER))
+    };
     if names().any(is_file) {
-        let wanted =
-            Wanted::of(given.text("prefix"), given.get("key"), given.is("values"));
+        let wanted = Wanted::of(
+            given.required(arg::PREFIX),
+            given.optional(arg::KEY),
+            given.is_set(arg::VALUES),
+        );
         let mut databases = Vec::new();
         for name in names() {
             databases.push(read(&client, name, &wanted).await?);
         }
-        let limit = given.count("limit").unwrap_or(u64::MAX);
+        let limit = given.number(arg::LIMIT).unwrap_or(u64::MAX);
         let tell = &mut |line| {
             show(line).map_err(|why| match why {
                 Failure::Output(why) => why,
@@ -83,9 +94,9 @@ pub(crate) async fn look(
         key_lines::ask(&client()?, &Request::of(given), &mut show).await?;
     }
     out.flush()?;
-    match given.get("key").filter(|_| !is_found) {
+    match given.optional(arg::KEY).filter(|_| !is_found) {
         Some(key) => Err(Failure::NoBackup {
-            id: given.text("id").to_owned(),
+            id: given.required(arg::ID).to_owned(),
             why: format!("has no key {key}"),
         }),
         None => Ok(()),
@@ -98,10 +109,11 @@ fn is_file(name: &str) -> bool {
 
 /// `backup diff ID /app/` names a prefix: no file ends with a slash.
 fn without_other(given: &Given) -> Given {
-    match (given.get("other"), given.get("prefix")) {
-        (Some(prefix), None) if prefix.ends_with('/') => {
-            given.clone().with("prefix", prefix).with("other", NOW)
-        }
+    match (given.optional(arg::OTHER), given.optional(arg::PREFIX)) {
+        (Some(prefix), None) if prefix.ends_with('/') => given
+            .clone()
+            .with_value(arg::PREFIX, prefix)
+            .with_value(arg::OTHER, NOW),
         _ => given.clone(),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::logs::Log;
 
 use crate::client::Client;
@@ -32,7 +32,7 @@ pub(crate) async fn show(
     loop {
         is_empty &= log.lines.is_empty();
         print(&log, output)?;
-        if !log.more && !given.is("follow") {
+        if !log.more && !given.is_set(arg::FOLLOW) {
             break;
         }
         if !log.more {
@@ -42,12 +42,15 @@ pub(crate) async fn show(
             }
         }
         let next = request.clone().with("after", Some(&log.next));
-        log = match given.is("follow") {
+        log = match given.is_set(arg::FOLLOW) {
             true => read_patiently(client, &next).await?,
             false => client.read(&next).await?,
         };
     }
-    if is_empty && given.count("lines") > Some(0) && !given.is("executor") && !output.json
+    if is_empty
+        && given.number(arg::LINES) > Some(0)
+        && !given.is_set(arg::EXECUTOR)
+        && !output.json
     {
         let pod = &log.pod;
         eprintln!(

@@ -4,7 +4,7 @@ mod preview;
 mod source;
 mod v2;
 
-use etcd_api::asks::{self, Given};
+use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::RESTORE_IMPACT;
 use etcd_api::status::ServiceStatus;
 use etcd_keys::Wanted;
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     }
     let v2 = v2::Keys::read(&source, given).await?;
     let obstacle = v2.obstacle(&member, options["enable_v2"] == true).await?;
-    if given.is("dry-run") || !given.is("yes") {
+    if given.is_set(arg::DRY_RUN) || !given.is_set(arg::YES) {
         let mut preview = preview::of(
             &source.read().await?,
             status.version,
@@ -73,7 +73,7 @@ pub(crate) async fn run(
             options,
         )?;
         preview.required.extend(obstacle.clone());
-        if given.is("dry-run") || !preview.required.is_empty() {
+        if given.is_set(arg::DRY_RUN) || !preview.required.is_empty() {
             output.data(&preview, |preview| {
                 format!("{preview}\nNothing was changed.")
             })?;
@@ -106,7 +106,7 @@ pub(crate) async fn run(
     .await?;
     restore::start(
         client,
-        &Given::to(asks::named("restore")).with("backup", &imported.id),
+        &Given::to(CommandId::Restore.ask()).with_value(arg::BACKUP, &imported.id),
         &mut waiting,
         output,
     )

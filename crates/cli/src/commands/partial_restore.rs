@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use etcd_api::asks::{self, Given};
+use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{
     KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
@@ -30,36 +30,39 @@ pub(crate) async fn run(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    if given.all("prefix").contains(&"") {
+    if given.repeated(arg::PREFIX).contains(&"") {
         let why = "a prefix cannot be empty. To restore all keys while the cluster serves, use --all-keys";
         return Err(Failure::Usage(why.to_owned()));
     }
     let mut given = given.clone();
-    let wanted = given.text("backup").to_owned();
+    let wanted = given.required(arg::BACKUP).to_owned();
     if is_elsewhere(&wanted) {
-        if given.is("dry-run") {
+        if given.is_set(arg::DRY_RUN) {
             let why = "a dry run needs a backup in the store. Run `backup import` first, or compare the \
                        file with `backup diff`";
             return Err(Failure::Usage(why.to_owned()));
         }
-        given = given.with("backup", import(client, &wanted, false).await?.id);
+        given = given.with_value(arg::BACKUP, import(client, &wanted, false).await?.id);
     }
     let mut notes = Vec::new();
     if wanted.starts_with("latest") && !is_elsewhere(&wanted) {
         let backup = resolve_for_restore(client, &wanted).await?;
         notes = backup.notes;
-        given = given.with("backup", backup.id);
+        given = given.with_value(arg::BACKUP, backup.id);
     }
     let pick = |line| match line {
         KeyLine::Preview(preview) => Some(preview),
         _ => None,
     };
-    let dry_run = Request::of(&given.clone().with("dry-run", "true"));
+    let dry_run = Request::of(&given.clone().with_value(arg::DRY_RUN, "true"));
     let preview = key_lines::one(client, &dry_run, pick).await?;
     let order = &preview.order;
     // Release 1.0.0 ignores parameters that it does not know.
     if (order.only_missing, order.skip_leased)
-        != (given.is("only-missing"), given.is("skip-leased"))
+        != (
+            given.is_set(arg::ONLY_MISSING),
+            given.is_set(arg::SKIP_LEASED),
+        )
     {
         let why =
             "--only-missing and --skip-leased need a scheduler of release 1.1.0 or later";
@@ -77,7 +80,7 @@ pub(crate) async fn run(
                 .map(|it| left_out(&list, it)),
         );
     }
-    if given.is("dry-run") {
+    if given.is_set(arg::DRY_RUN) {
         let revision = order.revision;
         let backup = &order.backup;
         return output.data(&preview, |_| {
@@ -94,14 +97,14 @@ pub(crate) async fn run(
             missing => Err(Failure::NotDone(format!("{missing} keys are missing"))),
         };
     }
-    if !given.is("yes") {
+    if !given.is_set(arg::YES) {
         said += "The scheduler saves the current data as another backup first.";
         confirm(&said, &format!("Restore {}?", scope(order)))?;
     }
     let confirmed = given
-        .with("backup", &order.backup)
-        .with("revision", order.revision.to_string())
-        .with("cluster-id", &order.cluster_id);
+        .with_value(arg::BACKUP, &order.backup)
+        .with_value(arg::REVISION, order.revision.to_string())
+        .with_value(arg::CLUSTER_ID, &order.cluster_id);
     let begun = client.read(&Request::of(&confirmed)).await?;
     let ended = until_ended(client, begun, output).await?;
     output.data(&ended, drawn)?;
@@ -120,7 +123,7 @@ async fn until_ended(
     mut restore: PartialRestore,
     output: &Output,
 ) -> Result<PartialRestore, Failure> {
-    let request = Request::of(&Given::to(asks::named("partial-restore status")));
+    let request = Request::of(&Given::to(CommandId::PartialRestoreStatus.ask()));
     let (mut heard, mut progress) = (Instant::now(), Progress::for_output(output));
     while restore.state == PartialState::Running {
         tokio::time::sleep(LOOK_AGAIN).await;

@@ -2,7 +2,7 @@
 
 use etcd_api::Message;
 use etcd_api::agents::AgentCommandResult;
-use etcd_api::asks::Given;
+use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::Backup;
 use etcd_api::configurations::ConfigurationDiff;
 
@@ -30,7 +30,7 @@ pub(crate) async fn run(
     let wish = Wish::note(client, given).await?;
     let answer = ask(client, &Request::of(given)).await?;
     output.prose(&drawn(given, &answer, output)?)?;
-    match given.is("wait") {
+    match given.is_set(arg::WAIT) {
         true => wait::until_so(client, waiting, wish.as_ref()).await,
         false => Ok(()),
     }
@@ -45,7 +45,8 @@ async fn ask(client: &Client, request: &Request) -> Result<Answer, Failure> {
     if let [version, plans, plan, _] = request.path.as_slice()
         && let Ok(plan) = client.read(&Request::get(&[version, plans, plan])).await
     {
-        refusal.text = refusal::nothing_to_do(request, &plan);
+        let is_idle = wait::was_not_started(client, &request.path[2]).await;
+        refusal.text = refusal::nothing_to_do(request, &plan, is_idle);
     }
     Err(Failure::Refused(refusal))
 }
@@ -53,29 +54,31 @@ async fn ask(client: &Client, request: &Request) -> Result<Answer, Failure> {
 /// The text for an answer: a drawing if there is one, else the sentence of the row, else the JSON.
 fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Failure> {
     let (ask, paint) = (given.ask, output.paint);
-    Ok(match ask.words {
+    Ok(match ask.id() {
         _ if output.json => laid_out(answer),
-        "plan status" | "update status" => {
-            tree::plan(given.text("plan"), &answer.parse()?, paint)
+        Some(CommandId::PlanStatus | CommandId::UpdateStatus) => {
+            tree::plan(given.required(arg::PLAN), &answer.parse()?, paint)
         }
-        "pod status" => tree::pods(&answer.parse()?, paint),
-        "pod status <pod>" => tree::pod(&answer.parse()?, paint),
-        "agent list" => agents::drawn(&answer.parse::<Vec<_>>()?, paint),
-        "agent may-delete" => answer.parse::<AgentCommandResult>()?.message,
-        "tls status" => tls::drawn(&answer.parse()?, utc::now(), paint),
-        "backup list" => backup::listed(&answer.parse()?, paint),
-        "backup show" => backup::drawn(&answer.parse()?),
-        "backup accept" => {
+        Some(CommandId::PodStatus) => tree::pods(&answer.parse()?, paint),
+        Some(CommandId::PodStatusOfOne) => tree::pod(&answer.parse()?, paint),
+        Some(CommandId::AgentList) => agents::drawn(&answer.parse::<Vec<_>>()?, paint),
+        Some(CommandId::AgentMayDelete) => answer.parse::<AgentCommandResult>()?.message,
+        Some(CommandId::TlsStatus) => tls::drawn(&answer.parse()?, utc::now(), paint),
+        Some(CommandId::BackupList) => backup::listed(&answer.parse()?, paint),
+        Some(CommandId::BackupShow) => backup::drawn(&answer.parse()?),
+        Some(CommandId::BackupAccept) => {
             format!("Backup {} is accepted.", answer.parse::<Backup>()?.id)
         }
-        "config diff" => match &answer.parse::<ConfigurationDiff>()?.changes[..] {
-            [] => "The two configurations are the same.".to_owned(),
-            changes => update::changes(changes, paint),
-        },
+        Some(CommandId::ConfigDiff) => {
+            match &answer.parse::<ConfigurationDiff>()?.changes[..] {
+                [] => "The two configurations are the same.".to_owned(),
+                changes => update::changes(changes, paint),
+            }
+        }
         _ if ask.is_said_to_scripts => {
             let said = given.fill(ask.said);
             if answer.parse::<Message>()?.message.is_empty() {
-                let why = said.replace("has been", "could not be");
+                let why = "the answer does not confirm the command".to_owned();
                 let url = answer.url.clone();
                 return Err(Failure::NotUnderstood { url, why });
             }
@@ -92,15 +95,20 @@ fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Fail
 fn sentences(given: &Given, answer: &serde_json::Value) -> String {
     let (mut said, plan) = (given.fill(given.ask.said), given.fill(given.ask.plan));
     let mut next = String::new();
-    if given.is("dry-run") {
-        said = said.replace(" is being ", " would be ");
+    if given.is_set(arg::DRY_RUN) {
+        said = given.fill(match given.ask.id() {
+            Some(CommandId::PodReplace) => "{pod} would be replaced.",
+            Some(CommandId::AgentDrain) => "{host} would be drained.",
+            _ => "",
+        });
         next = "Dry run: nothing was changed.".to_owned();
-    } else if !plan.is_empty() && !given.is("wait") {
+    } else if !plan.is_empty() && !given.is_set(arg::WAIT) {
         next = format!("See the progress with `plan watch {plan}`.");
     }
+    // The SDK's answer to a plan command only repeats the command.
+    let is_plan_command = given.ask.path.starts_with("/v1/plans/");
     match answer["message"].as_str() {
-        // The SDK's answer to plan commands repeats the command.
-        Some(more) if !more.starts_with("Received cmd") => {
+        Some(more) if !is_plan_command => {
             format!("{said} {}\n{next}", one_line(more))
         }
         _ => format!("{said}\n{next}"),

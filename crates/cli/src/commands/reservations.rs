@@ -1,6 +1,6 @@
 //! `debug reservations`: those of the service, those that no service uses, and those that one may need.
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::debug::UnusedReservation;
 
 use crate::client::Client;
@@ -27,7 +27,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let idle = Request::get(&["v1", "debug", "reservations", "unused"]);
     let idle = idle.with("in_doubt", Some(true));
-    if given.is("release") {
+    if given.is_set(arg::RELEASE) {
         let found = client.read(&idle).await?;
         return release(client, found, given, output).await;
     }
@@ -69,7 +69,7 @@ async fn release(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let chosen = match given.all("ids").is_empty() {
+    let chosen = match given.repeated(arg::IDS).is_empty() {
         true => {
             let (in_doubt, unused) = parted(found);
             tell_doubt(&in_doubt);
@@ -78,14 +78,14 @@ async fn release(
             }
             unused
         }
-        false => named(found, &given.all("ids"))?,
+        false => named(found, &given.repeated(arg::IDS))?,
     };
     if chosen.is_empty() {
         return output
             .print("There is nothing to free. A service uses each reservation.");
     }
     let table = drawn(&chosen, utc::now());
-    if !given.is("yes") {
+    if !given.is_set(arg::YES) {
         let what = match chosen.iter().any(|it| it.in_doubt) {
             true => IN_DOUBT,
             false => UNUSED,

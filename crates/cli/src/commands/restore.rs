@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Instant;
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck};
 use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
@@ -30,9 +30,6 @@ use crate::output::{phases, utc};
 /// The plan that restores data.
 const PLAN: &str = "restore";
 
-/// The command that `status` names when it warns of unsaved data.
-pub(crate) const DISCARD: &str = "backup discard-kept-data";
-
 /// Brings the cluster back to a backup, after a confirmation.
 pub(crate) async fn restore(
     client: &Client,
@@ -40,9 +37,9 @@ pub(crate) async fn restore(
     mut waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    let wanted = given.text("backup");
+    let wanted = given.required(arg::BACKUP);
     let is_elsewhere = is_elsewhere(wanted);
-    let is_shown = given.is("dry-run") || !given.is("yes");
+    let is_shown = given.is_set(arg::DRY_RUN) || !given.is_set(arg::YES);
     let diagnostic = Request::get(&["v1", "diagnostic"]);
     let outage = |left: &Diagnostic, bytes| {
         let staging = left.staging.iter();
@@ -72,7 +69,7 @@ pub(crate) async fn restore(
                 &left,
                 checked.as_ref().map(|checked| checked.database_bytes),
             );
-            notes += &leased_keys(counts, given.is("drop-leased-keys"));
+            notes += &leased_keys(counts, given.is_set(arg::DROP_LEASED_KEYS));
         }
         (shown.clone(), shown, notes)
     } else {
@@ -94,8 +91,8 @@ pub(crate) async fn restore(
                     .filter(|counts| backup.is_import || counts.keys == 0)
                     .map(describe_contents),
             );
-            notes += &leased_keys(counts.as_ref(), given.is("drop-leased-keys"));
-            if is_moment(&backup.id) && !given.is("drop-leased-keys") {
+            notes += &leased_keys(counts.as_ref(), given.is_set(arg::DROP_LEASED_KEYS));
+            if is_moment(&backup.id) && !given.is_set(arg::DROP_LEASED_KEYS) {
                 // Reading its keys has built it.
                 notes +=
                     &unknown_ttls(&client.read(&Request::get(&path(&backup.id))).await?)
@@ -117,19 +114,19 @@ pub(crate) async fn restore(
     let loses = format!(
         "{notes}All members stop, and the cluster is restored to its data from {from}.\n\
          Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
-        match given.is("without-saving-present-data") {
+        match given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA) {
             true =>
-                "IT IS LOST PERMANENTLY if the scheduler cannot save it as another backup.",
+                "THE CURRENT DATA IS LOST PERMANENTLY if the scheduler cannot save it as another backup.",
             false =>
-                "It stays on the volumes until the scheduler has saved it as another backup.",
+                "The current data stays on the volumes until the scheduler has saved it as another backup.",
         }
     );
-    if given.is("dry-run") {
+    if given.is_set(arg::DRY_RUN) {
         return output.data(&Message { message: loses }, |it| {
             format!("{}\n\nDry run: nothing was changed.", it.message)
         });
     }
-    if !given.is("yes") {
+    if !given.is_set(arg::YES) {
         confirm(&loses, &format!("Restore {id}?"))?;
     }
     let id = match is_elsewhere {
@@ -138,24 +135,29 @@ pub(crate) async fn restore(
     };
     let told = start(
         client,
-        &given.clone().with("backup", &id),
+        &given.clone().with_value(arg::BACKUP, &id),
         &mut waiting,
         output,
     )
     .await?;
     output.data(&told, |_| {
-        let hint = if given.is("wait") {
+        let hint = if given.is_set(arg::WAIT) {
             ""
         } else {
             " See the progress with `plan watch restore`."
         };
         format!("The members are being restored from backup {id}.{hint}")
     })?;
-    if given.is("wait") {
+    if given.is_set(arg::WAIT) {
         wait::until_complete(client, &waiting).await?;
         let status: ServiceStatus = client.read(&status_request()).await?;
-        let kept = status.warnings.iter().filter(|it| it.contains(DISCARD));
-        kept.for_each(|it| eprintln!("warning: {it}"));
+        for unsaved in status
+            .all_conditions()
+            .iter()
+            .filter(|condition| condition.code == etcd_conditions::Code::UnsavedData)
+        {
+            eprintln!("warning: {unsaved}");
+        }
     }
     Ok(())
 }
@@ -172,7 +174,7 @@ pub(crate) async fn start(
     let told = client.read(&Request::of(given)).await?;
     until_members_stop(
         client,
-        given.text("backup"),
+        given.required(arg::BACKUP),
         waiting.operation.clone(),
         output,
     )
@@ -186,7 +188,7 @@ pub(crate) async fn discard(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    if !given.is("yes") {
+    if !given.is_set(arg::YES) {
         confirm(given.ask.risk, "Delete it?")?;
     }
     let told: Message = client.read(&Request::of(given)).await?;
@@ -221,7 +223,7 @@ async fn check(
     }
     let body = match id {
         Some(_) => reqwest::Body::default(),
-        None => open(given.text("backup"), false).await?.0,
+        None => open(given.required(arg::BACKUP), false).await?.0,
     };
     progress("checking the data");
     let checked = client.upload(&request, body).await;
@@ -347,8 +349,8 @@ pub(crate) async fn reseed(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let pod = given.text("pod");
-    if !given.is("yes") {
+    let pod = given.required(arg::POD);
+    if !given.is_set(arg::YES) {
         let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
         let loses = format!(
             "{}\n{pod} stops, and a new cluster is bootstrapped from its data. Writes that only the other \

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::sealed;
 use etcd_api::tls::{ClientCertificate, ClientRequest, LATE_DAYS, TlsStatus};
 use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
@@ -44,7 +44,14 @@ pub(crate) fn drawn(status: &TlsStatus, now_ms: u64, paint: Paint) -> String {
         [
             Cell::plain(&it.pod),
             Cell::plain(&it.port),
-            Cell::toned(tone, &format!("{days} days")),
+            Cell::toned(
+                tone,
+                &if it.expires_at_ms < now_ms {
+                    "expired".to_owned()
+                } else {
+                    format!("{days} days")
+                },
+            ),
             Cell::plain(utc::text(it.expires_at_ms)),
             Cell::maybe(it.authority.map(|it| it.to_string()).as_deref()),
             Cell::plain(&it.serial),
@@ -79,7 +86,7 @@ pub(crate) async fn issue(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (name, directory) = (given.text("cn"), given.file("out"));
+    let (name, directory) = (given.required(arg::CN), given.path(arg::OUT));
     let stem = file_stem(name);
     let [certificate, key, authority] = [
         format!("{stem}.crt"),
@@ -97,7 +104,7 @@ pub(crate) async fn issue(
     let request = ClientRequest {
         name: name.to_owned(),
         signing_request: request.and_then(|it| it.pem()).map_err(no_key)?,
-        for_json_gateway: given.is("json-gateway"),
+        for_json_gateway: given.is_set(arg::JSON_GATEWAY),
     };
     let request = Request::of(given).with_body(serde_json::json!(request));
     let signed: ClientCertificate = client.read(&request).await?;
@@ -109,7 +116,7 @@ pub(crate) async fn issue(
             (&authority, &signed.authority, 0o644),
         ],
     )?;
-    let (program, flag) = match given.is("json-gateway") {
+    let (program, flag) = match given.is_set(arg::JSON_GATEWAY) {
         true => ("curl", ' '),
         false => ("etcdctl", '='),
     };
@@ -129,7 +136,7 @@ pub(crate) async fn export(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (file, directory) = (given.file("key-file"), given.file("out"));
+    let (file, directory) = (given.path(arg::KEY_FILE), given.path(arg::OUT));
     let wrong = |why: &str| Failure::Usage(format!("{}: {why}", file.display()));
     let key = fs::read(file).map_err(|why| wrong(&why.to_string()))?;
     let answer = client.ask(&Request::of(given)).await?;

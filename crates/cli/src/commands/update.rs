@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::configurations::{OptionChange, TargetChange};
 use etcd_config::load::{
     Origin, cleared, duplicate_warnings, read_document, read_limited,
@@ -22,7 +22,7 @@ const STANDARD_INPUT: [&str; 2] = ["stdin", "-"];
 
 /// The SDK's sentence.
 pub(crate) const NOTHING_GIVEN: &str =
-    "Either --options and/or --package-version must be specified";
+    "Either --options, --set and/or --package-version must be specified";
 
 /// The request of `update start` and `update cancel`.
 ///
@@ -30,10 +30,10 @@ pub(crate) const NOTHING_GIVEN: &str =
 ///
 /// When the options cannot be read.
 pub(crate) fn request(given: &Given) -> Result<Request, Failure> {
-    if given.is("previous") {
+    if given.is_set(arg::PREVIOUS) {
         return Ok(Request::of(given));
     }
-    if given.get("package-version").is_some() {
+    if given.optional(arg::PACKAGE_VERSION).is_some() {
         return Err(Failure::Usage(
             "--package-version works only for services that DC/OS installed. To change the \
              version, stop this scheduler and start the other version."
@@ -52,7 +52,7 @@ pub(crate) fn request_with(given: &Given, options: String) -> Request {
     let request = Request::of(given)
         .with("previous", None::<bool>)
         .with_body(options);
-    match given.get("if-match") {
+    match given.optional(arg::IF_MATCH) {
         Some(id) => request.only_if(id),
         None => request,
     }
@@ -92,8 +92,8 @@ fn as_file(changes: &[OptionChange]) -> Result<Value, Failure> {
 ///
 /// When they cannot be read.
 pub(crate) fn options(given: &Given) -> Result<Option<(String, Value)>, Failure> {
-    let file = Some(given.file("options")).filter(|it| *it != Path::new(""));
-    let (file, set) = (file.map(read).transpose()?, given.all("set"));
+    let file = Some(given.path(arg::OPTIONS)).filter(|it| *it != Path::new(""));
+    let (file, set) = (file.map(read).transpose()?, given.repeated(arg::SET));
     if set.is_empty() {
         return Ok(file);
     }

@@ -28,6 +28,9 @@ pub(crate) const AWAY_FOR: Duration = Duration::from_secs(120);
 /// takes the name for that of the deployment.
 const UPDATE: &str = "update";
 
+/// The exit code that a shell reports after SIGINT.
+const INTERRUPTED: i32 = 130;
+
 /// Which plan is waited for, and how.
 #[derive(Debug)]
 pub(crate) struct Waiting {
@@ -50,6 +53,12 @@ pub(crate) struct Waiting {
 pub(crate) async fn connected_since(client: &Client) -> Option<u64> {
     let status = client.read::<ServiceStatus>(&status_request()).await;
     status.ok()?.mesos.since_ms
+}
+
+/// Whether a plan runs only on request, and has none.
+pub(crate) async fn was_not_started(client: &Client, plan: &str) -> bool {
+    let status = client.read::<ServiceStatus>(&status_request()).await;
+    status.is_ok_and(|status| is_idle(&status, plan))
 }
 
 /// What was found at one look.
@@ -177,7 +186,12 @@ pub(crate) async fn until<Done>(
     look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
 ) -> Result<Done, Failure> {
     let mut progress = Progress::new(waiting.json, waiting.verbose);
-    let looking = look_again(waiting, &mut progress, look);
+    let looking = async {
+        tokio::select! {
+            ended = look_again(waiting, &mut progress, look) => ended,
+            _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(format!("interrupted; {late}"))),
+        }
+    };
     let ended = match waiting.at_most {
         None => looking.await,
         Some(limit) => {
@@ -188,6 +202,12 @@ pub(crate) async fn until<Done>(
             })
         }
     };
+    // The handler stays installed, so Ctrl-C would do nothing from here on.
+    tokio::spawn(async {
+        if tokio::signal::ctrl_c().await.is_ok() {
+            std::process::exit(INTERRUPTED);
+        }
+    });
     if matches!(ended, Err(Failure::GaveUp(_))) {
         progress.abandon();
     }

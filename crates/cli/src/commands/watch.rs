@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use etcd_api::PlanInfo;
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 
 use crate::arguments::seconds;
 use crate::client::Client;
-use crate::client::refusal::{COMPLETE, NOT_STARTED};
+use crate::client::refusal::COMPLETE;
 use crate::client::request::{Request, status_request};
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS, is_all_done};
 use crate::failure::Failure;
@@ -26,9 +26,9 @@ pub(crate) async fn plan(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let name = given.text("plan");
+    let name = given.required(arg::PLAN);
     let request = Request::of(given);
-    let at_most = given.get("for").and_then(|it| seconds(it).ok());
+    let at_most = given.optional(arg::FOR).and_then(|it| seconds(it).ok());
     let started = Instant::now();
     let mut screen = match (output.json, output.redraws) {
         (true, _) => Screen::Json { last: None },
@@ -46,8 +46,8 @@ pub(crate) async fn plan(
         let exceeded = at_most.filter(|limit| started.elapsed() >= *limit);
         match answer {
             Ok(plan) => {
-                let waiting = plan.waiting.as_deref().unwrap_or_default();
-                let is_idle = waiting.starts_with(NOT_STARTED);
+                let is_idle = plan.waiting.is_some()
+                    && super::wait::was_not_started(client, name).await;
                 let counted = |looks: u32, is_so: bool| if is_so { looks + 1 } else { 0 };
                 complete = counted(complete, plan.status == COMPLETE);
                 idle = counted(idle, is_idle);

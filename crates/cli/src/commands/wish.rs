@@ -1,8 +1,9 @@
 //! What a command asked of a pod. Its plan is also complete if the pod was left as it was.
 
 use etcd_api::ServiceStatus;
-use etcd_api::asks::Given;
+use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::status::PodStatus;
+use etcd_conditions::Code;
 
 use crate::client::Client;
 use crate::client::request::status_request;
@@ -38,15 +39,19 @@ impl Wish {
         client: &Client,
         given: &Given,
     ) -> Result<Option<Self>, Failure> {
-        let change = match given.ask.words {
-            _ if !given.is("wait") => return Ok(None),
-            "pod replace" | "pod reset" => Change::Replaced,
-            "pod replace --cancel" => Change::Kept,
-            "pod restart" => Change::Restarted,
+        let change = match given.ask.id() {
+            _ if !given.is_set(arg::WAIT) => return Ok(None),
+            Some(CommandId::PodReplace | CommandId::PodReset) => Change::Replaced,
+            Some(CommandId::PodReplaceCancel) => Change::Kept,
+            Some(CommandId::PodRestart) => Change::Restarted,
             _ => return Ok(None),
         };
         let status: ServiceStatus = client.read(&status_request()).await?;
-        Ok(Some(Wish::of(&status, given.text("pod").into(), change)))
+        Ok(Some(Wish::of(
+            &status,
+            given.required(arg::POD).into(),
+            change,
+        )))
     }
 
     fn of(status: &ServiceStatus, pod: String, change: Change) -> Self {
@@ -75,8 +80,6 @@ impl Wish {
             return Err(format!("{pod} is not healthy"));
         };
         let is_same = self.before.as_deref() == Some(now);
-        let refused = format!("{pod} was not replaced: ");
-        let mut warnings = status.warnings.iter();
         match self.change {
             Change::Replaced if self.cluster_id != status.cluster.cluster_id => {
                 Err(format!(
@@ -85,10 +88,15 @@ impl Wish {
             }
             Change::Kept if !is_same => Err(format!("{pod} has another member already")),
             Change::Replaced if is_same => {
-                let why = warnings.find(|it| it.starts_with(&refused));
-                Err(why
-                    .cloned()
-                    .unwrap_or_else(|| format!("{pod} was not replaced")))
+                let conditions = status.all_conditions();
+                let why = conditions.iter().find(|condition| {
+                    condition.code == Code::NotReplaced
+                        && condition.subject.to_string() == *pod
+                });
+                Err(why.map_or_else(
+                    || format!("{pod} was not replaced. See `status`"),
+                    ToString::to_string,
+                ))
             }
             Change::Restarted if is_same => Err(format!("{pod} was not restarted")),
             _ => Ok(()),
@@ -136,7 +144,14 @@ mod tests {
             assert_eq!(judge(change, &another).is_ok(), !is_kept, "{change:?}");
         }
         let why = "etcd-1 was not replaced: no offer is suitable";
-        let warned = |status: &mut ServiceStatus| status.warnings.push(why.to_owned());
+        let warned = |status: &mut ServiceStatus| {
+            let pod = etcd_conditions::Pod::try_from("etcd-1".to_owned()).unwrap();
+            status.conditions = Some(vec![etcd_conditions::Condition::new(
+                Code::NotReplaced,
+                pod.0,
+                why,
+            )]);
+        };
         assert_eq!(judge(Change::Replaced, &warned), Err(why.to_owned()));
         let ill = |status: &mut ServiceStatus| {
             another(status);

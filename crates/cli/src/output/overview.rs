@@ -1,8 +1,10 @@
 //! `status` and `member list`: the service as tables.
 
 use etcd_api::ServiceStatus;
+use etcd_api::next_step::most_urgent;
 use etcd_api::status::{ClusterState, MesosState, PodStatus, Role};
 use etcd_api::summary::{Safety, bytes};
+use etcd_conditions::{Condition, explanation};
 
 use crate::output::table::{self, Cell};
 use crate::output::tree;
@@ -37,7 +39,27 @@ pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> Str
         false => status.warnings_in_short("--verbose"),
     };
     let warnings: Vec<String> = warnings.iter().map(|line| one_line(line)).collect();
-    text.push_str(&tree::listed("Waiting", &waiting(status)));
+    let (faults, waits) = status.faults_and_waits();
+    let next = most_urgent(&faults).or(most_urgent(&waits));
+    let line = |condition: &Condition| {
+        // The next step is at the top.
+        let remedies = if next == Some(condition) {
+            &[][..]
+        } else {
+            &condition.remedies
+        };
+        one_line(&explanation(&condition.labelled_cause(), remedies))
+    };
+    let fault_line =
+        |fault: &Condition| format!("[{}] {}", fault.severity.name(), line(fault));
+    text.push_str(&tree::listed(
+        "Faults",
+        &Vec::from_iter(faults.iter().map(fault_line)),
+    ));
+    text.push_str(&tree::listed(
+        "Waiting",
+        &Vec::from_iter(waits.iter().map(line)),
+    ));
     text.push_str(&tree::listed("Failed launches", &failures(status)));
     text.push_str(&tree::listed("Down", &down(status)));
     text.push_str(&tree::listed("Warnings", &warnings));
@@ -144,15 +166,7 @@ fn pods(status: &ServiceStatus, paint: Paint) -> String {
 
 /// The members as `etcdctl member list` shows them, with their pods.
 pub(crate) fn members(status: &ServiceStatus, paint: Paint) -> String {
-    let heads = [
-        "MEMBER",
-        "POD",
-        "ROLE",
-        "HEALTHY",
-        "CLIENT URL",
-        "HOST",
-        "ETCD",
-    ];
+    let heads = ["MEMBER", "POD", "ROLE", "HEALTHY", "CLIENT URL", "ETCD"];
     let members = status.pods.iter().filter(|pod| pod.member_id.is_some());
     let rows = members.map(|pod| {
         [
@@ -161,7 +175,6 @@ pub(crate) fn members(status: &ServiceStatus, paint: Paint) -> String {
             Cell::plain(role(pod)),
             healthy(pod.healthy),
             Cell::maybe(pod.client_url.as_deref()),
-            Cell::maybe(pod.host.as_deref()),
             Cell::maybe(pod.etcd_version.as_deref()),
         ]
     });
@@ -175,8 +188,7 @@ pub(crate) fn members(status: &ServiceStatus, paint: Paint) -> String {
                 "learner"
             }),
             healthy(member.connected),
-            Cell::maybe(None),
-            Cell::plain(one_line(&member.peer_urls.join(","))),
+            Cell::plain(one_line(&format!("peer: {}", member.peer_urls.join(",")))),
             Cell::maybe(None),
         ]
     });
@@ -237,20 +249,6 @@ fn plans(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
     format!("\n{}", table::drawn(heads, rows, paint))
 }
 
-fn waiting(status: &ServiceStatus) -> Vec<String> {
-    let whole = status.waiting.iter().map(|waiting| one_line(&waiting.text));
-    let pods = status.pods.iter().filter_map(|pod| {
-        let waiting = pod.waiting.as_ref()?;
-        Some(format!("{}: {}", pod.name, one_line(&waiting.text)))
-    });
-    let plans = status.plans.iter().filter(|plan| plan.has_work());
-    let plans = plans.filter_map(|plan| {
-        let waiting = plan.waiting.as_ref()?;
-        Some(format!("plan {}: {}", plan.name, one_line(&waiting.text)))
-    });
-    whole.chain(pods).chain(plans).collect()
-}
-
 fn failures(status: &ServiceStatus) -> Vec<String> {
     let failed = status.pods.iter().filter(|pod| pod.failures.in_a_row > 0);
     failed
@@ -305,6 +303,7 @@ fn healthy(is_healthy: bool) -> Cell {
 #[cfg(test)]
 mod tests {
     use etcd_api::status::Waiting;
+    use etcd_conditions::{Action, Code, Pod, Remedy, Subject};
 
     use super::*;
     use crate::samples;
@@ -322,14 +321,30 @@ mod tests {
             code: "back_off".to_owned(),
             text: "launches failed".to_owned(),
         });
-        service.warnings.push("alarm NOSPACE".to_owned());
         let known_bug = "etcd 3.5.30 has a known data bug: etcd#1";
         service.warnings.push(known_bug.to_owned());
+        let pod = Pod::try_from("etcd-2".to_owned()).unwrap();
+        let mut bugs =
+            Condition::of_service(Code::EtcdBugs, "etcd 3.5.30 has 1 known bug");
+        bugs.details.push(known_bug.to_owned());
+        service.conditions = Some(vec![
+            Condition::new(Code::BackOff, pod.0, "launches failed")
+                .with([Remedy::command("Run", Action::RestartPod { pod })]),
+            Condition::new(Code::Degraded, pod.0, "does not run"),
+            Condition::of_service(Code::DataDeleted, "etcd-0 runs on deleted files")
+                .with([Remedy::manual("Reset it")]),
+            Condition::new(
+                Code::Maintenance,
+                Subject::Plan("maintenance".to_owned()),
+                "it is not its turn",
+            ),
+            bugs,
+        ]);
         assert_eq!(
             status(&service, Paint::Plain, false),
             "\
 2 of 3 voters healthy; cannot tolerate another failure (etcd-2: launches failed)
-Next step: Correct the failure on agent agent-2, then run `pod restart etcd-2`. If you cannot, run `pod replace etcd-2`
+Next step: Run `pod restart etcd-2`
 
 etcd (scheduler 0.1.0)
 Mesos: connected since 2023-11-14T21:56:40.000Z, framework f-1
@@ -341,8 +356,12 @@ etcd-0  voter   yes      agent-0  TASK_RUNNING  3.5.30  1 MB
 etcd-1  leader  yes      agent-1  TASK_RUNNING  3.5.30  1 MB
 etcd-2  voter   no       agent-2  TASK_RUNNING  3.5.30  1 MB
 
+Faults:
+- [warning] etcd-2: launches failed
+- [serious] etcd-0 runs on deleted files. Reset it
+
 Waiting:
-- etcd-2: launches failed
+- plan maintenance: it is not its turn
 
 Failed launches:
 - etcd-2: 2 in a row, last: exit code 1; next launch not before 2023-11-14T22:13:29.000Z
@@ -351,7 +370,6 @@ Down:
 - etcd-2: since 2023-11-14T22:13:20.000Z; if still down at 2023-11-14T22:14:20.000Z, it is replaced
 
 Warnings:
-- alarm NOSPACE
 - etcd 3.5.30 has 1 known bug. Details: --verbose
 "
         );
@@ -367,9 +385,9 @@ Warnings:
         assert_eq!(
             members(&service, Paint::Plain),
             "\
-MEMBER  POD     ROLE    HEALTHY  CLIENT URL            HOST     ETCD
-a1      etcd-1  leader  yes      http://10.0.0.2:2379  agent-1  3.5.30
-a2      etcd-2  voter   yes      http://10.0.0.3:2379  agent-2  3.5.30
+MEMBER  POD     ROLE    HEALTHY  CLIENT URL            ETCD
+a1      etcd-1  leader  yes      http://10.0.0.2:2379  3.5.30
+a2      etcd-2  voter   yes      http://10.0.0.3:2379  3.5.30
 "
         );
     }

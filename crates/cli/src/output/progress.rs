@@ -177,6 +177,8 @@ pub(crate) struct Progress {
     target: Target,
     verbose: bool,
     rows: BTreeMap<String, RowState>,
+    /// The width of the window when rows were last drawn.
+    columns: u16,
 }
 
 impl Progress {
@@ -194,6 +196,7 @@ impl Progress {
             target,
             verbose,
             rows: BTreeMap::new(),
+            columns: 0,
         }
     }
 
@@ -208,6 +211,13 @@ impl Progress {
 
     /// Replaces all rows.
     pub(crate) fn show(&mut self, rows: Vec<Row>) {
+        if let Target::Terminal(bars) = &self.target {
+            // A narrowed window has wrapped the rows, so their number is not known any more.
+            let (_, columns) = screen().size();
+            if columns < std::mem::replace(&mut self.columns, columns) {
+                let _ = bars.suspend(|| screen().clear_screen());
+            }
+        }
         for line in self.update(rows, Instant::now()) {
             eprintln!("{}  {line}", utc::text(utc::now()));
         }
@@ -287,6 +297,7 @@ mod tests {
             target: Target::Lines,
             verbose,
             rows: BTreeMap::new(),
+            columns: 0,
         };
         let start = Instant::now();
         let lines = codes.iter().flat_map(|&(second, code)| {

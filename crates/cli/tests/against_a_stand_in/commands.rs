@@ -249,12 +249,8 @@ fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
         &[drain, ask, look, ask],
         "etcd-2 is there",
     );
-    let advises = refused(
-        "not_now",
-        "etcd-2 is there. Drain the host first: `agent drain`",
-    );
     check(
-        &[&quorum, &advises],
+        &[&quorum, &stays],
         1,
         &[drain, ask],
         "etcd-2 is there\n- no quorum",

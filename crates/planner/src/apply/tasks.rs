@@ -407,7 +407,7 @@ impl Model {
             return;
         };
         let kind = end_kind(end, launch, refusal, place_was_used);
-        let issued = launch.issued;
+        let (issued, was_seen) = (launch.issued, launch.seen);
         let kind = match refusal {
             // The record was lost in the middle of a restore, and another member's data is there.
             Some(Refusal::ForeignData { .. }) if was_never_seen => EndKind::DataMissing,
@@ -426,6 +426,9 @@ impl Model {
             // If Mesos drops a launch at once, the next one needs a back-off. A launch
             // that had run for some time needs none.
             EndKind::Gone if now.since(issued) >= STEADY_AFTER => {}
+            // The scheduler before this one ended between storing the launch and sending it.
+            EndKind::Gone
+                if !was_seen && self.started.is_some_and(|started| issued < started) => {}
             EndKind::Failed
             | EndKind::PlaceUnusable
             | EndKind::TooLittleMemory { .. }

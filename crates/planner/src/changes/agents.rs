@@ -35,7 +35,7 @@ pub enum AgentRefusal {
     Answers(PodIndex),
     /// Whoever deletes each host that was drained would delete the data with them.
     #[error(
-        "{0}. Drain one host after the other. `agent drain --wait` waits for this, too"
+        "{0}. Hosts are drained one at a time; `agent drain --wait` waits for its turn"
     )]
     NotItsTurn(Cause),
     /// A member can neither move nor stop.

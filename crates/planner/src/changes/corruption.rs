@@ -6,6 +6,7 @@
 //! member. In two cases an operator has to decide: only the scheduler's own comparison
 //! has found the difference, or no majority agrees.
 
+use etcd_conditions::{Action, Code, Condition, Pod, Remedy};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,34 +27,40 @@ const HASHES_ARE_FRESH: Duration = Duration::from_secs(60);
 /// Replaces members that etcd reports as corrupt, and reports whose data differs.
 pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
     let model = draft.model;
-    let alarms = alarms::raised(model);
-    let corrupt = alarms
-        .iter()
-        .filter(|alarm| alarm.kind == AlarmKind::Corrupt);
-    let named: Vec<MemberId> = corrupt.map(|alarm| alarm.member_id).collect();
-    for member_id in &named {
+    for member_id in corrupt_members(model) {
         let mut seats = model.record.seats.iter();
-        let seat =
-            seats.find(|(_, seat)| seat.membership.member_id() == Some(*member_id));
-        match seat {
-            Some((index, _)) => exchange(draft, index),
-            // Alarms of former members are cleared elsewhere.
-            None if *member_id != MemberId(0) => {}
-            None => {
-                let why = cause!("etcd cannot say which member's data is wrong");
-                draft
-                    .service_waiting
-                    .get_or_insert(WaitingReason::DataDiffers { why });
-            }
+        // Alarms of former members are cleared elsewhere.
+        if let Some((index, _)) =
+            seats.find(|(_, seat)| seat.membership.member_id() == Some(member_id))
+        {
+            exchange(draft, index);
         }
     }
-    if named.is_empty()
-        && let Some(why) = what_differs(model)
-    {
+    if let Some(condition) = difference(model) {
+        let why = Cause::Said(condition.to_string());
         draft
             .service_waiting
             .get_or_insert(WaitingReason::DataDiffers { why });
     }
+}
+
+/// The members that the alarms CORRUPT name. ID 0 stands for an unknown one.
+pub(crate) fn corrupt_members(model: &Model) -> Vec<MemberId> {
+    let alarms = alarms::raised(model);
+    let corrupt = alarms
+        .iter()
+        .filter(|alarm| alarm.kind == AlarmKind::Corrupt);
+    corrupt.map(|alarm| alarm.member_id).collect()
+}
+
+/// A difference between the members' data that the scheduler does not repair by itself.
+pub(crate) fn difference(model: &Model) -> Option<Condition> {
+    let named = corrupt_members(model);
+    if named.contains(&MemberId(0)) {
+        let cause = "etcd cannot say which member's data is wrong";
+        return Some(Condition::of_service(Code::DataDiffers, cause));
+    }
+    named.is_empty().then(|| what_differs(model)).flatten()
 }
 
 fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
@@ -120,7 +127,7 @@ fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<PodIndex
 
 /// The difference that the scheduler's own comparison has found. Only hashes of the same
 /// compaction can be compared.
-fn what_differs(model: &Model) -> Option<Cause> {
+fn what_differs(model: &Model) -> Option<Condition> {
     let round = model.observed.hashes.as_ref()?;
     let groups = groups(model, round);
     let compactions = groups.keys().map(|(compacted, _)| *compacted);
@@ -148,18 +155,25 @@ fn what_differs(model: &Model) -> Option<Cause> {
         .iter()
         .flat_map(|group| group.iter().copied())
         .collect();
-    Some(if largest.len() >= majority {
-        cause!(
-            "the data of {} differs from that of {} at revision {revision}. Reset it: \
-             `pod reset {}`",
-            names(&fewer),
-            names(largest),
-            fewer.first()?
+    let (cause, remedy) = if largest.len() >= majority {
+        let reset = Action::ResetPod {
+            pod: Pod(*fewer.first()?),
+        };
+        (
+            format!(
+                "the data of {} differs from that of {} at revision {revision}",
+                names(&fewer),
+                names(largest)
+            ),
+            Remedy::command("Reset it:", reset),
         )
     } else {
-        cause!(
-            "the members' data differs at revision {revision}, and no majority \
-             agrees. Stop writing, and decide whose data is right"
+        (
+            format!(
+                "the members' data differs at revision {revision}, and no majority agrees"
+            ),
+            Remedy::manual("Stop writing, and decide whose data is right"),
         )
-    })
+    };
+    Some(Condition::of_service(Code::DataDiffers, cause).with([remedy]))
 }

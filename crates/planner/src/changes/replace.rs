@@ -342,7 +342,11 @@ pub(crate) fn take_back(draft: &mut Draft<'_>) {
         .restore
         .as_ref()
         .is_some_and(Restore::is_under_way);
-    if is_restored || quorum_loss::reason(draft, sources::advice).is_none() {
+    if is_restored
+        || quorum_loss::Observation::of_draft(draft)
+            .outage(sources::remedies)
+            .is_none()
+    {
         return;
     }
     let members = member_list::unconfirmed(draft);

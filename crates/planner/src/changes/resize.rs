@@ -91,9 +91,9 @@ fn without_room(
     if !draft.model.target.move_on_resize {
         if let Err(why) = replacement {
             return Err(waits!(
-                no_room_to_grow,
+                NoRoomToGrow,
                 "agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing. \
-                 Free up resources there. The member cannot move now: {why}"
+                 The member cannot move now: {why}"
             ));
         }
         return Err(WaitingReason::NoRoomToGrow {
@@ -132,7 +132,7 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
             ResizeStage::Refused { until, why } if *until > draft.now() => {
                 let hostname = hostname(seat);
                 return Some(waits!(
-                    growth_refused,
+                    GrowthRefused,
                     "agent {hostname} did not reserve more resources, and is asked \
                      again: {why}"
                 ));

@@ -18,6 +18,7 @@ pub(crate) mod saving;
 pub(crate) mod sources;
 pub mod staging;
 
+use crate::health::quorum_loss;
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 use judging::{may_bring_quorum_back, nobody_is_served, who_serves, why_unreachable};
 use staging::Verdict;
@@ -93,10 +94,7 @@ impl Procedure for Plan {
             }
             None => return saving::first_attempt(model).map(|(_, reason)| reason),
         };
-        Some(waits!(
-            preparing_restore,
-            "{doing}. Nothing has stopped yet"
-        ))
+        Some(waits!(PreparingRestore, "{doing}. Nothing has stopped yet"))
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {
@@ -389,17 +387,10 @@ fn advance(draft: &mut Draft<'_>) {
 
 /// No host has to be brought back if no member has data there.
 fn explain_total_loss(draft: &mut Draft<'_>) {
-    let record = &draft.record;
-    let mut seats = record.seats.values();
-    let has_lost_all = seats.any(|seat| seat.membership.is_lost())
-        && !record.seats.values().any(Seat::votes);
-    let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
-    if has_lost_all && !is_restored && record.cluster.is_formed() {
-        let what = format!(
-            "the data of all members is lost. {}",
-            sources::advice(draft.model)
-        );
-        draft.service_waiting = Some(WaitingReason::NoQuorum { what });
+    if let Some(outage) =
+        quorum_loss::Observation::of_draft(draft).total_loss(sources::remedies)
+    {
+        draft.service_waiting = Some(outage.reason());
     }
 }
 
@@ -508,7 +499,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         (Verdict::Wait, _) => {}
         (Verdict::Stop, Some(pod)) => {
             draft.service_waiting = Some(waits!(
-                quorum_may_return,
+                QuorumMayReturn,
                 "{pod} has just been started, and may bring the quorum back. The current \
                  data is not saved, so the restore waits some seconds"
             ));

@@ -9,6 +9,7 @@
 //! Two members can always call each other, whatever stops in between. Clients need the new
 //! authority, and new certificates if they have some, before the last stage.
 
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report, Subject};
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
@@ -27,6 +28,23 @@ use crate::words::WaitingReason;
 
 /// Mesos may lose the message.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// The pause before the old CA is dropped.
+pub(crate) fn awaiting_clients() -> Condition {
+    let plan = crate::model::overrides::PlanName::RotateCa;
+    let authority = Action::Show {
+        report: Report::Authority,
+    };
+    let resume = Action::plan(etcd_conditions::PlanCommand::Resume, plan);
+    let cause = format!(
+        "clients need the output of {authority}, and new certificates if they have some"
+    );
+    Condition::new(Code::ClientsRenew, Subject::Plan(plan.to_string()), cause).with([
+        Remedy::manual("Then restart them: most read these files only at their start"),
+        Remedy::command("When all clients are ready, run", resume)
+            .only_if(Precondition::ClientsReady),
+    ])
+}
 
 pub(crate) struct Plan;
 
@@ -71,11 +89,7 @@ impl Procedure for Plan {
         let mut seats = record.seats.iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)
             && seats.all(|(index, pod)| !has_old_certificate(model, index, pod));
-        is_renewed.then(|| waits!(
-            clients_renew,
-            "clients need the output of `tls authority`, and new certificates if they \
-             have some. Then restart them: most read these files only at their start. When all clients are ready, run `plan resume rotate-ca`"
-        ))
+        is_renewed.then(|| awaiting_clients().into())
     }
 
     fn approve(&self, model: &mut Model) {

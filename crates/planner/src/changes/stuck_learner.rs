@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::health::links;
 use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::observed::LearnerProgress;
@@ -76,7 +77,17 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
             continue;
         }
         let is_known = draft.model.task(index).is_some();
-        let how = if is_known && draft.has_task_to_stop(index) {
+        // Another attempt on the same agent would meet the same closed port.
+        let blocked = links::failed(draft.model).find(|link| link.to == index);
+        let agent = draft
+            .seat(index)
+            .placement
+            .as_ref()
+            .map(|place| place.agent_id.clone());
+        if let Some((link, agent)) = blocked.as_ref().zip(agent) {
+            giving_up::avoid(draft, agent, &link.cause);
+        }
+        let how = if is_known && draft.has_task_to_stop(index) && blocked.is_none() {
             Exchange::InPlace
         } else {
             Exchange::LeaveFirst

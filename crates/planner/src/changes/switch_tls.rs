@@ -7,12 +7,16 @@
 //! Before the last stage, clients can use both schemes. An operator says when no client needs
 //! the old one any more.
 
+use etcd_conditions::{
+    Action, Code, Condition, PlanCommand, Precondition, Remedy, Subject,
+};
 use etcd_launch::{PodIndex, TlsStage};
 
 use crate::changes::update;
 use crate::health::{links, quorum};
 use crate::members::recipe;
 use crate::model::Model;
+use crate::model::overrides::PlanName;
 use crate::model::record::{Record, Seat, Seats};
 use crate::model::target::Recipe;
 use crate::procedure::{Next, Procedure};
@@ -79,17 +83,10 @@ impl Procedure for Plan {
             .seats
             .values()
             .any(|seat| seat.wish.updating.is_some());
-        let to = model.target.tls.client_scheme();
         (needs_approval(model, record, reached)
             && is_even(record, reached)
             && !is_under_way)
-            .then(|| {
-                waits!(
-                    clients_switch,
-                    "members now accept both http and https. Move all clients to {to}, then \
-                 run `plan resume switch-tls`"
-                )
-            })
+            .then(|| awaiting_clients(model).into())
     }
 
     fn approve(&self, model: &mut Model) {
@@ -103,6 +100,20 @@ impl Procedure for Plan {
     fn repeat(&self, seats: &mut Seats, step: PodIndex) {
         update::Plan.repeat(seats, step);
     }
+}
+
+/// The pause before the last stage.
+pub(crate) fn awaiting_clients(model: &Model) -> Condition {
+    let (to, plan) = (model.target.tls.client_scheme(), PlanName::SwitchTls);
+    let resume = Action::plan(PlanCommand::Resume, plan);
+    let remedy = Remedy::command(format!("Move all clients to {to}, then run"), resume);
+    let subject = Subject::Plan(plan.to_string());
+    Condition::new(
+        Code::ClientsSwitch,
+        subject,
+        "members now accept both http and https",
+    )
+    .with([remedy.only_if(Precondition::ClientsReady)])
 }
 
 /// The stage that members are brought to now. `None` if they stay as they are.

@@ -69,7 +69,7 @@ impl Procedure for Plan {
                         if draft.seat(index).wish.recipe.as_ref() == Some(&*recipe) =>
                     {
                         waits!(
-                            cannot_move,
+                            CannotMove,
                             "the new options need another agent, and the member cannot \
                              move: {refusal}"
                         )
@@ -142,7 +142,7 @@ impl Procedure for Plan {
 /// Why no member gets another recipe now.
 pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
     if let Some((pod, why)) = recipe::failed(draft.model, &draft.record) {
-        return Some(waits!(update_stopped, "the update stopped at {pod}: {why}"));
+        return Some(waits!(UpdateStopped, "the update stopped at {pod}: {why}"));
     }
     authentication::delays_update(draft).then(|| WaitingReason::WaitingForOthers {
         why: cause!("waiting until authentication is disabled"),

@@ -45,7 +45,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
     let way = match to.map(|to| versions::judge(&running_versions(draft), to)) {
         Some(Err(why)) => {
             return Some(waits!(
-                etcd_refused,
+                EtcdRefused,
                 "the member cannot get the wanted etcd: {why}"
             ));
         }

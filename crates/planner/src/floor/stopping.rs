@@ -99,7 +99,7 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
     let (model, record) = (draft.model, &draft.record);
     if record.staging.is_some() {
         return Some(waits!(
-            restore_is_staging,
+            RestoreIsStaging,
             "waiting for the restore, whose data the members are staging"
         ));
     }
@@ -180,7 +180,7 @@ fn would_stay_away(
         .filter(|_| comes_back)?;
     if links::is_data_deleted(draft.model, index) && !is_unresponsive(draft, index) {
         return Some(waits!(
-            data_deleted,
+            DataDeleted,
             "the member could not start again, since its data files were deleted"
         ));
     }
@@ -291,7 +291,7 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
 fn move_leader(draft: &mut Draft<'_>, from: PodIndex, to: MemberId) {
     draft.wait(
         from,
-        waits!(moving_leader, "moving leadership to member {to}"),
+        waits!(MovingLeader, "moving leadership to member {to}"),
     );
     let asked = draft.model.seen(from).leader_move;
     match asked {

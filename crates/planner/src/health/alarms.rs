@@ -1,5 +1,6 @@
 //! etcd's alarms. Each member's status lists all alarms of the cluster.
 
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
 use etcd_launch::{MemberId, PodIndex};
 
 use crate::health::{member_list, quorum};
@@ -7,7 +8,7 @@ use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
-use crate::model::record::Seat;
+use crate::model::record::{Record, Seat};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -136,31 +137,59 @@ pub(crate) const ROOMY_BELOW_PERCENT: u64 = 90;
 /// Explains that a database has reached its quota and blocks writes, and what the
 /// operator can do.
 pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
-    let full = of_members(draft.model, &AlarmKind::NoSpace);
-    if full.is_empty() || draft.service_waiting.is_some() {
-        return;
+    if draft.service_waiting.is_none() {
+        draft.service_waiting =
+            full_databases(draft.model, &draft.record).map(|condition| {
+                WaitingReason::NoSpace {
+                    what: condition.to_string(),
+                }
+            });
     }
-    let pods = full.iter().filter_map(|alarm| pod_of(draft.model, alarm));
-    let told: Vec<String> = pods.map(|index| said_of(draft, index)).collect();
-    let is_mended = draft
-        .record
+}
+
+pub(crate) fn full_databases(model: &Model, record: &Record) -> Option<Condition> {
+    let full = of_members(model, &AlarmKind::NoSpace);
+    if full.is_empty() {
+        return None;
+    }
+    let pods = full.iter().filter_map(|alarm| pod_of(model, alarm));
+    let told: Vec<String> = pods.map(|index| said_of(model, record, index)).collect();
+    let cause = format!(
+        "the database is full, and etcd refuses writes: {}",
+        told.join(", ")
+    );
+    let is_mended = record
         .maintenance
         .open()
         .is_some_and(|round| round.space.is_some());
-    let advice = if is_mended {
-        "Space is being freed, see `plan status maintenance`"
-    } else {
-        "Run `defragment --free-space`, which deletes old revisions. Only if `usage` shows few of them, \
-         delete keys, or raise etcd.quota"
-    };
-    let told = told.join(", ");
-    let what = format!("the database is full, and etcd refuses writes: {told}. {advice}");
-    draft.service_waiting = Some(WaitingReason::NoSpace { what });
+    if is_mended {
+        let cause =
+            format!("{cause}. Space is being freed, see `plan status maintenance`");
+        return Some(Condition::of_service(Code::NoSpace, cause));
+    }
+    let (free, usage) = (
+        Action::FreeSpace,
+        Action::Show {
+            report: Report::Usage,
+        },
+    );
+    Some(
+        Condition::of_service(Code::NoSpace, cause).with([
+            Remedy::new(format!("Run {free}, which deletes old revisions"), [free]),
+            Remedy::new(
+                format!(
+                    "Only if {usage} shows few of them, delete keys, or raise etcd.quota"
+                ),
+                [usage],
+            )
+            .only_if(Precondition::NothingElseHelps),
+        ]),
+    )
 }
 
-fn said_of(draft: &Draft<'_>, index: PodIndex) -> String {
-    let quota = quota(draft.seat(index)).unwrap_or_default();
-    quorum::fresh_answer(draft.model, index).map_or_else(
+fn said_of(model: &Model, record: &Record, index: PodIndex) -> String {
+    let quota = record.seats.get(index).and_then(quota).unwrap_or_default();
+    quorum::fresh_answer(model, index).map_or_else(
         || index.to_string(),
         |answer| fullness(index, answer, quota),
     )

@@ -2,12 +2,14 @@
 //!
 //! Raft gets by with one direction between two members, so both can serve while the other one fails.
 
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use std::time::Duration;
 
 use etcd_launch::health::{HealthReport, LinkState, REPORT_INTERVAL};
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::quorum;
+use crate::health::serving::{self, Serving};
+use crate::health::{planned, quorum};
 use crate::model::Model;
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -79,8 +81,24 @@ pub(crate) struct FailedLink {
 
 fn failed_link(model: &Model, from: PodIndex, to: PodIndex) -> Option<FailedLink> {
     let error = error(model, from, to)?;
-    // A member that hangs, or still loads its data, neither answers nor complains.
-    if quorum::fresh_answer(model, to).is_none() && self::error(model, to, from).is_none()
+    let source_started = model.seen(from).task.as_ref().map(|task| task.at);
+    state(
+        model,
+        from,
+        to,
+        source_started.unwrap_or_default().plus(RECONNECTS_WITHIN),
+    )?;
+    // A member that hangs, or still loads its data, neither answers nor complains. A learner
+    // cannot answer before it has got the data through this link.
+    let awaits_data = model.record.seats.get(to)?.membership.is_learner()
+        && model.record.seats[from]
+            .membership
+            .member_id()
+            .is_some_and(|id| is_up(model, to, id));
+    if quorum::fresh_answer(model, to).is_none()
+        && self::error(model, to, from).is_none()
+        && !awaits_data
+        && !matches!(serving::of_member(model, to), Serving::Seen(_))
     {
         return None;
     }
@@ -104,7 +122,9 @@ pub(crate) fn failed(model: &Model) -> impl Iterator<Item = FailedLink> {
     let pods = move || {
         seats
             .iter()
-            .filter(|(_, seat)| !seat.is_told_to_stop())
+            .filter(|(pod, seat)| {
+                !seat.is_told_to_stop() && !planned::is_being_removed(model, *pod)
+            })
             .map(|(pod, _)| pod)
     };
     let sources = pods().filter(|pod| report(model, *pod).is_some());
@@ -112,24 +132,41 @@ pub(crate) fn failed(model: &Model) -> impl Iterator<Item = FailedLink> {
         .flat_map(move |from| pods().filter_map(move |to| failed_link(model, from, to)))
 }
 
-/// The first link that fails, and what to do about it.
-pub(crate) fn advice(model: &Model) -> Option<String> {
-    let FailedLink { from, to, cause } = failed(model).next()?;
-    let placement = |pod| model.record.seats[pod].placement.as_ref();
-    let (source, target) = (placement(from)?, placement(to)?);
-    // The report of a member that hangs is outdated.
-    let restart = restart_advice(model, [from, to].into_iter()).unwrap_or_default();
-    Some(format!(
-        "{cause}. Allow connections from agent {} to port {} of agent {}{restart}",
-        source.hostname, target.needs.peer_port, target.hostname
-    ))
+/// For each pod whose peer port is not reached, the first link that fails.
+pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
+    let mut conditions: Vec<Condition> = Vec::new();
+    for FailedLink { from, to, cause } in failed(model) {
+        let placement = |pod| model.record.seats[pod].placement.as_ref();
+        let (Some(source), Some(target)) = (placement(from), placement(to)) else {
+            continue;
+        };
+        if conditions.iter().any(|known| known.pod() == Some(to)) {
+            continue;
+        }
+        let text = format!(
+            "Allow connections from agent {} to port {} of agent {}",
+            source.hostname, target.needs.peer_port, target.hostname
+        );
+        let open = Action::OpenPeerPort {
+            from: source.hostname.0.clone(),
+            to: target.hostname.0.clone(),
+        };
+        // The report of a member that hangs is outdated.
+        let restart = restart_remedy(model, [from, to].into_iter());
+        conditions.push(
+            Condition::new(Code::PeerLinkDown, to, cause)
+                .with([Remedy::new(text, [open])])
+                .with(restart),
+        );
+    }
+    conditions
 }
 
-/// A further sentence if one of these members may hang. The oldest task comes first, which gives each a turn.
-pub(crate) fn restart_advice(
+/// Applies if one of these members may hang. The oldest task comes first, which gives each a turn.
+pub(crate) fn restart_remedy(
     model: &Model,
     pods: impl Iterator<Item = PodIndex>,
-) -> Option<String> {
+) -> Option<Remedy> {
     let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
     let silent =
         pods.filter(|pod| model.seen(*pod).silent_since.is_some_and(is_long_ago));
@@ -138,9 +175,23 @@ pub(crate) fn restart_advice(
             .running()
             .map(|launch| launch.issued)
     })?;
-    Some(format!(
-        ". If `logs {pod}` shows no progress, run `pod restart {pod}`"
-    ))
+    Some(restart_if_hanging(pod))
+}
+
+pub(crate) fn restart_if_hanging(pod: PodIndex) -> Remedy {
+    let pod = Pod(pod);
+    let (logs, restart) = (
+        Action::ShowLogs {
+            pod,
+            executor: false,
+        },
+        Action::RestartPod { pod },
+    );
+    Remedy::new(
+        format!("If {logs} shows no progress, run {restart}"),
+        [logs, restart],
+    )
+    .only_if(Precondition::NoProgress { pod })
 }
 
 /// Why it is not proven that the other healthy voters have connected to this member since its launch.

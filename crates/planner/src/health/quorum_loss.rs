@@ -5,172 +5,406 @@
 
 use std::time::Duration;
 
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::PodIndex;
 
 use crate::health::serving::{self, Serving, Witness};
-use crate::health::{links, quorum};
+use crate::health::{certificates, links, planned, quorum};
 use crate::model::Model;
 use crate::model::observed::TaskState;
-use crate::model::record::{Record, VolumeFault};
+use crate::model::record::{Record, Restore, Seat, VolumeFault};
+use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
 /// Members with the largest databases start and elect a leader within this time.
 const DEADLOCKED_AFTER: Duration = Duration::from_secs(300);
 
-/// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
-/// members that are known to be down count as such, since a scheduler that has just started knows
-/// nothing about any member.
-///
-/// `recovery` advises what to do if too few voters can come back.
-pub(crate) fn reason(
-    draft: &Draft<'_>,
-    recovery: fn(&Model) -> String,
-) -> Option<WaitingReason> {
-    if !draft.record.cluster.is_formed() {
-        return None;
-    }
-    let model = draft.model;
-    let mut seats = draft.record.seats.names();
-    if seats
-        .any(|seat| serving::of_member(model, seat) == Serving::Seen(Witness::Scheduler))
-    {
-        return None;
-    }
-    let voters = quorum::voters(&draft.record);
-    let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
-    for index in &voters {
-        match standing(draft, *index) {
-            Standing::RefusesUs => {
-                return Some(waits!(
-                    users_are_on,
-                    "clients are served, but etcd authentication is enabled and rejects the \
-                 scheduler. It repairs, changes and saves nothing. Run `etcdctl --user \
-                 root auth disable`. If clients need authentication, set etcd.auth_enabled \
-                 after that"
-                ));
+/// Advises what to do if too few voters can come back.
+type Recovery = fn(&Model) -> Vec<Remedy>;
+
+/// Why the scheduler sees no member serve.
+pub(crate) enum Outage {
+    /// Too few voters are left, or they do not meet.
+    NoQuorum {
+        cause: String,
+        remedies: Vec<Remedy>,
+    },
+    /// They may serve, but give the scheduler no answer.
+    ShutOut { is_served: bool, members: String },
+    /// The same with a known cause.
+    Rejected(Condition),
+}
+
+impl Outage {
+    pub(crate) fn condition(self) -> Condition {
+        let (code, (cause, remedies)) = match self {
+            Outage::Rejected(condition) => return condition,
+            Outage::NoQuorum { cause, remedies } => {
+                (Code::NoQuorum, (format!("no quorum: {cause}"), remedies))
             }
-            Standing::Down(why) => down.push(format!("{index} ({why})")),
-            Standing::Up => left.push(*index),
-            Standing::Serves(why) | Standing::Silent(why) => {
-                silent.push(format!("{index} ({why})"));
+            Outage::ShutOut { .. } => (Code::ShutOut, self.reason().cause_and_remedies()),
+        };
+        Condition::of_service(code, cause).with(remedies)
+    }
+
+    pub(crate) fn reason(self) -> WaitingReason {
+        match self {
+            Outage::NoQuorum { cause, remedies } => WaitingReason::NoQuorum {
+                what: etcd_conditions::explanation(&cause, &remedies),
+            },
+            Outage::ShutOut { is_served, members } => {
+                WaitingReason::ShutOut { is_served, members }
+            }
+            Outage::Rejected(condition) if condition.code == Code::CertificateExpired => {
+                waits!(ShutOut, "{condition}")
+            }
+            Outage::Rejected(condition) => condition.into(),
+        }
+    }
+}
+
+/// A model with the record that a turn has made of it so far.
+pub(crate) struct Observation<'a> {
+    model: &'a Model,
+    record: &'a Record,
+    now: Timestamp,
+}
+
+impl<'a> Observation<'a> {
+    pub(crate) fn of_model(model: &'a Model) -> Self {
+        Observation {
+            model,
+            record: &model.record,
+            now: model.clock,
+        }
+    }
+
+    pub(crate) fn of_draft(draft: &'a Draft<'_>) -> Self {
+        Observation {
+            model: draft.model,
+            record: &draft.record,
+            now: draft.now(),
+        }
+    }
+
+    /// As [`Self::outage`], unless the members only start or restart as planned.
+    pub(crate) fn unplanned_outage(&self, recovery: Recovery) -> Option<Outage> {
+        let outage = self.outage(recovery)?;
+        let is_planned = |(pod, seat): (PodIndex, &Seat)| {
+            seat.wish.paused.is_none() && planned::explains_unhealthy(self.model, pod)
+        };
+        let mut voters = self
+            .record
+            .seats
+            .iter()
+            .filter(|(_, seat)| seat.membership.has_vote());
+        let has_cause = matches!(outage, Outage::Rejected(_))
+            || is_deadlocked(self.model)
+            || self.record.unmanaged_voters().next().is_some()
+            || self.record.seats.values().any(Seat::has_moved)
+            || links::failed(self.model).next().is_some();
+        (has_cause || !voters.all(is_planned)).then_some(outage)
+    }
+
+    /// No host has to be brought back if no member has data there.
+    pub(crate) fn total_loss(&self, recovery: Recovery) -> Option<Outage> {
+        let record = self.record;
+        let has_lost_all = record.seats.values().any(|seat| seat.membership.is_lost())
+            && !record.seats.values().any(Seat::votes);
+        let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
+        (has_lost_all && !is_restored && record.cluster.is_formed()).then(|| {
+            self.no_quorum(
+                "the data of all members is lost".to_owned(),
+                recovery(self.model),
+            )
+        })
+    }
+
+    /// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
+    /// members that are known to be down count as such, since a scheduler that has just started knows
+    /// nothing about any member.
+    pub(crate) fn outage(&self, recovery: Recovery) -> Option<Outage> {
+        let (model, record) = (self.model, self.record);
+        let is_seen_by =
+            |witness| move |pod| serving::of_member(model, pod) == Serving::Seen(witness);
+        if !record.cluster.is_formed()
+            || record.seats.names().any(is_seen_by(Witness::Scheduler))
+        {
+            return None;
+        }
+        if let Some(expired) = certificates::outage(model) {
+            return Some(Outage::Rejected(expired));
+        }
+        let voters = quorum::voters(record);
+        let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
+        for pod in voters.iter().copied() {
+            match self.standing(pod) {
+                Standing::RefusesUs => {
+                    return Some(Outage::Rejected(authentication_rejects()));
+                }
+                Standing::Down(why) => down.push((pod, why)),
+                Standing::Up => left.push(pod),
+                Standing::Serves(why) | Standing::Silent(why) => silent.push((pod, why)),
+            }
+        }
+        let count = quorum::voter_count(record);
+        let needed = quorum::majority(count);
+        let is_served = voters.iter().copied().any(is_seen_by(Witness::Executor));
+        if is_served || left.len() < needed && left.len() + silent.len() >= needed {
+            // Without a silent member, the scheduler has only not asked yet.
+            let members = self.listed(silent.iter(), false);
+            return (!silent.is_empty())
+                .then_some(Outage::ShutOut { is_served, members });
+        }
+        if self.do_not_meet(&voters) {
+            let cause = "the hosts have other addresses than before, so the members do not find each other";
+            return Some(self.no_quorum(cause.to_owned(), recovery(model)));
+        }
+        let with_data: Vec<PodIndex> = voters
+            .iter()
+            .copied()
+            .filter(|pod| record.may_have_data(*pod))
+            .collect();
+        if with_data.len() >= needed
+            && let Some(link) = links::conditions(model).into_iter().next()
+        {
+            return Some(self.no_quorum(link.cause, link.remedies));
+        }
+        let is_deadlocked = is_deadlocked(model);
+        if left.len() >= needed && !is_deadlocked {
+            return None;
+        }
+        down.extend(silent);
+        let mut remedies: Vec<Remedy> = record
+            .seats
+            .names()
+            .flat_map(|pod| self.repairs(pod))
+            .collect();
+        if with_data.len() >= needed && !is_deadlocked || self.is_being_restored() {
+            remedies.push(Remedy::manual(format!(
+                "Bring back {} of: {}. The cluster then continues by itself",
+                needed.saturating_sub(left.len()),
+                self.listed(down.iter(), true)
+            )));
+            remedies.extend(
+                with_data
+                    .iter()
+                    .filter_map(|pod| if_host_is_lost(model, *pod)),
+            );
+            // With fewer, the silent ones only wait for a quorum.
+            let running = with_data
+                .iter()
+                .copied()
+                .filter(|pod| self.runs_within_reach(*pod));
+            remedies.extend(
+                links::restart_remedy(model, running.clone())
+                    .filter(|_| running.count() >= needed),
+            );
+        } else if remedies.is_empty() {
+            let gone = down.iter().filter(|(pod, _)| !with_data.contains(pod));
+            remedies.push(Remedy::manual(if with_data.len() >= needed {
+                "All members with data have run for minutes without electing a leader"
+                    .to_owned()
+            } else {
+                format!("Too many are permanently gone: {}", self.listed(gone, true))
+            }));
+            remedies.extend(recovery(model));
+        } else {
+            remedies.extend(as_last_resort(recovery(model)));
+        }
+        let cause = format!(
+            "{} of {count} voters are up, and {needed} are needed",
+            left.len()
+        );
+        Some(self.no_quorum(cause, remedies))
+    }
+
+    fn no_quorum(&self, cause: String, mut remedies: Vec<Remedy>) -> Outage {
+        // The record may have been lost before the cluster had formed.
+        if self.record.is_cluster_unknown() {
+            let uninstall = Action::Uninstall {
+                skip_lost_agents: false,
+            };
+            let text = format!(
+                "If the service never had data, {uninstall} it and start it again"
+            );
+            remedies
+                .push(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData));
+        }
+        Outage::NoQuorum { cause, remedies }
+    }
+
+    fn listed<'b>(
+        &self,
+        pods: impl Iterator<Item = &'b (PodIndex, String)>,
+        with_unmanaged: bool,
+    ) -> String {
+        let unmanaged = self.record.unmanaged_voters().filter(|_| with_unmanaged);
+        let entries: Vec<String> = pods
+            .map(|(pod, why)| format!("{pod} ({why})"))
+            .chain(unmanaged.map(|member| format!("{member} (added manually)")))
+            .collect();
+        entries.join(", ")
+    }
+
+    /// A restore that has not replaced this cluster yet is the remedy already.
+    fn is_being_restored(&self) -> bool {
+        let cluster = self.record.cluster.incarnation();
+        self.record.restore.as_ref().is_some_and(|restore| {
+            restore.is_under_way()
+                && cluster.is_some_and(|cluster| cluster.since < restore.since)
+        })
+    }
+
+    /// How the data on a pod's volume may become usable again.
+    pub(crate) fn repairs(&self, pod: PodIndex) -> Vec<Remedy> {
+        let may_vote = |seat: &&Seat| {
+            let has_started = seat
+                .membership
+                .enrolled()
+                .is_some_and(|member| member.started);
+            !seat.notes().host_gone && (seat.votes() || has_started)
+        };
+        let seat = self.record.seats.get(pod).filter(may_vote);
+        let Some(placement) = seat.and_then(|seat| seat.placement.as_ref()) else {
+            return Vec::new();
+        };
+        let host = &placement.hostname;
+        let repair = |task: &str| {
+            let restart = Action::RestartPod { pod: Pod(pod) };
+            let text = format!("{task} on agent {host}, then run {restart}");
+            Remedy::new(
+                text,
+                [
+                    Action::RepairHost {
+                        host: host.0.clone(),
+                    },
+                    restart,
+                ],
+            )
+        };
+        let offered = self
+            .model
+            .observed
+            .volumes_seen
+            .get(&placement.reservation_id);
+        match self.record.volume_fault(pod) {
+            None | Some(VolumeFault::Damaged) => Vec::new(),
+            Some(VolumeFault::Unwritable | VolumeFault::Unusable) => {
+                vec![repair("Repair the volume")]
+            }
+            Some(VolumeFault::Missing)
+                if offered.is_some_and(|volume| !volume.present) =>
+            {
+                // Mesos writes the slashes of a role as spaces.
+                let role = placement
+                    .role
+                    .as_deref()
+                    .unwrap_or("ROLE")
+                    .replace('/', " ");
+                vec![
+                    Remedy::manual(format!(
+                        "Agent {host} no longer knows the reservation of {pod}. The data may still be in \
+                         WORK_DIR/volumes/roles/{role}/{} there. Start etcd with `--force-new-cluster` on a copy \
+                         of each member's, and restore the snapshot with the highest revision",
+                        placement.volume_id
+                    )),
+                    repair("If only a disk is missing, mount it"),
+                ]
+            }
+            Some(VolumeFault::Missing) => {
+                vec![repair("Mount the disk with the missing data")]
             }
         }
     }
-    let count = quorum::voter_count(&draft.record);
-    let needed = quorum::majority(count);
-    let serves =
-        |voter| serving::of_member(model, voter) == Serving::Seen(Witness::Executor);
-    let is_served = voters.iter().copied().any(serves);
-    if is_served || left.len() < needed && left.len() + silent.len() >= needed {
-        let members = silent.join(", ");
-        return Some(WaitingReason::ShutOut { is_served, members });
+
+    fn runs_within_reach(&self, pod: PodIndex) -> bool {
+        let is_lost = self
+            .model
+            .task(pod)
+            .is_some_and(|task| task.state.is_out_of_reach());
+        !is_lost && self.record.seats[pod].runs()
     }
-    if do_not_meet(draft, &voters) {
-        let remedy = recovery(model);
-        let what = "the hosts have other addresses than before, so the members do not find each other";
-        let what = format!("{what}. {remedy}");
-        return Some(WaitingReason::NoQuorum { what });
+
+    fn is_silent(&self, pod: PodIndex, after: Duration) -> bool {
+        let since = self.model.seen(pod).silent_since;
+        since.is_some_and(|since| self.now.since(since) >= after)
     }
-    let with_data: Vec<PodIndex> = voters
-        .iter()
-        .copied()
-        .filter(|pod| draft.record.may_have_data(*pod))
-        .collect();
-    if with_data.len() >= needed
-        && let Some(advice) = links::advice(model)
-    {
-        return Some(WaitingReason::NoQuorum { what: advice });
+
+    /// Whether enough members run for a quorum, and do not find each other.
+    fn do_not_meet(&self, voters: &[PodIndex]) -> bool {
+        let runs = |voter: &&PodIndex| {
+            self.model.task(**voter).is_some() && self.runs_within_reach(**voter)
+        };
+        let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
+        if let ([only], [_]) = (voters, running.as_slice()) {
+            // Its learner may have become a voter unseen.
+            let mut seats = self.record.seats.values();
+            return self.record.seats[*only].has_moved()
+                && seats.any(|seat| seat.membership.is_learner() && seat.has_moved())
+                && self.is_silent(*only, quorum::SILENT_IS_REPLACED_AFTER);
+        }
+        running.len() >= quorum::majority(voters.len())
+            && are_scattered(self.record, &running)
     }
-    let is_deadlocked = is_deadlocked(model);
-    if left.len() >= needed && !is_deadlocked {
-        return None;
+
+    fn standing(&self, index: PodIndex) -> Standing {
+        let model = self.model;
+        let is_silent = self.is_silent(index, quorum::SILENT_IS_SHOWN_AFTER);
+        let is_lost = model
+            .task(index)
+            .is_some_and(|task| task.state.is_out_of_reach());
+        if let Some(fault) = self.record.volume_fault(index) {
+            return Standing::Down(fault.as_str().to_owned());
+        }
+        if let Some(why) = self.record.seats.get(index).and_then(serving::why_stopped) {
+            return Standing::Down(why.to_owned());
+        }
+        if quorum::fresh_answer(model, index).is_some() {
+            return Standing::Up;
+        }
+        match serving::of_member(model, index) {
+            Serving::Seen(Witness::Refused) => Standing::RefusesUs,
+            Serving::NotKnown(why) if is_lost => Standing::Down(why),
+            Serving::NotKnown(_) if is_tried_again(model, index) => {
+                Standing::Down("starts again after a failure".to_owned())
+            }
+            Serving::Absent(why) if is_tried_again(model, index) => Standing::Down(why),
+            _ if !is_silent => Standing::Up,
+            Serving::Seen(_) => Standing::Serves(why_silent(model, index)),
+            Serving::Absent(why) => Standing::Down(why),
+            Serving::NotKnown(why) => Standing::Silent(why),
+        }
     }
-    down.extend(silent);
-    let unmanaged = draft.record.unmanaged_voters();
-    down.extend(unmanaged.map(|member| format!("{member} (added manually)")));
-    // A restore that has not replaced this cluster yet is the remedy already.
-    let is_restored = draft.record.restore.as_ref().is_some_and(|restore| {
-        restore.is_under_way()
-            && draft
-                .record
-                .cluster
-                .incarnation()
-                .is_some_and(|cluster| cluster.since < restore.since)
-    });
-    let repairs: String = draft
-        .record
-        .seats
-        .names()
-        .filter_map(|pod| repair_advice(&draft.record, pod))
-        .collect();
-    let remedy = if with_data.len() >= needed && !is_deadlocked || is_restored {
-        // With fewer, the silent ones only wait for a quorum.
-        let running = with_data
-            .iter()
-            .copied()
-            .filter(|pod| draft.has_task_to_stop(*pod));
-        let restart = links::restart_advice(model, running.clone())
-            .filter(|_| running.count() >= needed)
-            .unwrap_or_default();
-        let hosts = with_data
-            .iter()
-            .filter_map(|pod| if_host_is_lost(model, *pod));
-        repairs
-            + &bring_back(needed.saturating_sub(left.len()), &down, &left)
-            + &hosts.collect::<String>()
-            + &restart
-    } else if repairs.is_empty() && with_data.len() >= needed {
-        format!(
-            "All members with data have run for minutes without electing a leader. {}",
-            recovery(model)
-        )
-    } else if repairs.is_empty() {
-        down.retain(|entry| {
-            !with_data
-                .iter()
-                .any(|pod| entry.starts_with(&format!("{pod} ")))
-        });
-        format!(
-            "Too many are permanently gone: {}. {}",
-            down.join(", "),
-            recovery(model)
-        )
-    } else {
-        format!(
-            "{repairs}Only if that data is permanently lost: {}",
-            recovery(model)
-        )
-    };
-    let what = format!(
-        "{} of {count} voters are up, and {needed} are needed. {remedy}",
-        left.len()
-    );
-    Some(WaitingReason::NoQuorum { what })
 }
 
-/// How the data on a pod's volume may become usable again, as a sentence that another one follows.
-fn repair_advice(record: &Record, pod: PodIndex) -> Option<String> {
-    let seat = record
-        .seats
-        .get(pod)
-        .filter(|seat| !seat.notes().host_gone)?;
-    if !seat.votes() && !seat.membership.enrolled()?.started {
-        return None;
-    }
-    let repair = match record.volume_fault(pod)? {
-        VolumeFault::Missing => "Mount the disk with the missing data",
-        VolumeFault::Unwritable | VolumeFault::Unusable => "Repair the volume",
-        VolumeFault::Damaged => return None,
-    };
-    Some(format!(
-        "{repair} on agent {}, then run `pod restart {pod}`. ",
-        seat.hostname()?
-    ))
+fn authentication_rejects() -> Condition {
+    let cause = "clients are served, but etcd authentication is enabled and rejects the scheduler. It \
+                 repairs, changes and saves nothing";
+    Condition::of_service(Code::UsersAreOn, cause).with([
+        Remedy::command("Run", Action::DisableAuthentication),
+        Remedy::manual(
+            "If clients need authentication, set etcd.auth_enabled after that",
+        ),
+    ])
 }
 
-/// A further sentence if Mesos does not reach the agent of a pod.
-pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<String> {
+/// A recovery gives up the data that a repair could bring back.
+fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
+    for remedy in &mut remedies {
+        remedy.only_if.get_or_insert(Precondition::NothingElseHelps);
+    }
+    if let Some(first) = remedies.first_mut() {
+        first
+            .text
+            .insert_str(0, "Only if that data is permanently lost: ");
+    }
+    remedies
+}
+
+/// Applies if Mesos does not reach the agent of a pod.
+pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
     let placement = model.record.seats.get(pod)?.placement.as_ref()?;
     let agents = model.observed.agents.as_ref();
     let is_away = agents.is_some_and(|agents| !agents.contains_key(&placement.agent_id))
@@ -178,9 +412,12 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<String> {
             .task(pod)
             .is_some_and(|task| task.state.is_out_of_reach());
     let answers = quorum::fresh_answer(model, pod).is_some();
-    let host = &placement.hostname;
-    (is_away && !answers && !placement.notes.host_gone)
-        .then(|| format!(". If host {host} is permanently lost, run `agent gone {host}`"))
+    let host = &placement.hostname.0;
+    (is_away && !answers && !placement.notes.host_gone).then(|| {
+        let gone = Action::AgentGone { host: host.clone() };
+        Remedy::command(format!("If host {host} is permanently lost, run"), gone)
+            .only_if(Precondition::HostLost { host: host.clone() })
+    })
 }
 
 /// Whether all voters with data run and reach each other, and still elect no leader. Then etcd has other
@@ -219,38 +456,6 @@ pub(crate) fn are_scattered(record: &Record, running: &[&PodIndex]) -> bool {
     found.count() + 1 < quorum::majority(quorum::voters(record).len())
 }
 
-/// Whether enough members run for a quorum, and do not find each other.
-fn do_not_meet(draft: &Draft<'_>, voters: &[PodIndex]) -> bool {
-    let runs = |voter: &&PodIndex| {
-        let task = draft.model.task(**voter);
-        let is_seen = task.is_some_and(|task| !task.state.is_out_of_reach());
-        is_seen && draft.seat(**voter).runs()
-    };
-    let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
-    if let ([only], [_]) = (voters, running.as_slice()) {
-        // Its learner may have become a voter unseen.
-        let mut seats = draft.record.seats.values();
-        return draft.seat(*only).has_moved()
-            && seats.any(|it| it.membership.is_learner() && it.has_moved())
-            && quorum::is_silent(draft, *only, quorum::SILENT_IS_REPLACED_AFTER);
-    }
-    running.len() >= quorum::majority(voters.len())
-        && are_scattered(&draft.record, &running)
-}
-
-fn bring_back(missing: usize, down: &[String], left: &[PodIndex]) -> String {
-    let left: Vec<String> = left.iter().map(PodIndex::to_string).collect();
-    let save = match left.as_slice() {
-        [] => String::new(),
-        left => format!(
-            ". If the others are permanently lost, save the data of {} first",
-            left.join(" or ")
-        ),
-    };
-    let down = down.join(", ");
-    format!("Bring back {missing} of: {down}. The cluster then continues by itself{save}")
-}
-
 /// A voter, as far as the quorum needs it.
 enum Standing {
     /// It answers, or has been silent for a moment only.
@@ -263,36 +468,6 @@ enum Standing {
     Silent(String),
     /// Why it is down.
     Down(String),
-}
-
-fn standing(draft: &Draft<'_>, index: PodIndex) -> Standing {
-    let model = draft.model;
-    let is_silent = quorum::is_silent(draft, index, quorum::SILENT_IS_SHOWN_AFTER);
-    let is_lost = model
-        .task(index)
-        .is_some_and(|it| it.state.is_out_of_reach());
-    let seat = draft.record.seats.get(index);
-    if let Some(fault) = draft.record.volume_fault(index) {
-        return Standing::Down(fault.as_str().to_owned());
-    }
-    if let Some(why) = seat.and_then(serving::why_stopped) {
-        return Standing::Down(why.to_owned());
-    }
-    if quorum::fresh_answer(model, index).is_some() {
-        return Standing::Up;
-    }
-    match serving::of_member(model, index) {
-        Serving::Seen(Witness::Refused) => Standing::RefusesUs,
-        Serving::NotKnown(why) if is_lost => Standing::Down(why),
-        Serving::NotKnown(_) if is_tried_again(model, index) => {
-            Standing::Down("starts again after a failure".to_owned())
-        }
-        Serving::Absent(why) if is_tried_again(model, index) => Standing::Down(why),
-        _ if !is_silent => Standing::Up,
-        Serving::Seen(_) => Standing::Serves(why_silent(model, index)),
-        Serving::Absent(why) => Standing::Down(why),
-        Serving::NotKnown(why) => Standing::Silent(why),
-    }
 }
 
 /// Whether a member has failed, and its etcd has not answered since its next launch. The advice

@@ -29,7 +29,7 @@ pub(crate) fn fix_founders(draft: &mut Draft<'_>) {
     }
     if draft.record.awaits_source() {
         for index in draft.seat_names() {
-            let why = "it waits for a backup. Start `restore BACKUP`".to_owned();
+            let why = "it waits for a backup".to_owned();
             draft.wait(index, WaitingReason::AbandoningBirth { why });
         }
         return;

@@ -333,8 +333,8 @@ fn remove(
     draft.wait(
         index,
         waits!(
-            removing_lost_member,
-            "removing the lost member from the cluster: {why}"
+            RemovingLostMember,
+            "removing the old member from the cluster: {why}"
         ),
     );
     draft.effects.push(Effect::RemoveMember {
@@ -404,7 +404,7 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
     draft.wait(
         index,
         waits!(
-            learner_catching_up,
+            LearnerCatchingUp,
             "learner, {behind} log entries behind the leader"
         ),
     );

@@ -59,7 +59,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                     let reason = match agent {
                         Some(agent) if agent.is_drained => {
                             waits!(
-                                agent_drained,
+                                AgentDrained,
                                 "Mesos has drained agent {hostname}. The member \
                                  starts there again when the agent is active again"
                             )
@@ -68,9 +68,8 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                             WaitingReason::AgentDeactivated { hostname }
                         }
                         None if agents.is_some() => waits!(
-                            own_resources_not_offered,
-                            "Mesos does not list agent {hostname}, which has the pod's \
-                             reservation. Bring back the agent, or see `agent list`"
+                            OwnResourcesNotOffered,
+                            "Mesos does not list agent {hostname}, which has the pod's reservation"
                         ),
                         _ => WaitingReason::OwnResourcesNotOffered { hostname },
                     };
@@ -124,20 +123,20 @@ pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<Waitin
     let has_quorum = quorum::health_without(draft.model, &draft.record, index).0 > 0;
     match end.kind {
         EndKind::DataMissing => Some(waits!(
-            data_missing,
+            DataMissing,
             "the volume is checked again within 5 minutes: {why}"
         )),
         EndKind::DataBehind if !has_quorum => Some(waits!(
-            data_behind,
+            DataBehind,
             "stale data, and no quorum to copy it from: {why}"
         )),
         EndKind::DataDamaged if !has_quorum => Some(waits!(
-            data_damaged,
+            DataDamaged,
             "data damaged, and no quorum to copy it from: {why}"
         )),
         EndKind::DataBehind => Some(WaitingReason::DataBehind { why, failures }),
         EndKind::DataDamaged => Some(WaitingReason::DataDamaged { why, failures }),
-        EndKind::TooLittleMemory { .. } => lent_memory::reason(seat),
+        EndKind::TooLittleMemory { .. } => lent_memory::condition(seat).map(Into::into),
         EndKind::Asked
         | EndKind::Failed
         | EndKind::Gone
@@ -187,7 +186,7 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         draft.wait(
             index,
             waits!(
-                program_missing,
+                ProgramMissing,
                 "the member's binaries cannot be fetched: {why}"
             ),
         );

@@ -5,6 +5,7 @@
 //! what is on the volumes. The members of the newest cluster that can have a quorum start. The others
 //! stay stopped until its quorum says who belongs to it ([`super::adoption::learn_members`]).
 
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use std::time::Duration;
 
 use etcd_launch::{ClusterId, Phase, PodIndex};
@@ -45,21 +46,29 @@ pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
     let by = seat.wish.paused.as_ref()?.by.clone();
     Some(match is_compared(seat) {
         true => waits!(
-            comparing_volumes,
+            ComparingVolumes,
             "finding out which volumes have the newest data. The members with it \
              start first"
         ),
-        false => match seat.running().filter(|launch| launch.paused) {
-            // A leaving member's task has the same name, so only the ID is safe.
-            Some(launch) => waits!(
-                paused,
-                "{by} has paused the pod, and etcd does not run. Enter it with `dcos task exec \
-                 -it {} bash`, and resume it with `debug pod resume`",
-                launch.task_id.0
-            ),
-            None => WaitingReason::Paused { by },
-        },
+        false => paused(seat, &by).into(),
     })
+}
+
+/// An operator's pause. A leaving member's task has the same name, so only the ID is safe.
+pub(crate) fn paused(seat: &Seat, by: &str) -> Condition {
+    let enter = seat.running().filter(|launch| launch.paused).map(|launch| {
+        let command = format!("dcos task exec -it {} bash", launch.task_id.0);
+        Remedy::command("Enter it with", Action::Shell { command })
+    });
+    let resume = Action::ResumePod {
+        pod: Pod(seat.name()),
+    };
+    let resume = Remedy::command("When your work in the pod is done, run", resume)
+        .only_if(Precondition::WorkDone);
+    let cause = format!("{by} has paused the pod, and etcd does not run");
+    Condition::new(Code::Paused, seat.name(), cause)
+        .with(enter)
+        .with([resume])
 }
 
 /// Volumes without data are not waited for, and neither are hosts that are gone for good.

@@ -1,5 +1,6 @@
 //! What Mesos and etcd know of a service whose record is lost.
 
+use etcd_conditions::{Action, Precondition, Remedy};
 use etcd_launch::PodIndex;
 use thiserror::Error;
 
@@ -86,77 +87,121 @@ pub struct TaskFound {
 
 /// Why a service that was found is not taken over.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{}", self.explanation())]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum NotAdopted {
-    #[error(
-        "its scheduler is connected to Mesos as framework {0}. Stop that scheduler. If its host is \
-         dead, Mesos notices it within 20 minutes"
-    )]
     HasScheduler(FrameworkId),
-    #[error(
-        "several frameworks have its name and tasks: {0}. Stop the wrong one with {end}",
-        end = teardown("ID")
-    )]
     SeveralFrameworks(String),
-    #[error(
-        "agents {0} are not connected to the new Mesos master yet. Bring them back, or wait 10 \
-         minutes"
-    )]
     AgentsAway(String),
-    #[error(
-        "it has no quorum, and no agent shows the volume of {volumes}. Bring back the agents. To \
-         delete the volumes that are left, {first}run `debug reservations --release`",
-        first = running.as_ref().map_or(String::new(), stopping)
-    )]
     VolumesMissing {
         volumes: String,
         /// The framework of members that still run.
         running: Option<FrameworkId>,
     },
-    #[error(
-        "the Mesos master does not show all {what} to principal {principal}, so members may run \
-         unseen. Allow this principal to view frameworks, roles, tasks and executors"
-    )]
     Hidden {
         /// Frameworks, for example.
         what: &'static str,
         principal: String,
     },
-    #[error("the Mesos master does not show which volume each member uses")]
     PlacesUnknown,
-    #[error("its members belong to several clusters. Stop the wrong ones")]
     SeveralClusters,
-    #[error(
-        "its members use TLS, and the lost state store had the CAs. Start \
-         with a copy of that store. Or stop the members with {end}. They start again with their \
-         data and new certificates",
-        end = ending(.0)
-    )]
     NoAuthorities(FrameworkId),
-    #[error("it has more members than node.count. Start with node.count = {0}")]
     MoreMembers(u16),
-    #[error(
-        "its members run etcd {running}, and this scheduler has {ours}. Start with etcd {}",
-        .running.minor_version()
-    )]
     OtherEtcd {
         running: EtcdVersion,
         ours: EtcdVersion,
     },
 }
 
+impl NotAdopted {
+    fn explanation(&self) -> String {
+        let (cause, remedies) = self.cause_and_remedies();
+        etcd_conditions::explanation(&cause, &remedies)
+    }
+
+    pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
+        let manual = |text: &str| vec![Remedy::manual(text)];
+        match self {
+            NotAdopted::HasScheduler(framework) => (
+                format!("its scheduler is connected to Mesos as framework {framework}"),
+                manual(
+                    "Stop that scheduler. If its host is dead, Mesos notices it within 20 minutes",
+                ),
+            ),
+            NotAdopted::SeveralFrameworks(frameworks) => (
+                format!("several frameworks have its name and tasks: {frameworks}"),
+                vec![Remedy::command("Stop the wrong one with", teardown("ID"))],
+            ),
+            NotAdopted::AgentsAway(agents) => (
+                format!("agents {agents} are not connected to the new Mesos master yet"),
+                manual("Bring them back, or wait 10 minutes"),
+            ),
+            NotAdopted::VolumesMissing { volumes, running } => {
+                let stop = running.as_ref().map(|framework| teardown(&framework.0));
+                let first = stop
+                    .as_ref()
+                    .map(|stop| format!("stop the last members with {stop}, and then "));
+                let release = Action::ReleaseReservations;
+                let text = format!(
+                    "To delete the volumes that are left, {}run {release}",
+                    first.unwrap_or_default()
+                );
+                (
+                    format!(
+                        "it has no quorum, and no agent shows the volume of {volumes}"
+                    ),
+                    vec![
+                        Remedy::manual("Bring back the agents"),
+                        Remedy::new(text, stop.into_iter().chain([release]))
+                            .only_if(Precondition::DataNotNeeded),
+                    ],
+                )
+            }
+            NotAdopted::Hidden { what, principal } => (
+                format!(
+                    "the Mesos master does not show all {what} to principal {principal}, so members may run unseen"
+                ),
+                manual(
+                    "Allow this principal to view frameworks, roles, tasks and executors",
+                ),
+            ),
+            NotAdopted::PlacesUnknown => (
+                "the Mesos master does not show which volume each member uses".to_owned(),
+                Vec::new(),
+            ),
+            NotAdopted::SeveralClusters => (
+                "its members belong to several clusters".to_owned(),
+                manual("Stop the wrong ones"),
+            ),
+            NotAdopted::NoAuthorities(framework) => {
+                let stop = teardown(&framework.0);
+                let text = format!(
+                    "Or stop the members with {stop}. They start again with their data and new certificates"
+                );
+                (
+                    "its members use TLS, and the lost state store had the CAs"
+                        .to_owned(),
+                    vec![
+                        Remedy::manual("Start with a copy of that store"),
+                        Remedy::new(text, [stop]).only_if(Precondition::NothingElseHelps),
+                    ],
+                )
+            }
+            NotAdopted::MoreMembers(count) => (
+                "it has more members than node.count".to_owned(),
+                manual(&format!("Start with node.count = {count}")),
+            ),
+            NotAdopted::OtherEtcd { running, ours } => (
+                format!("its members run etcd {running}, and this scheduler has {ours}"),
+                manual(&format!("Start with etcd {}", running.minor_version())),
+            ),
+        }
+    }
+}
+
 /// The command that ends a framework with its tasks.
-fn teardown(id: &str) -> String {
-    format!("`curl -d frameworkId={id} http://MASTER:5050/master/teardown`")
-}
-
-fn ending(framework: &FrameworkId) -> String {
-    teardown(&framework.0)
-}
-
-fn stopping(framework: &FrameworkId) -> String {
-    format!(
-        "stop the last members with {}, and then ",
-        ending(framework)
-    )
+fn teardown(id: &str) -> Action {
+    Action::Shell {
+        command: format!("curl -d frameworkId={id} http://MASTER:5050/master/teardown"),
+    }
 }

@@ -144,11 +144,13 @@ impl PlanPart {
 
 impl PlanPart {
     /// The command with which an operator resumes this part.
-    pub(crate) fn resume_command(&self) -> String {
-        let phase = self.phase.iter().map(PhaseName::to_string);
-        let step = self.step.iter().map(|step| format!("{step}:[node]"));
-        let below: String = phase.chain(step).map(|part| format!(" {part}")).collect();
-        format!("plan resume {}{below}", self.plan)
+    pub(crate) fn resume_action(&self) -> etcd_conditions::Action {
+        etcd_conditions::Action::Plan {
+            command: etcd_conditions::PlanCommand::Resume,
+            plan: self.plan.to_string(),
+            phase: self.phase.as_ref().map(PhaseName::to_string),
+            step: self.step.map(etcd_conditions::Pod),
+        }
     }
 }
 

@@ -1,23 +1,24 @@
 //! A state store that is empty by mistake, beside a running service: nothing is reserved
 //! and no second cluster is founded before an operator has decided.
 
+use etcd_conditions::{Code, Condition, Precondition, Remedy};
 use std::collections::BTreeSet;
 
+use crate::model::Model;
 use crate::model::offer::ReservationId;
-use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::model::record::Record;
 
 /// Which agents have reservations of this service that its record does not know, if
 /// nothing was ever begun under this record.
-pub(crate) fn found(draft: &Draft<'_>) -> Option<WaitingReason> {
-    let seats = draft.record.seats.values();
-    if draft.record.has_begun() || draft.model.target.new_cluster {
+pub(crate) fn found(model: &Model, record: &Record) -> Option<Condition> {
+    let seats = record.seats.values();
+    if record.has_begun() || model.target.new_cluster {
         return None;
     }
     let known: BTreeSet<&ReservationId> = seats
         .filter_map(|seat| Some(&seat.placement.as_ref()?.reservation_id))
         .collect();
-    let agents = draft.model.observed.agents.iter().flatten();
+    let agents = model.observed.agents.iter().flatten();
     let strange = agents.filter(|(_, agent)| {
         let mut own = agent.reservations.keys().filter_map(|of| of.id.as_ref());
         own.any(|reservation| !known.contains(reservation))
@@ -25,10 +26,12 @@ pub(crate) fn found(draft: &Draft<'_>) -> Option<WaitingReason> {
     let hosts: Vec<&str> = strange.map(|(_, it)| it.hostname.0.as_str()).collect();
     let hosts = hosts.join(", ");
     (!hosts.is_empty()).then(|| {
-        waits!(
-            earlier_service,
-            "an earlier service of this name has reservations on {hosts}. Start with \
-             its state store. If its data is not needed, set service.new_cluster"
-        )
+        let cause =
+            format!("an earlier service of this name has reservations on {hosts}");
+        Condition::of_service(Code::EarlierService, cause).with([
+            Remedy::manual("Start with its state store"),
+            Remedy::manual("If its data is not needed, set service.new_cluster")
+                .only_if(Precondition::DataNotNeeded),
+        ])
     })
 }

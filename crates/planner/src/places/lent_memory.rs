@@ -4,6 +4,7 @@
 //! alike. So the member gets what it lacks from its agent. Once a later launch runs without that, it is
 //! given back like any surplus.
 
+use etcd_conditions::{Action, Code, Condition, Remedy};
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
@@ -59,7 +60,7 @@ pub(crate) fn lend(
 }
 
 /// Why a pod does not run, if its last launch had too little memory.
-pub(crate) fn reason(seat: &Seat) -> Option<WaitingReason> {
+pub(crate) fn condition(seat: &Seat) -> Option<Condition> {
     let EndKind::TooLittleMemory { needed } = seat.last_end()?.kind else {
         return None;
     };
@@ -72,8 +73,9 @@ pub(crate) fn reason(seat: &Seat) -> Option<WaitingReason> {
         None => format!("killed by its memory limit ({limit})"),
     };
     let enough = needed.map_or(2 * (placement.needs.mem.0 + lent), |it| it.0);
-    Some(waits!(
-        too_little_memory,
-        "{why}. Run `update start --set node.mem={enough}`"
-    ))
+    let raise = Action::set(&[("node.mem", &enough.to_string())]);
+    Some(
+        Condition::new(Code::TooLittleMemory, seat.name(), why)
+            .with([Remedy::command("Run", raise)]),
+    )
 }

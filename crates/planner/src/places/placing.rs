@@ -56,7 +56,9 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
             }
         }
     }
-    if let Some(reason) = earlier_service::found(draft) {
+    if let Some(reason) =
+        earlier_service::found(draft.model, &draft.record).map(WaitingReason::from)
+    {
         for index in wanting {
             draft.wait(index, reason.clone());
         }

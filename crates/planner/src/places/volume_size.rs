@@ -48,7 +48,7 @@ pub(crate) fn resize_volume(
         was_tried.is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
     let hostname = placement.hostname.clone();
     let reason = waits!(
-        resizing_volume,
+        ResizingVolume,
         "waiting for agent {hostname} to resize the volume to {}",
         to.volume
     );

@@ -7,7 +7,7 @@ use etcd_launch::{OpenFiles, Phase, PodIndex};
 use crate::changes::pause;
 use crate::changes::restore::sources;
 use crate::floor::plan_order;
-use crate::health::{quorum, quorum_loss};
+use crate::health::{planned, quorum, quorum_loss};
 use crate::members::recipe;
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
@@ -29,17 +29,17 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
         draft.service_waiting,
         None | Some(WaitingReason::NoSpace { .. } | WaitingReason::DataDiffers { .. })
     ) {
-        draft.service_waiting = quorum_loss::reason(draft, sources::advice)
+        let cluster = quorum_loss::Observation::of_draft(draft);
+        draft.service_waiting = cluster
+            .unplanned_outage(sources::remedies)
+            .map(|outage| outage.reason())
             .or(draft.service_waiting.take())
-            .or_else(|| risks::most_urgent(draft.model));
-    }
-    // The record may have been lost before the cluster had formed.
-    if let Some(WaitingReason::NoQuorum { what }) = &mut draft.service_waiting
-        && draft.record.is_cluster_unknown()
-    {
-        what.push_str(
-            ". If the service never had data, `uninstall` it and start it again",
-        );
+            .or_else(|| {
+                risks::conditions(draft.model)
+                    .into_iter()
+                    .next()
+                    .map(Into::into)
+            });
     }
     if let Some((pod, _)) = recipe::failed(draft.model, &draft.record)
         && quorum::is_healthy_voter_seen(draft.model, pod)
@@ -79,7 +79,7 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
         return hostname.map(|hostname| match stage {
             PlacementStage::Requested(_) => {
                 waits!(
-                    placement_unconfirmed,
+                    PlacementUnconfirmed,
                     "waiting for agent {hostname} to confirm the reservation"
                 )
             }
@@ -153,6 +153,11 @@ fn reason_of_task(
         TaskState::Staging => WaitingReason::Launching {
             phase: "the agent prepares the container".into(),
         },
+        TaskState::Starting | TaskState::Running
+            if planned::is_being_removed(draft.model, index) =>
+        {
+            WaitingReason::Stopping
+        }
         TaskState::Starting | TaskState::Running => {
             let phase = seen.report.as_ref().map(|report| &report.phase);
             match phase {

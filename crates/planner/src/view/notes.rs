@@ -1,5 +1,7 @@
 //! What operators should know of members, although nothing waits for it.
 
+use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
+
 use crate::changes::restore::saving;
 use crate::health::quorum;
 use crate::model::Model;
@@ -8,10 +10,19 @@ use crate::places::placing;
 
 /// A sentence each, for `status`.
 pub fn notes(model: &Model) -> Vec<String> {
-    let mut notes: Vec<String> = saving::notes(&model.record).collect();
-    let unmanaged = model.record.unmanaged.iter();
-    notes.extend(unmanaged.map(|member| {
-        format!("The cluster has {member}, which the scheduler does not manage")
+    conditions(model).iter().map(ToString::to_string).collect()
+}
+
+pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
+    let mut notes: Vec<Condition> = saving::notes(&model.record).collect();
+    notes.extend(model.record.unmanaged.iter().map(|member| {
+        let cause =
+            format!("The cluster has {member}, which the scheduler does not manage");
+        Condition::new(
+            Code::MemberNote,
+            Subject::Member(member.member_id.to_string()),
+            cause,
+        )
     }));
     for (name, seat) in model.record.seats.iter() {
         notes.extend(lost_zone(model, seat));
@@ -20,23 +31,27 @@ pub fn notes(model: &Model) -> Vec<String> {
         };
         if let Some(launch) = seat.running().filter(|it| it.lent_mem.0 > 0) {
             let (lent, host) = (launch.lent_mem, &placement.hostname);
-            notes.push(format!(
-                "{name} got {lent} more memory from agent {host} for this start. To release \
-                 it, run `pod restart {name}`"
-            ));
+            let cause =
+                format!("{name} got {lent} more memory from agent {host} for this start");
+            let restart = Remedy::command(
+                "To release it, run",
+                Action::RestartPod { pod: Pod(name) },
+            );
+            notes.push(Condition::new(Code::MemberNote, name, cause).with([restart]));
         }
         if let Some(member) = seat.membership.enrolled().filter(|_| seat.has_moved()) {
             let (address, url) = (&placement.address, &member.peer_url);
-            notes.push(format!(
+            let cause = format!(
                 "The host of {name} has moved to {address}. Other members still call it at {url}"
-            ));
+            );
+            notes.push(Condition::new(Code::MemberNote, name, cause));
         }
     }
     notes
 }
 
 /// A pod that is down with its whole zone, and what keeps it from going elsewhere.
-fn lost_zone(model: &Model, seat: &Seat) -> Option<String> {
+fn lost_zone(model: &Model, seat: &Seat) -> Option<Condition> {
     let (name, record, target) = (seat.name(), &model.record, &model.target);
     let last = record.abandoned.iter().rfind(|old| old.pod == name);
     let domain = seat
@@ -51,24 +66,37 @@ fn lost_zone(model: &Model, seat: &Seat) -> Option<String> {
     {
         return None;
     }
-    let held = if quorum::may_stop(model, record, name).is_err() {
-        format!("{name} cannot move without a quorum. Bring back the zone")
+    let (held, remedy) = if quorum::may_stop(model, record, name).is_err() {
+        (
+            format!("{name} cannot move without a quorum"),
+            Some(Remedy::manual("Bring back the zone")),
+        )
     } else if !placing::may_be_elsewhere(model, record, name, true) {
-        format!(
-            "node.placement_constraint {} allows {name} on no other agent. Bring back the \
-             zone, add an agent, or change that option",
-            target.placement
+        (
+            format!(
+                "node.placement_constraint {} allows {name} on no other agent",
+                target.placement
+            ),
+            Some(Remedy::new(
+                "Bring back the zone, add an agent, or change that option",
+                [Action::AddAgent],
+            )),
         )
     } else if seat.placement.is_some() && target.replace_after_ms.is_none() {
-        format!(
-            "{name} waits for it, since service.replace_after is not set. To move the pod, \
-             run `pod replace {name}`"
+        let replace = Action::ReplacePod {
+            pod: Pod(name),
+            elsewhere: false,
+        };
+        (
+            format!("{name} waits for it, since service.replace_after is not set"),
+            Some(Remedy::command("To move the pod, run", replace)),
         )
     } else {
-        format!("{name} will move to another zone")
+        (format!("{name} will move to another zone"), None)
     };
-    Some(format!(
+    let cause = format!(
         "Zone {} is lost: Mesos lists no agent there. {held}",
         domain.zone
-    ))
+    );
+    Some(Condition::new(Code::ZoneLost, name, cause).with(remedy))
 }

@@ -4,6 +4,7 @@
 //! model is from the step's goal. Operators' commands to plans are part of the model (see
 //! [`crate::model::overrides`]).
 
+use etcd_conditions::Code;
 use std::collections::BTreeMap;
 
 pub use etcd_config::DeployStrategy as Strategy;
@@ -16,7 +17,7 @@ use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::words::WaitingReason;
 
-mod left_undone;
+pub(crate) mod left_undone;
 mod maintenance;
 mod one_by_one;
 mod uninstalling;
@@ -320,7 +321,7 @@ fn step(
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
     let status = match (step_status(model, index), waiting.get(&index)) {
         (Status::Pending, _) if interrupted => Status::Waiting,
-        (_, Some(reason)) if reason.code() == "paused" => Status::Waiting,
+        (_, Some(reason)) if reason.condition_code() == Code::Paused => Status::Waiting,
         (Status::Pending, Some(WaitingReason::BackOff { .. })) => Status::Delayed,
         (Status::Pending, Some(WaitingReason::OffersRefused(_))) => Status::Prepared,
         (status, _) => status,

@@ -1,41 +1,60 @@
 //! Faults that need an operator although the members may all answer.
 
-use crate::changes::replace;
-use crate::health::{links, tolerance};
-use crate::model::Model;
-use crate::model::record::{Cluster, HowToReplace, NewPlace};
-use crate::words::WaitingReason;
+use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
+use etcd_launch::PodIndex;
 
-pub(super) fn most_urgent(model: &Model) -> Option<WaitingReason> {
-    if !matches!(
-        model.record.cluster,
-        Cluster::Forming(_) | Cluster::Formed(_)
-    ) {
-        return None;
+use crate::changes::replace;
+use crate::health::{links, quorum, tolerance};
+use crate::model::Model;
+use crate::model::record::{Cluster, HowToReplace, NewPlace, UnmanagedMember};
+
+/// All that hold, the most urgent first.
+pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
+    let record = &model.record;
+    if !matches!(record.cluster, Cluster::Forming(_) | Cluster::Formed(_)) {
+        return Vec::new();
     }
-    unmanaged_member(model)
-        .or_else(|| links::advice(model).map(|advice| waits!(peer_link_down, "{advice}")))
-        .or_else(|| deleted_data(model))
+    let unmanaged = record
+        .unmanaged
+        .iter()
+        .filter(|member| !tolerance::is_connected(model, member));
+    let deleted = record
+        .seats
+        .names()
+        .filter(|pod| links::is_data_deleted(model, *pod));
+    unmanaged
+        .map(unmanaged_member)
+        .chain(links::conditions(model))
+        .chain(deleted.map(|pod| deleted_data(model, pod)))
+        .collect()
 }
 
-fn unmanaged_member(model: &Model) -> Option<WaitingReason> {
-    let mut members = model.record.unmanaged.iter();
-    let member = members.find(|member| !tolerance::is_connected(model, member))?;
+fn unmanaged_member(member: &UnmanagedMember) -> Condition {
     let effect = if member.is_voter {
         "counts for the quorum"
     } else {
         "blocks other additions"
     };
-    Some(waits!(
-        unmanaged_member,
-        "{member} was added manually, is down, and {effect}. Start it, or run `etcdctl member remove {}`",
-        member.member_id
-    ))
+    let member_id = member.member_id.to_string();
+    let cause = format!("{member} was added manually, is down, and {effect}");
+    Condition::new(
+        Code::UnmanagedMember,
+        Subject::Member(member_id.clone()),
+        cause,
+    )
+    .with([Remedy::command(
+        "Start it, or run",
+        Action::RemoveMember { member_id },
+    )])
 }
 
-fn deleted_data(model: &Model) -> Option<WaitingReason> {
-    let mut pods = model.record.seats.names();
-    let pod = pods.find(|pod| links::is_data_deleted(model, *pod))?;
+fn deleted_data(model: &Model, pod: PodIndex) -> Condition {
+    let cause =
+        format!("{pod} runs on deleted data files, and would not survive a restart");
+    let condition = Condition::new(Code::DataDeleted, pod, cause);
+    if pod.is_leaving() || model.record.seats[pod].is_to_be_replaced() {
+        return condition;
+    }
     let validate = |place| {
         replace::judge(
             model,
@@ -46,22 +65,28 @@ fn deleted_data(model: &Model) -> Option<WaitingReason> {
             },
         )
     };
-    let advice = match (validate(NewPlace::InPlace), validate(NewPlace::Any)) {
-        _ if pod.is_leaving() || model.record.seats[pod].is_to_be_replaced() => {
-            String::new()
-        }
-        (Ok(_), _) => {
-            format!(". Run `pod reset {pod}` while its data can still be copied")
-        }
-        (_, Ok(_)) => {
-            format!(". Run `pod replace {pod}` while its data can still be copied")
-        }
+    let copy = |action: Action| {
+        Remedy::new(
+            format!("Run {action} while its data can still be copied"),
+            [action],
+        )
+    };
+    let remedy = match (validate(NewPlace::InPlace), validate(NewPlace::Any)) {
+        (Ok(_), _) => copy(Action::ResetPod { pod: Pod(pod) }),
+        (_, Ok(_)) => copy(Action::ReplacePod {
+            pod: Pod(pod),
+            elsewhere: false,
+        }),
         (_, Err(refusal)) => {
-            format!(". Run `backup create` now. {pod} cannot be replaced yet: {refusal}")
+            let (backup, is_alone) =
+                (Action::CreateBackup, quorum::voters(&model.record) == [pod]);
+            Remedy::new(
+                format!("Run {backup} now. {pod} cannot be replaced yet: {refusal}"),
+                [backup]
+                    .into_iter()
+                    .chain(is_alone.then_some(Action::AddAgent)),
+            )
         }
     };
-    Some(waits!(
-        data_deleted,
-        "{pod} runs on deleted data files, and would not survive a restart{advice}"
-    ))
+    condition.with([remedy])
 }

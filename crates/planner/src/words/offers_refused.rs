@@ -1,6 +1,7 @@
 //! Why no offer suits a pod, and what helps, where more is known than the offers say.
 
-use std::collections::{BTreeMap, BTreeSet};
+use etcd_conditions::{Action, PlanCommand, Precondition, Remedy};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use etcd_launch::PodIndex;
@@ -81,48 +82,62 @@ impl fmt::Display for PortCause {
 }
 
 impl PortCause {
-    fn remedy(&self, port: u16, [first, second]: [u16; 2]) -> Option<String> {
-        match self {
-            PortCause::NotThere if ![first, second].contains(&port) => Some(format!(
-                "Add port {port} to the agents' `--resources`, or change etcd.metrics_port"
-            )),
-            PortCause::NotThere => Some(format!(
+    fn remedy(&self, port: u16, [first, second]: [u16; 2]) -> Option<Remedy> {
+        let deleting = |text: String, action| {
+            Remedy::command(text, action).only_if(Precondition::DataNotNeeded)
+        };
+        Some(match self {
+            PortCause::NotThere if ![first, second].contains(&port) => {
+                Remedy::manual(format!(
+                    "Add port {port} to the agents' `--resources`, or change etcd.metrics_port"
+                ))
+            }
+            PortCause::NotThere => Remedy::manual(format!(
                 "Add ports {first} and {second} to the agents' `--resources`"
             )),
             PortCause::Reserved {
                 role,
                 service: None,
-            } => Some(format!(
+            } => Remedy::manual(format!(
                 "If role {role} is meant for etcd, set service.pre_reserved_role"
             )),
             PortCause::Reserved {
                 service: Some(service),
                 ..
-            } => Some(format!(
-                "If service {service} is gone, run `debug reservations --release`"
-            )),
-            PortCause::LeftOver => Some(
-                "To delete what it has left, run `debug reservations --release`"
-                    .to_owned(),
+            } => deleting(
+                format!("If service {service} is gone, run"),
+                Action::ReleaseReservations,
+            ),
+            PortCause::LeftOver => deleting(
+                "To delete what it has left, run".to_owned(),
+                Action::ReleaseReservations,
             ),
             PortCause::Kept {
                 awaits_approval: true,
                 ..
-            } => Some(
-                "To delete old volumes and free their ports, run \
-                 `plan resume decommission`"
-                    .to_owned(),
+            } => deleting(
+                "To delete old volumes and free their ports, run".to_owned(),
+                Action::plan(PlanCommand::Resume, "decommission"),
             ),
             PortCause::InUse { .. } | PortCause::OfPod(_) | PortCause::Kept { .. } => {
-                None
+                return None;
             }
-        }
+        })
     }
 }
 
 /// All causes, then what helps.
 impl fmt::Display for OffersRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&etcd_conditions::explanation(
+            &self.causes(),
+            &self.remedies(),
+        ))
+    }
+}
+
+impl OffersRefused {
+    pub(super) fn causes(&self) -> String {
         let ports = self.ports.iter().map(|((port, cause), hosts)| {
             format!("port {port} is {cause} on {}", some_of(hosts))
         });
@@ -133,27 +148,26 @@ impl fmt::Display for OffersRefused {
         let others = refusal::after("", &self.refusals);
         let others = (!others.is_empty()).then_some(others);
         let all = ports.chain(failed).chain(others).collect::<Vec<String>>();
-        f.write_str(&all.join("; "))?;
+        all.join("; ")
+    }
+
+    pub(super) fn remedies(&self) -> Vec<Remedy> {
         let causes = self.ports.keys();
-        let remedies: BTreeSet<String> = causes
+        let mut remedies: Vec<Remedy> = causes
             .filter_map(|(port, cause)| cause.remedy(*port, self.needed))
             .collect();
-        for remedy in &remedies {
-            write!(f, ". {remedy}")?;
-        }
+        remedies.sort_by(|one, other| one.text.cmp(&other.text));
+        remedies.dedup();
         if let Some(PortRange { begin, end }) = self.instead {
             let begins = if remedies.is_empty() { "Set" } else { "Or set" };
-            write!(
-                f,
-                ". {begins} etcd.client_port and etcd.peer_port to ports that these agents \
+            remedies.push(Remedy::manual(format!(
+                "{begins} etcd.client_port and etcd.peer_port to ports that these agents \
                  offer: {begin} to {end}"
-            )?;
+            )));
         }
-        Ok(())
+        remedies
     }
-}
 
-impl OffersRefused {
     /// Whether an agent may soon do: a port is in use there, or a start has failed there.
     pub(crate) fn may_pass(&self) -> bool {
         let passes = |cause: &PortCause| {

@@ -6,6 +6,7 @@
 mod adopting;
 mod another_etcd;
 mod changes;
+mod conditions;
 mod corruption;
 mod counting;
 mod disk_room;

@@ -281,7 +281,7 @@ fn growth_without_room() {
     run.turn(
         1,
         "accept agent-2 for etcd-2: reserve 512 MB of memory more\n\
-         etcd-1: agent 10.0.0.1 lacks capacity: 512 MB of memory more needed, 412 MB of memory missing. Free up resources there, set service.move_on_resize, or run `pod replace etcd-1`",
+         etcd-1: agent 10.0.0.1 lacks capacity: 512 MB of memory more needed, 412 MB of memory missing. Free up resources there, or roll back the options with `update cancel`. If another agent has the capacity, set service.move_on_resize, or run `pod replace etcd-1 --elsewhere`",
     );
     // An agent that offers nothing at all has nothing, after a while.
     let mut run = Run::new(more_memory);
@@ -293,7 +293,7 @@ fn growth_without_room() {
     run.wait(1);
     run.turn(
         1,
-        "etcd-1: agent 10.0.0.1 lacks capacity: 512 MB of memory more needed, 512 MB of memory missing. Free up resources there, set service.move_on_resize, or run `pod replace etcd-1`",
+        "etcd-1: agent 10.0.0.1 lacks capacity: 512 MB of memory more needed, 512 MB of memory missing. Free up resources there, or roll back the options with `update cancel`. If another agent has the capacity, set service.move_on_resize, or run `pod replace etcd-1 --elsewhere`",
     );
 }
 
@@ -374,7 +374,7 @@ fn another_client_port() {
     run.offers(1, port(4000), Bundle::default(), false);
     run.turn(
         1,
-        "etcd-1: agent 10.0.0.1 lacks capacity: port 4001 more needed, port 4001 missing. Free up resources there, set service.move_on_resize, or run `pod replace etcd-1`",
+        "etcd-1: agent 10.0.0.1 lacks capacity: port 4001 more needed, port 4001 missing. Free up resources there, or roll back the options with `update cancel`. If another agent has the capacity, set service.move_on_resize, or run `pod replace etcd-1 --elsewhere`",
     );
     run.wait(1);
     run.offers(1, port(4001), Bundle::default(), false);

@@ -136,7 +136,7 @@ fn the_last_report_of_a_dead_host_is_no_evidence() {
     );
     tell(&mut run, 1, true);
     assert!(
-        status(&run).starts_with("clients are served"),
+        status(&run).starts_with("the members have a quorum"),
         "{}",
         status(&run)
     );

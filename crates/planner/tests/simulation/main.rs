@@ -9,7 +9,6 @@ mod world;
 
 use etcd_config::DeployStrategy;
 use etcd_config::DeployStrategy::Serial;
-use etcd_planner::Decision;
 use world::{Faults, HiddenFault, Service, World};
 
 /// Each turn copies the record. With glibc, that takes a third of the time.
@@ -32,7 +31,7 @@ enum Ending {
 }
 
 fn run(seed: u64, service: Service, faults: Faults) -> Result<Ending, String> {
-    let faults_until = faults.until;
+    let faults_until = faults.until.max(faults.planned_until);
     explained(seed, World::new(seed, service, faults), |world| {
         run_world(world, faults_until)
     })
@@ -76,7 +75,10 @@ fn run_world(world: &mut World, faults_until: u64) -> Result<Ending, String> {
     let decision = world.decide();
     if !world.follows_status()
         && world.is_quorum_lost_for_good()
-        && names_a_remedy(&decision)
+        && world
+            .conditions()
+            .iter()
+            .any(|condition| condition.is_fault() && condition.needs_operator())
     {
         // Not to be guessed at; what can be asked for is that it is explained.
         return Ok(Ending::WithoutQuorum);
@@ -85,18 +87,6 @@ fn run_world(world: &mut World, faults_until: u64) -> Result<Ending, String> {
         "not well {RECOVERS_WITHIN} seconds after the last fault: {:?}",
         decision.waiting
     ))
-}
-
-/// Whether the service says what to type, or what to bring.
-fn names_a_remedy(decision: &Decision) -> bool {
-    let reasons = decision.service_waiting.iter();
-    let mut reasons = reasons.chain(decision.waiting.values());
-    reasons.any(|reason| {
-        let text = reason.to_string();
-        ["`", "Bring back", "Add an agent"]
-            .iter()
-            .any(|it| text.contains(it))
-    })
 }
 
 /// When all is well there is nothing to do and nothing to explain.
@@ -257,11 +247,18 @@ macro_rules! suites {
                 run($seed, $service, $faults)
             });
         }
-    )+ };
+    )+
+        #[expect(unused_variables, reason = "a world may be the same for all seeds")]
+        const WORLDS: &[fn(u64) -> (Service, Faults)] = &[$(|$seed| ($service, $faults)),+];
+    };
 }
 
 suites! {
     undisturbed: |_seed| service(3, 0), Faults::NONE;
+
+    /// No pass reports a fault.
+    planned_work_raises_no_alarm [60]: |seed| started(by_seed(seed, &STRATEGIES), service(by_seed(seed / 4, &[3, 3, 5, 1]), 6)),
+        Faults { planned_until: 400, crash: by_seed(seed / 16, &[40, u64::MAX]), ..Faults::NONE };
 
     transient_faults_and_crashes: |seed|
         service(by_seed(seed, &[1, 3, 3, 5]), 0),
@@ -360,6 +357,9 @@ suites! {
     all_hidden_faults_at_once [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
         Faults { hidden: 30, kinds: &HiddenFault::ALL, stalls: 80, deaths: by_seed(seed / 3, &[0, 1]),
             ..faults(250, 60, 60) };
+    /// Certificates expire, a flag locks a member out, and a new member's peer port is closed.
+    settings_keep_members_out [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5]), 2),
+        Faults { hidden: 60, kinds: &HiddenFault::OF_SETTINGS, ..at_times(seed, faults(250, 60, 60)) };
     /// The switch stops with a quorum.
     peer_ports_reject_the_new_scheme [40]: |seed| service(by_seed(seed, &[3, 3, 5]), 0),
         Faults { blocked_schemes: true, ..in_peace(500) };
@@ -487,6 +487,24 @@ suites! {
             ..service(by_seed(seed, &[3, 3, 5]), 2)
         },
         Faults { losses: 1, ..faults(120, 40, 15) };
+}
+
+/// The scheduler's test `every_code_has_a_trigger` reads this list.
+#[test]
+fn the_list_of_triggered_codes_is_current() {
+    let mut codes = std::collections::BTreeSet::new();
+    for (seed, world) in
+        (1..=4).flat_map(|seed| WORLDS.iter().map(move |world| (seed, world)))
+    {
+        let (service, faults) = world(seed);
+        let until = faults.until.max(faults.planned_until);
+        let mut world = World::new(seed, service, faults);
+        world.codes = Some(codes);
+        run_world(&mut world, until).unwrap();
+        codes = world.codes.unwrap();
+    }
+    let names: String = codes.iter().map(|code| format!("{code}\n")).collect();
+    expect_test::expect_file!["codes.txt"].assert_eq(&names);
 }
 
 #[test]

@@ -42,10 +42,12 @@ mod earlier_release;
 mod executors;
 mod faults;
 mod hidden_faults;
+mod injected;
 mod lost_record;
 mod mesos;
 mod new_images;
 mod operator;
+mod planned_work;
 mod power_cuts;
 mod restores;
 mod shut_out;
@@ -191,6 +193,8 @@ pub(crate) struct Faults {
     pub(crate) last_agent_is_full: u64,
     /// The operator uninstalls the service at this tick.
     pub(crate) uninstalled_at: Option<u64>,
+    /// Until this tick, an operator does routine work and the scheduler crashes. Nothing else may happen.
+    pub(crate) planned_until: u64,
 }
 
 impl Faults {
@@ -227,6 +231,7 @@ impl Faults {
         old_hosts: 0,
         last_agent_is_full: 0,
         uninstalled_at: None,
+        planned_until: 0,
     };
 }
 
@@ -280,6 +285,10 @@ pub(crate) struct World {
     restores: restores::Restores,
     hidden: hidden_faults::HiddenFaults,
     reader: status::Reader,
+    /// Those of the present pass, if each pass is checked.
+    reasons: Option<status::Reasons>,
+    /// The codes of all passes, if they are collected.
+    pub(crate) codes: Option<BTreeSet<etcd_conditions::Code>>,
     /// Whether the scheduler may be shut out, and an operator does what the status says.
     obeys: bool,
     /// Whether the operator does nothing else.
@@ -399,6 +408,10 @@ impl Shell for World {
 
     async fn store(&mut self, decision: &Decision) -> Result<(), Stop> {
         self.check(decision)?;
+        if self.faults.planned_until > 0 || self.codes.is_some() {
+            self.reasons =
+                Some((decision.waiting.clone(), decision.service_waiting.clone()));
+        }
         wishes::check(&self.model, &decision.record)?;
         let command = self.taken_command.take();
         self.check_paused(&decision.record, command.as_ref())?;
@@ -465,7 +478,7 @@ impl World {
                 host: format!("10.0.0.{number}"),
                 address: format!("10.0.0.{number}"),
                 // Some agents appear late.
-                down_until: if chance.once_in(4) {
+                down_until: if chance.once_in(4) && faults.planned_until == 0 {
                     chance.below(30)
                 } else {
                     0
@@ -486,12 +499,17 @@ impl World {
                 },
             })
             .collect();
+        let mut target = target(service);
+        if faults.kinds.contains(&HiddenFault::ExpiredCertificate) {
+            target.tls = TlsStage::On;
+            target.tuning.certificate = Some(["/etcd.crt".into(), "/etcd.key".into()]);
+        }
         World {
             now: Timestamp(1_000_000),
             tick: 0,
             chance,
             faults,
-            model: Model::new(target_id, target(service), stored.clone()),
+            model: Model::new(target_id, target, stored.clone()),
             stored,
             agents,
             tasks: BTreeMap::new(),
@@ -516,6 +534,8 @@ impl World {
             restores: restores::Restores::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::Reader::default(),
+            reasons: None,
+            codes: None,
             obeys,
             only_obeys,
             calls: 0,
@@ -601,14 +621,17 @@ impl World {
         {
             self.restore_a_backup();
         }
+        if self.tick < self.faults.planned_until {
+            self.do_planned_work();
+        }
         self.operator_step();
         self.replace_hosts();
         if self.tick.is_multiple_of(50) {
             self.check_record_size()?;
         }
         self.scheduler_step()?;
-        self.check_tolerance()?;
-        self.check_advice()
+        self.check_faults()?;
+        self.check_status()
     }
 
     fn tell_results(&mut self) {
@@ -633,6 +656,9 @@ impl World {
                 Err(Stop::Broken(why)) => return Err(why),
                 Err(Stop::Crash) => return Ok(()),
                 Ok(()) => {}
+            }
+            if let Some(reasons) = self.reasons.take() {
+                self.check_pass(&reasons)?;
             }
         }
         Err("the scheduler is spinning: 200 events in one second".into())
@@ -698,7 +724,9 @@ impl World {
     }
 
     fn may_crash(&mut self) -> Result<(), Stop> {
-        if self.faulty() && self.chance.once_in(self.faults.crash) {
+        if (self.faulty() || self.tick < self.faults.planned_until)
+            && self.chance.once_in(self.faults.crash)
+        {
             self.crash();
             return Err(Stop::Crash);
         }

@@ -168,6 +168,7 @@ pub(crate) async fn change(
                 vec![ChangeReason {
                     option: Some(option.to_owned()),
                     reason,
+                    detail: None,
                 }],
             ));
         }
@@ -273,6 +274,7 @@ fn about_all(reason: impl Into<String>) -> Vec<ChangeReason> {
     vec![ChangeReason {
         option: None,
         reason: reason.into(),
+        detail: None,
     }]
 }
 
@@ -290,9 +292,8 @@ impl From<NotProposed> for Refused {
                     true => StatusCode::BAD_REQUEST,
                     false => StatusCode::CONFLICT,
                 };
-                let reasons = refusals.iter().map(|refusal| ChangeReason {
-                    option: Some(refusal.option.to_owned()),
-                    reason: refusal.to_string(),
+                let reasons = refusals.iter().map(|refusal| {
+                    refused_value(refusal.option, &refusal.to, &refusal.reason)
                 });
                 refused(status, "refused", reasons.collect())
             }
@@ -304,9 +305,31 @@ impl From<NotProposed> for Refused {
 }
 
 fn misread(error: &LoadError) -> ChangeReason {
+    if let LoadError::Refused {
+        option,
+        value,
+        reason,
+        ..
+    } = error
+    {
+        return refused_value(option, value, reason);
+    }
     ChangeReason {
         option: error.about().map(str::to_owned),
         reason: error.to_string(),
+        detail: None,
+    }
+}
+
+fn refused_value(
+    option: &str,
+    value: &impl std::fmt::Display,
+    why: &str,
+) -> ChangeReason {
+    ChangeReason {
+        option: Some(option.to_owned()),
+        reason: format!("{option} = {value} is refused; {why}"),
+        detail: Some(why.to_owned()),
     }
 }
 

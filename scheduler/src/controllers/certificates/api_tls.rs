@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use etcd_conditions::{Action, Code, Condition, Remedy};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -66,9 +67,20 @@ impl Tls {
 
     /// What operators have to renew soon.
     pub(crate) fn warning(&self) -> Option<String> {
+        self.expiry().map(|condition| format!("{condition}."))
+    }
+
+    pub(crate) fn expiry(&self) -> Option<Condition> {
         let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let what = expiry::expires_soon(&loaded.certificates)?;
-        Some(format!("The {what}. Put a new one into {CERTIFICATE}."))
+        let replace = Action::ReplaceCertificate {
+            file: self.certificate.display().to_string(),
+        };
+        let remedy = Remedy::new(format!("Put a new one into {CERTIFICATE}"), [replace]);
+        Some(
+            Condition::of_service(Code::ApiCertificateExpires, format!("The {what}"))
+                .with([remedy]),
+        )
     }
 
     /// With the newest certificate that can be used.
@@ -260,6 +272,31 @@ mod tests {
         assert!(ask(&new).await && !ask(&old).await);
         fs::write(&certificate, "no certificate").unwrap();
         assert!(ask(&new).await, "the old one stays");
+    }
+
+    #[test]
+    fn an_expired_certificate_is_a_condition() {
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let directory = tempfile::tempdir().unwrap();
+        let [certificate, key] =
+            ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
+        let (pair, mut params) = (
+            rcgen::KeyPair::generate().unwrap(),
+            rcgen::CertificateParams::default(),
+        );
+        params.not_after = rcgen::date_time_ymd(2000, 1, 1);
+        fs::write(&key, pair.serialize_pem()).unwrap();
+        fs::write(&certificate, params.self_signed(&pair).unwrap().pem()).unwrap();
+        let condition = Tls::new(&certificate, &key, None)
+            .unwrap()
+            .expiry()
+            .unwrap();
+        assert_eq!(condition.code, Code::ApiCertificateExpires);
+        let file = certificate.display().to_string();
+        assert_eq!(
+            condition.remedies[0].actions,
+            [Action::ReplaceCertificate { file }]
+        );
     }
 
     #[tokio::test]

@@ -41,6 +41,7 @@ use etcd_admin::TlsFiles;
 use etcd_admin::member::ClientIdentity;
 use etcd_api::sealed::KeptAuthority;
 use etcd_api::tls::ClientRequest;
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_config::{Options, Signer};
 use etcd_launch::certificates::Certificates as ForMember;
 use etcd_launch::{FORMAT, PodIndex, write_private};
@@ -401,18 +402,29 @@ impl Certificates {
     /// What operators have to exchange soon.
     #[must_use]
     pub fn warning(&self, numbers: &Numbers) -> Option<String> {
+        self.expiry(numbers)
+            .map(|condition| format!("{condition}."))
+    }
+
+    pub(crate) fn expiry(&self, numbers: &Numbers) -> Option<Condition> {
         if self.signer == Signer::Members {
             return None;
         }
         let of_members = self.pair(numbers.signs_for_peers()).ok()?;
         let all = self.for_clients(numbers).ok()? + &of_members.peers.certificate;
         let what = expiry::expires_soon(&reading::certificates_in(&all))?;
-        let advice = match (self.signer, &self.given) {
-            (Signer::Dcos, _) => "The DC/OS CA needs a new certificate",
-            (_, Some(_)) => "Replace it with a new CA, and run `plan start rotate-ca`",
-            (_, None) => "Run `plan start rotate-ca`",
+        let rotate = Action::plan(PlanCommand::Start, "rotate-ca");
+        let remedies = match (self.signer, &self.given) {
+            (Signer::Dcos, _) => {
+                vec![Remedy::manual("The DC/OS CA needs a new certificate")]
+            }
+            (_, Some(_)) => vec![
+                Remedy::manual("Replace it with a new CA"),
+                Remedy::command("Then run", rotate),
+            ],
+            (_, None) => vec![Remedy::command("Run", rotate)],
         };
-        Some(format!("The {what}. {advice}."))
+        Some(Condition::of_service(Code::CaExpires, format!("The {what}")).with(remedies))
     }
 
     /// Signs the certificate of a client.

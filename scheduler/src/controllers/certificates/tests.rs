@@ -599,3 +599,28 @@ async fn a_key_that_was_corrected_at_its_url_is_used() {
     assert!(matches!(wrong, Err(CertificateError::OtherKey)));
     open(&second, "k").await.unwrap();
 }
+
+#[test]
+fn an_expiring_authority_is_a_condition() {
+    let directory = tempfile::tempdir().unwrap();
+    let [certificate, key] = ["ca.crt", "ca.key"]
+        .map(|file| directory.path().join(file).display().to_string());
+    let (pair, mut params) = (
+        rcgen::KeyPair::generate().unwrap(),
+        rcgen::CertificateParams::default(),
+    );
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.not_after = time::OffsetDateTime::now_utc() + time::Duration::days(2);
+    fs::write(&key, pair.serialize_pem()).unwrap();
+    fs::write(&certificate, params.self_signed(&pair).unwrap().pem()).unwrap();
+    let opened = open(directory.path(), |options| {
+        options.etcd.tls_ca_certificate = Some(certificate);
+        options.etcd.tls_ca_key = Some(key);
+    });
+    let condition = opened.unwrap().expiry(&Numbers::default()).unwrap();
+    assert_eq!(condition.code, Code::CaExpires);
+    assert_eq!(
+        condition.remedies[1].actions,
+        [Action::plan(PlanCommand::Start, "rotate-ca")]
+    );
+}

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_conditions::Code;
 use etcd_config::Signer;
 use etcd_launch::PodIndex;
 use etcd_launch::spec::bare_host;
@@ -125,7 +126,12 @@ pub async fn watch(
         if certificates.signer == Signer::Members {
             certificates.trust_members(&now).await;
         }
-        if is_time || has_new {
+        // An operator may replace an expired certificate at any moment.
+        let has_expired = now
+            .conditions
+            .iter()
+            .any(|condition| condition.code == Code::CertificateExpired);
+        if is_time || has_new || has_expired {
             looked = Some(Instant::now());
             let answered = look(&certificates, &now, &results).await;
             seen = members(&now)

@@ -46,8 +46,7 @@ impl MemberComparison {
                 self.error.send_replace(None);
                 continue;
             }
-            let round = Box::pin(self.compare()).await;
-            self.error.send_replace(round.as_ref().err().cloned());
+            let round = self.run_round().await;
             let is_complete = round
                 .as_ref()
                 .is_ok_and(|it| it.hashes.len() == published.serving.len());
@@ -61,6 +60,12 @@ impl MemberComparison {
             })
             .await;
         }
+    }
+
+    async fn run_round(&self) -> Result<HashRound, String> {
+        let round = Box::pin(self.compare()).await;
+        self.error.send_replace(round.as_ref().err().cloned());
+        round
     }
 
     async fn compare(&self) -> Result<HashRound, String> {
@@ -104,5 +109,23 @@ impl MemberComparison {
         Some(format!(
             "The members' data could not be compared, which is retried: {why}"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::samples;
+
+    #[tokio::test]
+    async fn a_failed_round_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut published = samples::published(&samples::healthy_model());
+        // No member can be the source of a snapshot.
+        published.probes.clear();
+        published.record.seats = Default::default();
+        let comparison = &samples::backups(directory.path(), published).comparison;
+        assert_eq!(comparison.comparison_warning(), None);
+        assert!(comparison.run_round().await.is_err());
+        assert!(comparison.comparison_warning().is_some());
     }
 }

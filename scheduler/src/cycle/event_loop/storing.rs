@@ -78,10 +78,15 @@ impl EventLoop {
         let why = format!("the state store has been writing for {seconds} s");
         warn!(why, "the disk is slow; nothing is started meanwhile");
         self.wiring.published.send_modify(|shown| {
+            let reason = WaitingReason::NoStore { why };
+            let mut conditions = shown.conditions.clone();
+            conditions.retain(|condition| condition.code != reason.condition_code());
+            conditions.splice(..0, etcd_planner::conditions::of_service(&reason));
             *shown = Arc::new(Published {
                 at: clock::now(),
                 taken: Instant::now(),
-                service_waiting: Some(WaitingReason::NoStore { why }),
+                service_waiting: Some(reason),
+                conditions,
                 ..Published::clone(shown)
             });
         });

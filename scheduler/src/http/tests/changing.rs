@@ -234,13 +234,13 @@ async fn changes_that_are_not_taken() {
             r#"{"etcd": {"election_timeout": 60}}"#,
             400,
             "refused",
-            "Field: 'etcd.election_timeout'; Value: '60'",
+            "etcd.election_timeout = 60 is refused; allowed",
         ),
         (
             r#"{"node": {"count": 1}}"#,
             409,
             "refused",
-            "Field: 'node.count'; Transition: '3' => '1'",
+            "node.count = 1 is refused; ",
         ),
         (
             r#"{"scheduler": {"listen": "127.0.0.1:1"}}"#,

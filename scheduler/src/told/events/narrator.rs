@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_api::events::What;
 use etcd_api::tls::LATE_DAYS;
-use etcd_launch::{MemberId, PodIndex};
+use etcd_conditions::Code;
+use etcd_launch::{MemberId, Phase, PodIndex};
 use etcd_planner::alarms::megabytes;
 use etcd_planner::observed::{MesosLink, TaskSeen};
 use etcd_planner::quorum;
@@ -14,12 +15,17 @@ use etcd_planner::record::{
 };
 
 use super::NewEvent;
+use super::faults::Faults;
 use crate::state::commands::Actor;
 use crate::state::published::Published;
 
 /// Other events already report these reasons, so they would only repeat.
-const TOLD_OTHERWISE: [&str; 4] =
-    ["not_connected", "reconciling", "launching", "stopping"];
+const TOLD_OTHERWISE: [Code; 4] = [
+    Code::NotConnected,
+    Code::Reconciling,
+    Code::Launching,
+    Code::Stopping,
+];
 
 /// Compares published states. Its memory only improves the texts, so a restart of the
 /// scheduler may lose it.
@@ -31,6 +37,7 @@ pub(super) struct Narrator {
     /// Reasons that were reported since the last other event of the pod or the service.
     /// Offers come and go while a pod waits, and would push all else out of the list.
     known_waits: BTreeMap<Option<PodIndex>, BTreeSet<&'static str>>,
+    faults: Faults,
 }
 
 impl Narrator {
@@ -70,7 +77,7 @@ impl Narrator {
             };
             events.extend(pod.name());
             events.extend(pod.place(&after.record));
-            events.extend(pod.membership(&after.record));
+            events.extend(pod.membership(after));
             events.extend(pod.launch(after));
             events.extend(pod.status(before, after));
         }
@@ -85,6 +92,7 @@ impl Narrator {
             self.known_waits.remove(&event.pod);
         }
         events.extend(self.waits(before, after));
+        events.extend(self.faults.update(after));
         self.forget_askers(after);
         events
     }
@@ -119,7 +127,7 @@ impl Narrator {
                 continue;
             }
             let is_news = match code {
-                Some(code) if TOLD_OTHERWISE.contains(&code) => false,
+                Some(code) if TOLD_OTHERWISE.contains(&Code::named(code)) => false,
                 Some(code) => self.known_waits.entry(waiter).or_default().insert(code),
                 // Operators want to know that a pod is ready, whatever it waited for.
                 None => self.known_waits.remove(&waiter).is_some() || waiter.is_some(),
@@ -343,7 +351,8 @@ impl PodChange<'_> {
         }
     }
 
-    fn membership(&self, record: &Record) -> Vec<NewEvent> {
+    fn membership(&self, after: &Published) -> Vec<NewEvent> {
+        let record = &after.record;
         let (old, new) = (&self.before.membership, &self.after.membership);
         let mut events = Vec::new();
         let id = |id: &MemberId| id.to_string();
@@ -366,7 +375,8 @@ impl PodChange<'_> {
                 events.push(self.event(What::MemberPromoted { member_id }));
             }
             Membership::Lost { member_id, why, .. }
-                if !matches!(old, Membership::Lost { .. }) =>
+                if !matches!(old, Membership::Lost { .. })
+                    && !self.is_removed_as_planned(after) =>
             {
                 let member_id = id(member_id);
                 let lost = self.event(What::MemberLost { member_id });
@@ -375,6 +385,12 @@ impl PodChange<'_> {
             _ => {}
         }
         events
+    }
+
+    /// Its etcd exits then, and its data is given up on purpose.
+    fn is_removed_as_planned(&self, after: &Published) -> bool {
+        after.being_removed.contains(&self.index)
+            && after.faults_of(self.index).next().is_none()
     }
 
     /// Events of the newest launch: its start, the request to stop, its end.
@@ -441,7 +457,14 @@ impl PodChange<'_> {
         let why = said(&seen.words, reported.as_deref());
         let is_old =
             old.is_some_and(|old| old.state == seen.state && phase(old) == reported);
-        if is_old || seen.task_id != launch.task_id {
+        let has_exited = seen
+            .report
+            .as_ref()
+            .is_some_and(|report| !matches!(report.phase, Phase::Answering { .. }));
+        if is_old
+            || seen.task_id != launch.task_id
+            || has_exited && self.is_removed_as_planned(after)
+        {
             return None;
         }
         let state = after.task_state(self.index)?;
@@ -590,6 +613,10 @@ fn sentence_about(subject: &str, what: &What) -> String {
         What::WaitingChanged { code: Some(code) } => {
             format!("{subject} is waiting ({code})")
         }
+        What::FaultBegan { code, severity } => {
+            format!("{subject} has a fault ({code}, {})", severity.name())
+        }
+        What::FaultEnded { code } => format!("the fault of {subject} has ended ({code})"),
         What::WaitingChanged { code: None } => format!("{subject} is ready"),
         // Only readers make an unknown one.
         _ => "unknown event".to_owned(),

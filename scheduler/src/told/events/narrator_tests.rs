@@ -219,7 +219,10 @@ fn tasks() {
             TaskState::Unreachable,
             "TASK_UNREACHABLE, REASON_SLAVE_REMOVED",
         ),
-        &["etcd-1: TASK_UNREACHABLE because REASON_SLAVE_REMOVED"],
+        &[
+            "etcd-1: TASK_UNREACHABLE because REASON_SLAVE_REMOVED",
+            "etcd-1 has a fault (agent_unreachable, warning) because agent agent-1.example is unreachable. Its etcd may still run",
+        ],
     );
     // Mesos repeats itself, with other reasons.
     check(

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_api::events::What;
+use etcd_conditions::Code;
 use etcd_launch::PodIndex;
 use etcd_planner::overrides::PlanName;
 use etcd_planner::record::{Seat, Stage};
@@ -47,7 +48,19 @@ impl Requests {
 
     fn of(&mut self, event: &NewEvent, after: &Published) -> Option<u64> {
         match (&event.what, event.pod) {
-            (What::CertificateExpires { .. }, _) => None,
+            (What::CertificateExpires { .. } | What::FaultBegan { .. }, _) => None,
+            (What::WaitingChanged { code: Some(code) }, _)
+                if Code::named(code).is_fault() =>
+            {
+                None
+            }
+            (What::WaitingChanged { code }, pod)
+                if pod.is_none_or(|pod| {
+                    code.is_some() && after.faults_of(pod).next().is_none()
+                }) =>
+            {
+                pod.and_then(|pod| self.at_work(pod)).or(self.of_service)
+            }
             (
                 What::StopAsked { .. }
                 | What::MemberLeaves { .. }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_admin::external::{Access, Trust};
 use etcd_admin::member::ClientIdentity;
 use etcd_admin::{EtcdError, MemberClient};
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_keys::{Database, Wanted};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -28,17 +28,17 @@ impl From<EtcdError> for Failure {
 
 impl Source {
     pub(super) fn new(given: &Given) -> Result<Self, Failure> {
-        let trust = match given.get("cacert") {
+        let trust = match given.optional(arg::CACERT) {
             Some(file) => Trust::File(file.into()),
-            None if given.is("insecure-skip-tls-verify") => Trust::Any,
+            None if given.is_set(arg::INSECURE_SKIP_TLS_VERIFY) => Trust::Any,
             None => Trust::System,
         };
-        let identity = given.get("cert").map(|file| ClientIdentity {
+        let identity = given.optional(arg::CERT).map(|file| ClientIdentity {
             certificate: file.into(),
-            key: given.file("key").into(),
+            key: given.path(arg::CLIENT_KEY).into(),
         });
         let mut url = given
-            .text("from")
+            .required(arg::FROM)
             .split(',')
             .next()
             .unwrap_or_default()
@@ -59,9 +59,9 @@ impl Source {
                 },
             );
         }
-        let user = given.get("user").map(|user| {
+        let user = given.optional(arg::USER).map(|user| {
             let typed = given
-                .get("password")
+                .optional(arg::PASSWORD)
                 .map(|password| (user, password))
                 .or(user.split_once(':'));
             typed

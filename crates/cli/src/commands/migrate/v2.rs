@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Instant;
 
 use etcd_admin::MemberClient;
-use etcd_api::asks::Given;
+use etcd_api::asks::{Given, arg};
 use etcd_api::backups::V2Node;
 use etcd_keys::migration::Findings;
 use serde::Deserialize;
@@ -56,7 +56,7 @@ impl Keys {
             nodes: BTreeMap::new(),
             read_at: Instant::now(),
         };
-        if given.is("skip-v2") {
+        if given.is_set(arg::SKIP_V2) {
             return Ok(keys);
         }
         let Some(json) = source.v2_tree().await? else {
@@ -68,9 +68,11 @@ impl Keys {
         let tree: Tree = serde_json::from_slice(&json).map_err(|error| {
             Failure::NotDone(format!("cannot parse the source's v2 keys: {error}"))
         })?;
-        keys.destination = given.get("v2-prefix").map_or(Destination::V2, |prefix| {
-            Destination::V3Prefix(format!("{}/", prefix.trim_end_matches('/')))
-        });
+        keys.destination = given
+            .optional(arg::V2_PREFIX)
+            .map_or(Destination::V2, |prefix| {
+                Destination::V3Prefix(format!("{}/", prefix.trim_end_matches('/')))
+            });
         keys.insert(tree.node.nodes, None);
         Ok(keys)
     }

@@ -16,7 +16,7 @@ use crate::words::Cause;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostNeeded {
     /// Nobody has emptied it.
-    #[error("{0} has its member there. Drain the host first: `agent drain`")]
+    #[error("{0} has its member there, so the host needs `agent drain` first")]
     HasMember(PodIndex),
     /// No other agent can hold the member.
     #[error(

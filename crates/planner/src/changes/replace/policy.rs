@@ -6,6 +6,7 @@ use etcd_launch::PodIndex;
 
 use super::{Condition, ask, condition, judge};
 use crate::health::defragmenting;
+use crate::health::planned;
 use crate::health::serving::{self, Serving};
 use crate::model::record::{HowToReplace, ReplaceCause};
 use crate::turn::draft::Draft;
@@ -63,6 +64,7 @@ fn note_how_long_it_is_down(draft: &mut Draft<'_>, index: PodIndex) {
         && !is_maintained
         && !is_served;
     match condition(draft, index) {
+        Condition::Down if counts && planned::was_never_sent(seat) => {}
         Condition::Down if counts => {
             draft.seat_mut(index).down_since.get_or_insert(now);
         }

@@ -5,6 +5,7 @@
 //! read quorum of them is complete. Its executor uploads it, and only a verified backup releases the
 //! copies.
 
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -542,14 +543,14 @@ pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> 
         .map(|(pod, _)| pod.successor())
         .filter(|pod| model.target.wants(*pod));
     let reason = waits!(
-        saving_replaced_data,
+        SavingReplacedData,
         "saving the data from before the restore: {progress}"
     );
     Some((pod.unwrap_or(PodIndex(0)), reason))
 }
 
 /// Names unsaved data and where it is, for `status`.
-pub(crate) fn notes(record: &Record) -> impl Iterator<Item = String> {
+pub(crate) fn notes(record: &Record) -> impl Iterator<Item = Condition> {
     record.unsaved().map(|data| {
         let current = record.seats.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
         let places = current.chain(record.abandoned.iter().map(|it| (it.pod, &it.placement)));
@@ -563,11 +564,12 @@ pub(crate) fn notes(record: &Record) -> impl Iterator<Item = String> {
              of {volumes}"
         );
         match &data.failures.last {
-            None => kept,
-            Some(why) => format!(
-                "{kept}. The scheduler keeps trying to save it: {why}. To delete it instead, run `backup \
-                 discard-kept-data`"
-            ),
+            None => Condition::of_service(Code::MemberNote, kept),
+            Some(why) => {
+                let cause = format!("{kept}. The scheduler keeps trying to save it: {why}");
+                let discard = Remedy::command("To delete it instead, run", Action::DiscardKeptData);
+                Condition::of_service(Code::UnsavedData, cause).with([discard.only_if(Precondition::DataNotNeeded)])
+            }
         }
     })
 }

@@ -1,6 +1,7 @@
 //! Ranks the data that is left after a quorum loss. Volumes and backups have one scale: the last raft
 //! entry that they contain.
 
+use etcd_conditions::{Action, Pod, Remedy};
 use std::cmp::Reverse;
 
 use etcd_launch::health::REPORT_INTERVAL;
@@ -119,71 +120,94 @@ pub(super) fn validate_reseed(draft: &Draft<'_>, restore: &Restore) -> Verdict {
 }
 
 /// The command that recovers the newest data, with the ranking behind it, or what has to happen first.
-pub(crate) fn advice(model: &Model) -> String {
-    let advice = command(model, &volumes(model)).unwrap_or_else(|obstacle| obstacle);
+pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
     let is_only_in_memory = |pod: &PodIndex| {
         links::is_data_deleted(model, *pod) && quorum::fresh_answer(model, *pod).is_some()
     };
-    match model.record.seats.names().find(is_only_in_memory) {
-        Some(pod) => format!(
-            "Run `backup create` first, since {pod} runs on deleted files. {advice}"
-        ),
-        None => advice,
-    }
+    let save = model
+        .record
+        .seats
+        .names()
+        .find(is_only_in_memory)
+        .map(|pod| {
+            let backup = Action::CreateBackup;
+            Remedy::new(
+                format!("Run {backup} first, since {pod} runs on deleted files"),
+                [backup],
+            )
+        });
+    let recovery = command(model, &volumes(model)).unwrap_or_else(|obstacle| obstacle);
+    save.into_iter().chain(recovery).collect()
 }
 
-fn command(model: &Model, volumes: &[PodIndex]) -> Result<String, String> {
+fn command(model: &Model, volumes: &[PodIndex]) -> Result<Vec<Remedy>, Vec<Remedy>> {
+    let wait = |text: String| vec![Remedy::manual(text)];
     if let Some(pod) = volumes.iter().find(|pod| is_away(model, **pod)) {
-        return Err(format!(
-            "Bring back the host of {pod} first, which may have the newest data{}",
-            quorum_loss::if_host_is_lost(model, *pod).unwrap_or_default()
+        let mut remedies = wait(format!(
+            "Bring back the host of {pod} first, which may have the newest data"
         ));
+        remedies.extend(quorum_loss::if_host_is_lost(model, *pod));
+        return Err(remedies);
     }
     if volumes.len() > 1 && volumes.iter().any(|pod| last_entry(model, *pod).is_none()) {
-        return Err(WAITING_FOR_MEMBERS.to_owned());
+        return Err(wait(WAITING_FOR_MEMBERS.to_owned()));
     }
     let source = match (volumes.first(), &model.observed.newest_backup) {
-        (Some(pod), _) => newer(model, *pod)?,
+        (Some(pod), _) => newer(model, *pod).map_err(wait)?,
         (None, NewestBackup::Read { id, .. }) => Source::Backup(id),
         (None, NewestBackup::Pending) => {
-            return Err("Looking for the newest backup".to_owned());
+            return Err(wait("Looking for the newest backup".to_owned()));
         }
         (None, NewestBackup::None) => Source::Backup(ANY_BACKUP),
         (None, NewestBackup::Unreadable(_)) => Source::Backup("latest"),
     };
-    let (verdict, command) = match source {
+    let restore = |id: &str, without_saving| Action::Restore {
+        backup: id.to_owned(),
+        without_saving,
+    };
+    let (verdict, remedy) = match source {
         Source::Member(pod) => (
             judge_member(model, pod, &[]),
-            format!("Re-bootstrap from the remaining data: `reseed {pod}`"),
+            Remedy::command(
+                "Re-bootstrap from the remaining data:",
+                Action::Reseed { pod: Pod(pod) },
+            ),
         ),
         Source::Backup(ANY_BACKUP) => (
-    judge(model, &[]),
-    "The store has no backup of this cluster, so choose another one or a snapshot file: `restore BACKUP`".to_owned(),
-),
-Source::Backup(id) if volumes.is_empty() => (
             judge(model, &[]),
-            format!("Restore the newest backup: `restore {id}`"),
+            Remedy::command(
+                "The store has no backup of this cluster, so choose another one or a snapshot file:",
+                restore(ANY_BACKUP, false),
+            ),
+        ),
+        Source::Backup(id) if volumes.is_empty() => (
+            judge(model, &[]),
+            Remedy::command("Restore the newest backup:", restore(id, false)),
         ),
         // A member that was started without a quorum gives no snapshot.
         Source::Backup(id) => (
             judge_unsaved(model, &[]),
-            format!(
-                "A backup is newer than the remaining data: `restore {id} --without-saving-present-data`"
+            Remedy::command(
+                "A backup is newer than the remaining data:",
+                restore(id, true),
             ),
         ),
     };
     verdict.map_err(|refusal| {
+        let mut remedies =
+            wait(format!("The cluster cannot be recovered yet: {refusal}"));
         let pods = model.record.seats.names();
-        let hosts: String = pods
-            .filter_map(|pod| quorum_loss::if_host_is_lost(model, pod))
-            .collect();
-        format!("The cluster cannot be recovered yet: {refusal}{hosts}")
+        remedies.extend(pods.filter_map(|pod| quorum_loss::if_host_is_lost(model, pod)));
+        remedies
     })?;
-    Ok(command + &ranking(model, volumes))
+    Ok([remedy]
+        .into_iter()
+        .chain(ranking(model, volumes))
+        .collect())
 }
 
 /// All sources, if there is a choice.
-fn ranking(model: &Model, volumes: &[PodIndex]) -> String {
+fn ranking(model: &Model, volumes: &[PodIndex]) -> Option<Remedy> {
     let ends = volumes
         .iter()
         .filter_map(|pod| Some((pod.to_string(), last_entry(model, *pod)?)));
@@ -196,8 +220,6 @@ fn ranking(model: &Model, volumes: &[PodIndex]) -> String {
         .iter()
         .map(|(name, end)| format!("{name} (term {}, index {})", end.term, end.index))
         .collect();
-    match rows.len() {
-        0 | 1 => String::new(),
-        _ => format!(". Last raft entries: {}", rows.join(", ")),
-    }
+    (rows.len() > 1)
+        .then(|| Remedy::manual(format!("Last raft entries: {}", rows.join(", "))))
 }

@@ -1,6 +1,7 @@
 //! What a plan counts as complete although it was not done: an operator forced the step, or the
 //! scheduler gave up.
 
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use std::collections::BTreeSet;
 
 use etcd_launch::PodIndex;
@@ -11,6 +12,13 @@ use crate::model::overrides::PlanName;
 
 /// A sentence for each pod.
 pub(super) fn by(model: &Model, plan: PlanName) -> Vec<String> {
+    conditions(model, plan)
+        .iter()
+        .map(ToString::to_string)
+        .collect()
+}
+
+pub(crate) fn conditions(model: &Model, plan: PlanName) -> Vec<Condition> {
     let wanted = (0..model.target.members).map(PodIndex);
     let known = model.record.seats.names();
     let pods: BTreeSet<PodIndex> = wanted.chain(known).collect();
@@ -18,12 +26,16 @@ pub(super) fn by(model: &Model, plan: PlanName) -> Vec<String> {
     undone.collect()
 }
 
-fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<String> {
+fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<Condition> {
     let record = &model.record;
     let seat = record.seats.get(index);
     let not_replaced = seat.and_then(|seat| seat.duty.given_up());
     if let (PlanName::Recovery, Some(why)) = (plan, not_replaced) {
-        return Some(format!("{index} was not replaced: {why}"));
+        return Some(Condition::new(
+            Code::NotReplaced,
+            index,
+            format!("{index} was not replaced: {why}"),
+        ));
     }
     if !record.overrides.is_forced(plan, index) {
         return None;
@@ -46,11 +58,12 @@ fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<String> {
         _ => "was not restarted",
     };
     is_undone.then(|| {
-        format!(
-            "{index} {what}, because its {} step was forced to complete. Retry it with \
-             `plan force-restart {}`",
-            plan.as_str(),
-            plan.as_str()
-        )
+        let cause =
+            format!("{index} {what}, because its {plan} step was forced to complete");
+        let retry = Remedy::command(
+            "Retry it with",
+            Action::plan(PlanCommand::ForceRestart, plan),
+        );
+        Condition::new(Code::LeftUndone, index, cause).with([retry])
     })
 }

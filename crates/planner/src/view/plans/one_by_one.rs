@@ -15,6 +15,7 @@ use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::Seat;
 use crate::procedure::rolling;
+use crate::view::kept_volumes;
 use crate::words::WaitingReason;
 
 /// The phase of a plan that restarts one member after the other.
@@ -131,39 +132,16 @@ pub(super) fn decommissioning(
         };
         (pod, status, waiting.get(&pod).cloned())
     });
-    let kept = record.kept_for_operator().map(|place| {
-        let hostname = place.placement.hostname.clone();
-if record.is_unwritable(&place.placement) {
-    let reason = waits!(
-                volume_unwritable,
-                "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent \
-                 exit. Repair the volume on agent {hostname}, then run `plan resume decommission {pod}`",
-                pod = place.pod
-    );
-    return (place.pod, Status::Waiting, Some(reason));
-}
-        if record.unread_volumes.contains(&place.placement.reservation_id) {
-    let reason = waits!(
-                volume_unread,
-                "a former volume of {pod} on agent {hostname} may have data from before a restore that \
-                 is in no backup. To delete the volume, run `plan resume decommission {pod}`",
-                pod = place.pod
-    );
-    return (place.pod, Status::Waiting, Some(reason));
-}
-let reason = waits!(
-            volume_kept,
-            "left the cluster. Its volume on {hostname} is kept until you run `plan \
-             resume decommission`"
-        );
-        (place.pod, Status::Waiting, Some(reason))
+    let kept = kept_volumes::conditions(record).filter_map(|condition| {
+        Some((condition.pod()?, Status::Waiting, Some(condition.into())))
     });
     leaving
         .chain(kept)
         .map(|(pod, status, waiting)| {
-            let needs_operator = waiting.clone().filter(|reason| {
-                ["volume_unwritable", "volume_unread"].contains(&reason.code())
-            });
+            let needs_operator = waiting
+                .clone()
+                .filter(|reason| reason.condition_code().is_fault());
+            let needs_operator = needs_operator.filter(|_| status == Status::Waiting);
             let step = StepView {
                 pod,
                 name: step_name(pod),

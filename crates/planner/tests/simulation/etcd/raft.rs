@@ -34,6 +34,13 @@ impl Wal {
 }
 
 impl Member {
+    /// The peer URL of members that are added by hand.
+    pub(crate) const FOREIGN_URL: &str = "http://10.9.9.9:2380";
+
+    pub(crate) fn is_added_by_hand(&self) -> bool {
+        self.peer_url == Member::FOREIGN_URL
+    }
+
     pub(crate) fn can_dial(&self, other: &Member, blocks: &[Block]) -> bool {
         let applies = |block: &Block| {
             block.covers(&self.listens_at, &other.listens_at)
@@ -92,6 +99,13 @@ impl Cluster {
                 .max_by_key(|(id, member)| (member.running, *id))
         });
         winner.map(|(id, _)| *id)
+    }
+
+    /// Whether clients can write, and every voter takes part.
+    pub(crate) fn works(&self, tick: u64) -> bool {
+        let mut voters = self.members.values().filter(|member| !member.is_learner);
+        self.leader.is_some()
+            && voters.all(|voter| voter.takes_part(tick) && !voter.is_cut_off)
     }
 
     /// Whether there is a leader after any so many voters have failed.

@@ -1,134 +1,167 @@
-//! Advice is executable: every command that a waiting reason or a refusal proposes is accepted in that state.
+//! An operator who applies remedies as typed actions, if their preconditions are true of the world.
 
-use etcd_planner::commands::judging::Command;
-use etcd_planner::offer::Hostname;
-use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::record::{HowToReplace, NewPlace};
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
+use etcd_launch::PodIndex;
+use etcd_planner::conditions::command_for;
+use etcd_planner::record::VolumeFault;
 
-use super::*;
-
-const CHECK_EVERY: u64 = 7;
-
-/// What stands in backticks, and is read-only or not judged by the planner.
-const NOT_JUDGED: [&str; 14] = [
-    "dcos task exec",
-    "backup create",
-    "logs",
-    "agent list",
-    "curl",
-    "debug reservations",
-    "etcdctl",
-    "plan status",
-    "status",
-    "tls",
-    "uninstall",
-    "update start",
-    "usage",
-    "--",
-];
-
-fn replace(pod: PodIndex, place: NewPlace) -> Command {
-    Command::ReplacePod {
-        pod,
-        how: HowToReplace {
-            place,
-            force: false,
-        },
-        dry_run: false,
-    }
-}
-
-/// The commands in a text about this pod. An unknown one is an error, so that new advice is covered.
-pub(super) fn commands(
-    text: &str,
-    about: Option<PodIndex>,
-) -> Result<Vec<Command>, String> {
-    let typed = text.split('`').skip(1).step_by(2);
-    let typed = typed.filter(|line| !NOT_JUDGED.iter().any(|it| line.starts_with(it)));
-    typed
-        .map(|line| {
-            parse(line, about)
-                .ok_or_else(|| format!("`{line}` is no command, in: {text}"))
-        })
-        .collect()
-}
-
-fn parse(line: &str, about: Option<PodIndex>) -> Option<Command> {
-    let words: Vec<&str> = line.split(' ').collect();
-    let named = words
-        .iter()
-        .find_map(|word| match word.strip_suffix("-leaving") {
-            Some(pod) => pod.parse().map(PodIndex::leaving).ok(),
-            None => word.parse().ok(),
-        });
-    let (pod, fenced) = (named.or(about), Vec::new());
-    Some(match words[..] {
-        ["pod", "replace", _, "--cancel"] => Command::CancelReplace { pod: pod? },
-        ["pod", "replace", _] => replace(pod?, NewPlace::Any),
-        ["pod", "restart", _] => Command::RestartPod { pod: pod? },
-        ["agent", "gone", host] => Command::AgentGone {
-            host: Hostname(host.to_owned()),
-            dry_run: false,
-        },
-        ["backup", "discard-kept-data"] => Command::DiscardKeptData,
-        ["pod", "reset", _] => replace(pod?, NewPlace::InPlace),
-        ["debug", "pod", "resume", ..] => Command::ResumePod { pod: pod? },
-        ["reseed", _] => Command::Reseed { pod: pod?, fenced },
-        ["restore", backup, ..] => Command::Restore {
-            backup: backup.to_owned(),
-            deletes_old: false,
-            without_saving: words.contains(&"--without-saving-present-data"),
-            fenced,
-        },
-        ["defragment", "--free-space"] => Command::Maintain {
-            pod: None,
-            keep_revisions: Some(0),
-        },
-        ["plan", verb, plan, ref rest @ ..] => Command::TellPlan {
-            verb: match verb {
-                "start" => PlanVerb::Start,
-                "resume" => PlanVerb::Continue,
-                "force-restart" => PlanVerb::Restart,
-                _ => return None,
-            },
-            part: PlanPart {
-                plan: PlanName::parse(plan)?,
-                phase: rest.first().map(|it| PhaseName((*it).to_owned())),
-                step: rest
-                    .get(1)
-                    .and_then(|it| it.split(':').next()?.parse().ok()),
-            },
-        },
-        _ => return None,
-    })
-}
+use super::shut_out::OBEDIENT;
+use super::{TaskPhase, World};
 
 impl World {
-    pub(super) fn check_advice(&mut self) -> Result<(), String> {
-        if !self.tick.is_multiple_of(CHECK_EVERY) || self.is_stalled() {
-            return Ok(());
-        }
-        let decision = self.decide();
-        if decision.record != self.model.record {
-            // The scheduler publishes these reasons only together with the next state.
-            return Ok(());
-        }
-        let refusal = |command: Command| {
-            command
-                .judge(&self.model, String::new())
-                .err()
-                .map(|it| it.to_string())
-        };
-        let mut texts =
-            Vec::from_iter(decision.service_waiting.map(|it| (None, it.to_string())));
-        let of_pods = decision.waiting.iter();
-        texts.extend(of_pods.map(|(pod, reason)| (Some(*pod), reason.to_string())));
-        for (pod, text) in texts {
-            if let Some(why) = commands(&text, pod)?.into_iter().find_map(refusal) {
-                return Err(format!("the advice {text:?} is refused: {why}"));
+    /// Every command that is advised is accepted in this state.
+    pub(super) fn check_advice(&self, conditions: &[Condition]) -> Result<(), String> {
+        for condition in conditions.iter().filter(|condition| condition.is_current()) {
+            let commands = advised(condition)
+                .flat_map(|remedy| &remedy.actions)
+                .filter_map(command_for);
+            for command in commands {
+                if let Err(why) = command.judge(&self.model, String::new()) {
+                    return Err(format!(
+                        "the advice of {:?} is refused: {why}",
+                        condition.to_string()
+                    ));
+                }
             }
         }
         Ok(())
     }
+
+    /// Applies the first remedy that helps. Returns whether there was one.
+    pub(super) fn follow(&mut self, condition: &Condition) -> bool {
+        for remedy in advised(condition) {
+            if self.is_true(remedy) && self.apply_remedy(remedy, condition) {
+                self.note(|| format!("the operator follows: {}", remedy.text));
+                return true;
+            }
+        }
+        false
+    }
+
+    fn agent_at(&self, host: &str) -> Option<usize> {
+        self.agents.iter().position(|agent| agent.host == host)
+    }
+
+    fn is_true(&self, remedy: &Remedy) -> bool {
+        match &remedy.only_if {
+            Some(Precondition::HostLost { host }) => self
+                .agent_at(host)
+                .is_some_and(|agent| self.agents[agent].is_dead),
+            Some(Precondition::NoProgress { pod }) => {
+                let launch = self
+                    .model
+                    .record
+                    .seats
+                    .get(pod.0)
+                    .and_then(|seat| seat.running());
+                let task = launch.and_then(|launch| self.tasks.get(&launch.task_id));
+                task.is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
+            }
+            Some(Precondition::NeverHadData) => self.formed.is_empty(),
+            _ if remedy.actions.contains(&Action::DiscardKeptData) => {
+                self.stored.unsaved().all(|data| {
+                    self.logs_left(data.cluster_id)
+                        .all(|wal| wal.log <= self.backed_up(data.cluster_id))
+                })
+            }
+            _ => true,
+        }
+    }
+
+    /// Returns false if nothing was changed. Logs fix nothing.
+    fn apply_remedy(&mut self, remedy: &Remedy, condition: &Condition) -> bool {
+        for action in &remedy.actions {
+            match action {
+                Action::RepairHost { host }
+                    if !self.repair_host(host, remedy, condition) =>
+                {
+                    return false;
+                }
+                Action::OpenPeerPort { from, to } => {
+                    let [from, to] = [from, to]
+                        .map(|host| self.url_part(self.agent_at(host).unwrap()));
+                    return self
+                        .etcd
+                        .blocks
+                        .extract_if(.., |block| block.covers(&from, &to))
+                        .count()
+                        > 0;
+                }
+                Action::RemoveMember { member_id } => {
+                    let id = member_id.parse().unwrap();
+                    return self
+                        .with_quorum(|cluster| {
+                            cluster
+                                .members
+                                .remove(&id)
+                                .map(drop)
+                                .ok_or_else(String::new)
+                        })
+                        .is_ok();
+                }
+                Action::CancelUpdate => return self.cancel_update(),
+                Action::ReplaceCertificate { .. } => {
+                    return !std::mem::take(&mut self.hidden.expired).is_empty();
+                }
+                Action::AddAgent if self.agents.len() < 10 => {
+                    self.add_an_agent();
+                    return true;
+                }
+                _ => {}
+            }
+            if let Some(command) = command_for(action)
+                && let Ok((event, _)) = command.judge(&self.model, OBEDIENT.into())
+            {
+                self.inbox.push(event);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns whether the repair has worked.
+    fn repair_host(
+        &mut self,
+        host: &str,
+        remedy: &Remedy,
+        condition: &Condition,
+    ) -> bool {
+        // The alternative, a replacement, has to work too.
+        let declines = [Code::BackOff, Code::VolumeUnusable].contains(&condition.code)
+            && self.chance.once_in(2);
+        let is_reachable = |agent: &usize| {
+            !self.agents[*agent].is_dead || condition.code == Code::VolumeUnwritable
+        };
+        let Some(agent) = self
+            .agent_at(host)
+            .filter(is_reachable)
+            .filter(|_| !declines)
+        else {
+            return false;
+        };
+        self.repair_volumes(agent);
+        remedy.actions.iter().all(|action| match action {
+            Action::RestartPod { pod }
+                if self.model.record.volume_fault(pod.0)
+                    == Some(VolumeFault::Missing) =>
+            {
+                self.has_wal(pod.0)
+            }
+            _ => true,
+        })
+    }
+
+    fn has_wal(&self, pod: PodIndex) -> bool {
+        let id = self.model.record.reservation_of(pod);
+        let held = self.agents.iter().find_map(|agent| agent.reserved.get(id?));
+        held.is_some_and(|held| held.volumes.values().any(|disk| disk.wal.is_some()))
+    }
+}
+
+/// The remedies that are shown.
+fn advised(condition: &Condition) -> impl Iterator<Item = &Remedy> {
+    condition
+        .remedies
+        .iter()
+        .take_while(|remedy| remedy.refused.is_none())
 }

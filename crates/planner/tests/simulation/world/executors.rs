@@ -379,6 +379,11 @@ impl World {
             let Some(member) = member.filter(|member| member.serving) else {
                 continue;
             };
+            let task = pod
+                .running()
+                .and_then(|launch| self.tasks.get(&launch.task_id));
+            let has_expired =
+                task.is_some_and(|task| self.hidden.expired.contains(&task.agent));
             let peers = member
                 .tls
                 .stage
@@ -386,7 +391,11 @@ impl World {
                 .then(|| CertificateSeen {
                     serial: String::new(),
                     authority: Some(member.tls.signed_by),
-                    expires: self.now,
+                    expires: if has_expired {
+                        Timestamp(0)
+                    } else {
+                        Timestamp(u64::MAX)
+                    },
                 });
             let seen = CertificatesSeen {
                 clients: peers.clone(),

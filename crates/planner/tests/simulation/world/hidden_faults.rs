@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
-use etcd_launch::{FORMAT, MemberId, Phase, TlsStage};
+use etcd_launch::{FORMAT, MemberId, Phase, PodIndex, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::event::TaskStatus;
 use etcd_planner::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::record::{Cluster, VolumeFault};
+use etcd_planner::record::{Cluster, HowToReplace, NewPlace, VolumeFault};
 
 use super::{TaskPhase, World};
 use crate::etcd::{Block, Disk, Member};
@@ -24,16 +24,28 @@ pub(crate) enum HiddenFault {
     Hang,
     AddedByHand,
     RemovedByHand,
+    /// The members have pre-issued certificates.
+    ExpiredCertificate,
+    /// An update brings a flag with which etcd starts, and takes no part.
+    LockingFlag,
+    /// A pod is replaced, and all spare agents have a closed peer port.
+    ClosedSparePorts,
 }
 
 use HiddenFault::{
-    AddedByHand, BlockedLink, Damaged, Deleted, Hang, ReadOnly, RemovedByHand, Unmounted,
+    AddedByHand, BlockedLink, ClosedSparePorts, Damaged, Deleted, ExpiredCertificate,
+    Hang, LockingFlag, ReadOnly, RemovedByHand, Unmounted,
 };
+
+/// The heartbeat interval that stands for [`LockingFlag`].
+pub(super) const LOCKS_OUT: u64 = 15;
 
 impl HiddenFault {
     pub(crate) const OF_VOLUMES: [Self; 4] = [Unmounted, Damaged, Deleted, ReadOnly];
     pub(crate) const OF_MEMBERS: [Self; 4] =
         [BlockedLink, Hang, AddedByHand, RemovedByHand];
+    pub(crate) const OF_SETTINGS: [Self; 3] =
+        [ExpiredCertificate, LockingFlag, ClosedSparePorts];
     pub(crate) const ALL: [Self; 8] = [
         Unmounted,
         Damaged,
@@ -51,6 +63,8 @@ pub(super) struct HiddenFaults {
     pub(super) unmounted: BTreeMap<ReservationId, (VolumeId, Disk)>,
     /// Volumes of which the scheduler was told that they are read-only.
     pub(super) known_read_only: BTreeSet<ReservationId>,
+    /// The agents whose certificates have expired.
+    pub(super) expired: BTreeSet<usize>,
     stalled_until: u64,
     reported: BTreeMap<TaskId, PeerLinks>,
 }
@@ -69,6 +83,19 @@ impl World {
                 held.volumes.values().all(|disk| disk.guard.is_none())
             })
         });
+        for task in self
+            .tasks
+            .values()
+            .filter(|task| task.spec.tuning.heartbeat_interval_ms == LOCKS_OUT)
+        {
+            let identity = &task.spec.identity;
+            let cluster = self.etcd.clusters.get_mut(&identity.cluster_id);
+            if let Some(member) =
+                cluster.and_then(|cluster| cluster.members.get_mut(&identity.member_id))
+            {
+                member.hangs = member.running.is_some();
+            }
+        }
         if !self.faulty() {
             return;
         }
@@ -214,6 +241,14 @@ impl World {
                     .entry(identity.member_id)
                     .and_modify(|member| member.hangs = true);
             }
+            ExpiredCertificate => drop(self.hidden.expired.insert(agent)),
+            LockingFlag if self.is_well() => {
+                self.set_target(self.model.target.members, LOCKS_OUT)
+            }
+            ClosedSparePorts if self.is_well() => {
+                self.replace_against_a_firewall(self.tasks[id].spec.pod)
+            }
+            LockingFlag | ClosedSparePorts => {}
             AddedByHand => self.add_by_hand(),
             RemovedByHand => drop(self.remove_by_hand(identity.member_id)),
         }
@@ -221,6 +256,46 @@ impl World {
             self.etcd.stop(&identity);
             self.crash_again(id).unwrap();
         }
+    }
+
+    fn replace_against_a_firewall(&mut self, pod: PodIndex) {
+        for spare in 0..self.agents.len() {
+            if self.tasks.values().all(|task| task.agent != spare) {
+                self.etcd.blocks.push(Block {
+                    from: None,
+                    to: Some(self.url_part(spare)),
+                    scheme: None,
+                });
+            }
+        }
+        let how = HowToReplace {
+            place: NewPlace::Elsewhere,
+            force: false,
+        };
+        self.inbox.push(Event::ReplaceAsked { pod, how });
+    }
+
+    /// `update cancel`. Returns whether there was a change to roll back.
+    pub(super) fn cancel_update(&mut self) -> bool {
+        let is_locking = self.model.target.tuning.heartbeat_interval_ms == LOCKS_OUT;
+        if is_locking {
+            self.set_target(self.model.target.members, 100);
+        } else if self.faults.blocked_schemes {
+            self.set_tls();
+        }
+        is_locking || self.faults.blocked_schemes
+    }
+
+    pub(super) fn has_expired_certificate(&self) -> bool {
+        let members = self
+            .model
+            .record
+            .seats
+            .values()
+            .filter(|seat| seat.membership.has_vote());
+        let mut tasks =
+            members.filter_map(|seat| self.tasks.get(&seat.running()?.task_id));
+        tasks.any(|task| self.hidden.expired.contains(&task.agent))
     }
 
     /// `etcdctl member add`, after which nothing is started. etcd accepts it if all members are connected.
@@ -234,7 +309,7 @@ impl World {
             {
                 cluster
                     .members
-                    .insert(id, Member::new("http://10.9.9.9:2380", "", is_learner));
+                    .insert(id, Member::new(Member::FOREIGN_URL, "", is_learner));
             }
             Ok(())
         });
@@ -298,7 +373,7 @@ impl World {
             || self.tasks.keys().any(|id| self.runs_on_deleted_data(id))
     }
 
-    fn runs_on_deleted_data(&self, id: &TaskId) -> bool {
+    pub(super) fn runs_on_deleted_data(&self, id: &TaskId) -> bool {
         let task = &self.tasks[id];
         let held = self.agents[task.agent]
             .reserved

@@ -1,5 +1,6 @@
 //! An operator who tells plans this and that, and looks whether it is obeyed.
 
+use etcd_conditions::{Action, Code, Condition};
 use etcd_planner::changes::{agents, defragment, pause, replace, restart, restore};
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
@@ -146,7 +147,8 @@ impl World {
     /// The status says that the agents cannot hold all members.
     fn add_a_missing_agent(&mut self) {
         let waiting = self.decide().waiting;
-        let is_missing = |why: &WaitingReason| why.code() == "cannot_be_placed";
+        let is_missing =
+            |why: &WaitingReason| why.condition_code() == Code::CannotBePlaced;
         let has_died = self.agents.iter().any(|agent| agent.is_dead);
         if has_died && waiting.values().any(is_missing) {
             self.add_an_agent();
@@ -155,16 +157,20 @@ impl World {
 
     /// What the status names after a loss of all data, or of the state store during the birth.
     fn begin_without_data(&mut self) {
-        let decision = self.decide();
-        let reason = decision.service_waiting;
-        let text = reason.map(|it| it.to_string()).unwrap_or_default();
-        let mut waiting = decision.waiting.values();
-        if waiting.any(|it| it.to_string().contains("Start `restore BACKUP`"))
+        let conditions = self.conditions();
+        let awaits_backup = |condition: &Condition| {
+            condition.code == Code::NoCluster && condition.needs_operator()
+        };
+        if conditions.iter().any(awaits_backup)
             && restore::judge(&self.model, &[]).is_ok()
         {
             self.restore_a_backup();
         }
-        if text.contains("`uninstall` it") && self.formed.is_empty() {
+        let mut remedies = conditions.iter().flat_map(|condition| &condition.remedies);
+        let is_uninstall = |action: &Action| matches!(action, Action::Uninstall { .. });
+        if remedies.any(|remedy| remedy.actions.iter().any(is_uninstall))
+            && self.formed.is_empty()
+        {
             self.install_again();
         }
     }

@@ -1,7 +1,8 @@
 //! The scheduler is shut out while clients are served, and an operator who types what the status says.
 
+use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::conditions::command_for;
 use etcd_planner::observed::{NewestBackup, NoAnswer};
 
 use super::*;
@@ -60,6 +61,9 @@ impl World {
 
     /// Why the scheduler does not hear a member on this agent.
     pub(super) fn why_unheard(&self, agent: usize) -> Option<NoAnswer> {
+        if self.hidden.expired.contains(&agent) {
+            return Some("invalid peer certificate: Expired".into());
+        }
         let wall = self.shut_out.walls.get(&agent);
         if wall.is_some_and(|until| *until > self.tick) {
             return Some("no route to host".into());
@@ -144,25 +148,35 @@ impl World {
 
     /// The operator reads the status, and types the command that it names. Nothing else.
     pub(super) fn obey(&mut self) {
-        let reason = self.decide().service_waiting;
-        let text = reason.map(|it| it.to_string()).unwrap_or_default();
-        if text.contains("auth disable`") {
-            self.note(|| "the operator switches etcd's users off".into());
-            self.shut_out.users_are_on = false;
-        } else if text.contains("the network, the firewall") {
-            self.note(|| "the operator opens the firewall".into());
-            self.shut_out.walls.clear();
-            self.shut_out.deaf_until = 0;
-        } else {
-            let advised = advice::commands(&text, None)
-                .unwrap_or_default()
-                .into_iter();
-            let recovery = advised.filter(|it| {
-                matches!(it, Command::Reseed { .. } | Command::Restore { .. })
-            });
-            let accepted =
-                recovery.filter_map(|it| it.judge(&self.model, OBEDIENT.into()).ok());
-            self.inbox.extend(accepted.map(|(event, _)| event));
+        let mut conditions = self.conditions();
+        conditions.retain(|condition| {
+            condition.subject == Subject::Service && condition.is_current()
+        });
+        for action in conditions
+            .iter()
+            .flat_map(|condition| &condition.remedies)
+            .flat_map(|remedy| &remedy.actions)
+        {
+            match action {
+                Action::DisableAuthentication => {
+                    self.note(|| "the operator switches etcd's users off".into());
+                    self.shut_out.users_are_on = false;
+                }
+                Action::CheckNetwork => {
+                    self.note(|| "the operator opens the firewall".into());
+                    self.shut_out.walls.clear();
+                    self.shut_out.deaf_until = 0;
+                }
+                Action::Reseed { .. } | Action::Restore { .. }
+                    if self.stored.cluster.is_formed() =>
+                {
+                    let accepted = command_for(action).and_then(|command| {
+                        command.judge(&self.model, OBEDIENT.into()).ok()
+                    });
+                    self.inbox.extend(accepted.map(|(event, _)| event));
+                }
+                _ => {}
+            }
         }
     }
 

@@ -18,16 +18,17 @@ fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
 async fn the_next_step_follows_the_headline() {
     let body = writer(&healthy()).get("/page/").await.body;
     assert!(!body.contains("Next step"), "{body}");
-    let what = "the database is full. Run `defragment --free-space`".to_owned();
-    let full = Some(WaitingReason::NoSpace { what });
-    let model = samples::healthy_model();
-    let service =
-        Service::showing(Published::of(&model, BTreeMap::new(), full, samples::NOW));
+    let mut model = samples::healthy_model();
+    for probe in model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().errors =
+            vec!["memberID:177 alarm:NOSPACE ".into()];
+    }
+    let service = Service::of(&model);
     let body = writer(&service).get("/page/").await.body;
     let banner = between(&body, "class=\"safety bad\"", "</header>");
     let step = between(banner, "</h1>", "</p>");
     let advice = "Next step: </strong>Run <code>defragment --free-space</code>";
-    assert!(step.ends_with(advice), "{step}");
+    assert!(step.contains(advice), "{step}");
     assert!(banner.contains("value=\"free-space\""), "{banner}");
 }
 

@@ -1,0 +1,184 @@
+//! The arguments that code reads, as typed constants. A misspelt one does not compile.
+
+use std::ffi::OsString;
+use std::marker::PhantomData;
+use std::path::Path;
+
+use super::Given;
+
+/// The name of an argument whose values are of kind `K`.
+#[derive(Clone, Copy, Debug)]
+pub struct Arg<K> {
+    name: &'static str,
+    kind: PhantomData<K>,
+}
+
+/// On or off.
+#[derive(Clone, Copy, Debug)]
+pub enum Switch {}
+
+/// A whole number.
+#[derive(Clone, Copy, Debug)]
+pub enum Count {}
+
+/// A file or a directory.
+#[derive(Clone, Copy, Debug)]
+pub enum File {}
+
+/// Any other value.
+#[derive(Clone, Copy, Debug)]
+pub enum Text {}
+
+impl Given {
+    /// Whether a switch is on.
+    #[must_use]
+    pub fn is_set(&self, arg: Arg<Switch>) -> bool {
+        self.is(arg.name)
+    }
+
+    /// The value as it was given, or the default.
+    #[must_use]
+    pub fn optional<K>(&self, arg: Arg<K>) -> Option<&str> {
+        self.get(arg.name)
+    }
+
+    /// The value of a required argument.
+    #[must_use]
+    pub fn required<K>(&self, arg: Arg<K>) -> &str {
+        self.text(arg.name)
+    }
+
+    /// All values.
+    #[must_use]
+    pub fn repeated(&self, arg: Arg<Text>) -> Vec<&str> {
+        self.all(arg.name)
+    }
+
+    /// The value, or the default.
+    #[must_use]
+    pub fn number(&self, arg: Arg<Count>) -> Option<u64> {
+        self.count(arg.name)
+    }
+
+    /// Empty if it is not given.
+    #[must_use]
+    pub fn path(&self, arg: Arg<File>) -> &Path {
+        self.file(arg.name)
+    }
+
+    /// With this value, in place of the one so far.
+    #[must_use]
+    pub fn with_value<K>(self, arg: Arg<K>, value: impl Into<OsString>) -> Self {
+        self.with(arg.name, value)
+    }
+}
+
+macro_rules! args {
+    ($($constant:ident: $kind:ident = $name:literal,)+) => {
+        $(
+            #[doc = concat!("`", $name, "`")]
+            pub const $constant: Arg<$kind> = Arg { name: $name, kind: PhantomData };
+        )+
+
+        #[cfg(test)]
+        const DECLARED: &[(&str, &str)] = &[$(($name, stringify!($kind))),+];
+    };
+}
+
+args! {
+    ALL: Switch = "all",
+    ALL_KEYS: Switch = "all-keys",
+    AT: Text = "at",
+    AT_REVISION: Count = "at-revision",
+    BACKUP: Text = "backup",
+    BY_PREFIX: Switch = "prefix",
+    CACERT: File = "cacert",
+    CERT: File = "cert",
+    CLIENT_KEY: File = "key",
+    CLUSTER_ID: Text = "cluster-id",
+    CN: Text = "cn",
+    DELETE_NEW: Switch = "delete-new",
+    DELETE_OLD_DATA: Switch = "delete-old-data",
+    DEPTH: Count = "depth",
+    DIRECTORY: File = "directory",
+    DROP_ENDED_LEASES: Switch = "drop-ended-leases",
+    DROP_LEASED_KEYS: Switch = "drop-leased-keys",
+    DRY_RUN: Switch = "dry-run",
+    EXECUTOR: Switch = "executor",
+    FENCED: Text = "fenced",
+    FILE: File = "file",
+    FOLLOW: Switch = "follow",
+    FOR: Text = "for",
+    FORCE: Switch = "force",
+    FREE_SPACE: Switch = "free-space",
+    FROM: Text = "from",
+    HOST: Text = "host",
+    ID: Text = "id",
+    IDS: Text = "ids",
+    IF_MATCH: Text = "if-match",
+    INSECURE_SKIP_TLS_VERIFY: Switch = "insecure-skip-tls-verify",
+    JSON_GATEWAY: Switch = "json-gateway",
+    KEEP_REVISIONS: Count = "keep-revisions",
+    KEY: Text = "key",
+    KEY_FILE: File = "key-file",
+    LIMIT: Count = "limit",
+    LINES: Count = "lines",
+    NAME: Text = "name",
+    ONLY_MISSING: Switch = "only-missing",
+    OPTIONS: File = "options",
+    OTHER: Text = "other",
+    OUT: File = "out",
+    OVERWRITE_LEASED: Switch = "overwrite-leased",
+    PACKAGE_VERSION: Text = "package-version",
+    PASSWORD: Text = "password",
+    PLACE: Text = "place",
+    PLAIN_COPY: Switch = "plain-copy",
+    PLAN: Text = "plan",
+    POD: Text = "pod",
+    PREFIX: Text = "prefix",
+    PREVIOUS: Switch = "previous",
+    RELEASE: Switch = "release",
+    REPLACE: Switch = "replace",
+    REVISION: Count = "revision",
+    SERVICE: Text = "service",
+    SET: Text = "set",
+    SHELL: Text = "shell",
+    SINCE: Text = "since",
+    SINCE_MS: Count = "since-ms",
+    SKIP_LEASED: Switch = "skip-leased",
+    SKIP_LOST_AGENTS: Switch = "skip-lost-agents",
+    SKIP_V2: Switch = "skip-v2",
+    UNCHANGED_SINCE: Count = "unchanged-since",
+    USER: Text = "user",
+    V2_PREFIX: Text = "v2-prefix",
+    VALUES: Switch = "values",
+    WAIT: Switch = "wait",
+    WATCH: Switch = "watch",
+    WITHOUT_SAVING_PRESENT_DATA: Switch = "without-saving-present-data",
+    YES: Switch = "yes",
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DECLARED;
+    use crate::asks::{ASKS, Kind};
+
+    #[test]
+    fn the_table_has_each_with_its_kind() {
+        let kind_name = |kind| match kind {
+            Kind::Switch => "Switch",
+            Kind::Count => "Count",
+            Kind::File => "File",
+            _ => "Text",
+        };
+        for constant in DECLARED {
+            let mut arguments = ASKS.iter().flat_map(|ask| ask.arguments);
+            assert!(
+                arguments.any(
+                    |argument| (argument.name, kind_name(argument.kind)) == *constant
+                ),
+                "{constant:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! The commands and manual tasks that remedies consist of.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Pod;
+
+/// A command to a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PlanCommand {
+    /// `plan start`
+    Start,
+    /// `plan resume`
+    Resume,
+    /// `plan force-restart`
+    ForceRestart,
+}
+
+/// A command that only shows something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Report {
+    /// `status`
+    Status,
+    /// `debug offers`
+    Offers,
+    /// `tls status`
+    Certificates,
+    /// `tls authority`
+    Authority,
+    /// `usage`
+    Usage,
+}
+
+/// Something that an operator does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "each variant documents its fields")]
+pub enum Action {
+    /// `pod restart`
+    RestartPod { pod: Pod },
+    /// `pod replace`, on any agent or only on another one.
+    ReplacePod { pod: Pod, elsewhere: bool },
+    /// `pod reset`
+    ResetPod { pod: Pod },
+    /// `debug pod resume`
+    ResumePod { pod: Pod },
+    /// `logs`, of etcd or of its executor.
+    ShowLogs { pod: Pod, executor: bool },
+    /// Another command that changes nothing.
+    Show { report: Report },
+    /// `agent gone`
+    AgentGone { host: String },
+    /// `reseed`
+    Reseed { pod: Pod },
+    /// `restore`
+    Restore {
+        backup: String,
+        without_saving: bool,
+    },
+    /// `backup create`
+    CreateBackup,
+    /// `backup verify latest`
+    VerifyBackup,
+    /// `backup discard-kept-data`
+    DiscardKeptData,
+    /// `defragment --free-space`
+    FreeSpace,
+    /// A command to a plan, or to one of its phases or steps.
+    Plan {
+        command: PlanCommand,
+        plan: String,
+        phase: Option<String>,
+        step: Option<Pod>,
+    },
+    /// `update start`. Words in capitals are placeholders.
+    SetOptions { options: Vec<(String, String)> },
+    /// `update cancel`
+    CancelUpdate,
+    /// `debug reservations --release`
+    ReleaseReservations,
+    /// `uninstall`
+    Uninstall { skip_lost_agents: bool },
+
+    /// A restart of the scheduler with options that only a start changes.
+    RestartScheduler { options: Vec<(String, String)> },
+    /// `etcdctl member remove`
+    RemoveMember { member_id: String },
+    /// `etcdctl auth disable`
+    DisableAuthentication,
+    /// Puts a renewed certificate in the place of this file.
+    ReplaceCertificate { file: String },
+    /// Any other command line.
+    Shell { command: String },
+
+    /// Mounts the disk, repairs the volume, or corrects another failure on a host.
+    RepairHost { host: String },
+    /// Lets one host connect to the peer port of another.
+    OpenPeerPort { from: String, to: String },
+    /// Checks the network between the scheduler and the members.
+    CheckNetwork,
+    /// Adds a Mesos agent.
+    AddAgent,
+    /// One of another release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// How an action is typed.
+enum Syntax {
+    /// The arguments of our CLI.
+    Cli(String),
+    Other(String),
+    Manual,
+}
+
+impl Action {
+    /// A command to a whole plan.
+    pub fn plan(command: PlanCommand, plan: impl fmt::Display) -> Self {
+        Action::Plan {
+            command,
+            plan: plan.to_string(),
+            phase: None,
+            step: None,
+        }
+    }
+
+    /// `update start` with these options.
+    #[must_use]
+    pub fn set(options: &[(&str, &str)]) -> Self {
+        let owned =
+            |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        Action::SetOptions {
+            options: options.iter().map(owned).collect(),
+        }
+    }
+
+    /// The whole command line, where `cli` is how our CLI is called. `None` for a manual task.
+    #[must_use]
+    pub fn command_line(&self, cli: &str) -> Option<String> {
+        match self.syntax() {
+            Syntax::Cli(arguments) => Some(format!("{cli} {arguments}")),
+            Syntax::Other(line) => Some(line),
+            Syntax::Manual => None,
+        }
+    }
+
+    fn syntax(&self) -> Syntax {
+        use Syntax::{Cli, Manual, Other};
+        let flag = |is_set: bool, flag: &str| {
+            if is_set {
+                format!(" {flag}")
+            } else {
+                String::new()
+            }
+        };
+        let settings = |options: &[(String, String)]| -> String {
+            options
+                .iter()
+                .map(|(name, value)| format!(" --set {name}={value}"))
+                .collect()
+        };
+        match self {
+            Action::RestartPod { pod } => Cli(format!("pod restart {pod}")),
+            Action::ReplacePod { pod, elsewhere } => Cli(format!(
+                "pod replace {pod}{}",
+                flag(*elsewhere, "--elsewhere")
+            )),
+            Action::ResetPod { pod } => Cli(format!("pod reset {pod}")),
+            Action::ResumePod { pod } => Cli(format!("debug pod resume {pod}")),
+            Action::ShowLogs { pod, executor } => {
+                Cli(format!("logs {pod}{}", flag(*executor, "--executor")))
+            }
+            Action::Show { report } => Cli(match report {
+                Report::Status => "status",
+                Report::Offers => "debug offers",
+                Report::Certificates => "tls status",
+                Report::Authority => "tls authority",
+                Report::Usage => "usage",
+            }
+            .to_owned()),
+            Action::AgentGone { host } => Cli(format!("agent gone {host}")),
+            Action::Reseed { pod } => Cli(format!("reseed {pod}")),
+            Action::Restore {
+                backup,
+                without_saving,
+            } => {
+                let unsaved = flag(*without_saving, "--without-saving-present-data");
+                Cli(format!("restore {backup}{unsaved}"))
+            }
+            Action::CreateBackup => Cli("backup create".to_owned()),
+            Action::VerifyBackup => Cli("backup verify latest".to_owned()),
+            Action::DiscardKeptData => Cli("backup discard-kept-data".to_owned()),
+            Action::FreeSpace => Cli("defragment --free-space".to_owned()),
+            Action::Plan {
+                command,
+                plan,
+                phase,
+                step,
+            } => {
+                let verb = match command {
+                    PlanCommand::Start => "start",
+                    PlanCommand::Resume => "resume",
+                    PlanCommand::ForceRestart => "force-restart",
+                };
+                let phase = phase.iter().map(|phase| format!(" {phase}"));
+                let step = step.iter().map(|pod| format!(" {pod}:[node]"));
+                Cli(format!(
+                    "plan {verb} {plan}{}",
+                    phase.chain(step).collect::<String>()
+                ))
+            }
+            Action::SetOptions { options } => {
+                Cli(format!("update start{}", settings(options)))
+            }
+            Action::CancelUpdate => Cli("update cancel".to_owned()),
+            Action::ReleaseReservations => Cli("debug reservations --release".to_owned()),
+            Action::Uninstall { skip_lost_agents } => Cli(format!(
+                "uninstall{}",
+                flag(*skip_lost_agents, "--skip-lost-agents")
+            )),
+            Action::RestartScheduler { options } => Other(format!(
+                "etcd-scheduler --options OPTIONS_FILE{}",
+                settings(options)
+            )),
+            Action::RemoveMember { member_id } => {
+                Other(format!("etcdctl member remove {member_id}"))
+            }
+            Action::DisableAuthentication => {
+                Other("etcdctl --user root auth disable".to_owned())
+            }
+            Action::ReplaceCertificate { file } => {
+                Other(format!("cp NEW_CERTIFICATE '{file}'"))
+            }
+            Action::Shell { command } => Other(command.clone()),
+            Action::RepairHost { .. }
+            | Action::OpenPeerPort { .. }
+            | Action::CheckNetwork
+            | Action::AddAgent
+            | Action::Unknown => Manual,
+        }
+    }
+}
+
+/// The command between backticks, without the name of our CLI. A manual task has no text.
+impl fmt::Display for Action {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.syntax() {
+            Syntax::Cli(line) | Syntax::Other(line) => write!(formatter, "`{line}`"),
+            Syntax::Manual => Ok(()),
+        }
+    }
+}

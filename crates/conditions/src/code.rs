@@ -1,0 +1,287 @@
+//! The table of all codes, the most urgent first.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use self::Category::{Health, Notice, Setup, Waiting};
+use self::Progress::{Exceptional, Pending, Queued, Working};
+use crate::Severity::{self, Info, Serious, Warning};
+use crate::Verdict::{self, Attention, Changing, Degraded, Down, Healthy};
+
+/// Where a condition comes from, and so where it is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Category {
+    /// A reason for which the service, a pod or a plan waits.
+    Waiting(Progress),
+    /// An observation of the members.
+    Health,
+    /// One of the `warnings` of `status`. It leaves the verdict unchanged.
+    Notice,
+    /// A risk of the setup, which only `doctor` shows.
+    Setup,
+}
+
+impl Category {
+    /// The label in the metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Waiting(_) => "waiting",
+            Health => "health",
+            Notice => "notice",
+            Setup => "setup",
+        }
+    }
+}
+
+/// What a waiting reason means during planned work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// An expected phase, with its name.
+    Working(&'static str),
+    /// An expected pause between phases.
+    Pending,
+    /// Another pod or plan has the reason.
+    Queued,
+    /// No part of routine work.
+    Exceptional,
+}
+
+/// A row of the table.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Declaration {
+    /// The stable name in JSON and metrics.
+    pub name: &'static str,
+    /// `None` if the check decides it.
+    pub severity: Option<Severity>,
+    /// The best verdict that is possible while the condition holds.
+    pub impact: Verdict,
+    /// Where it is shown.
+    pub category: Category,
+    /// One line for the reference.
+    pub meaning: &'static str,
+}
+
+macro_rules! codes {
+    ($($code:ident = $name:literal, $severity:expr, $impact:expr, $category:expr, $meaning:literal;)+) => {
+        /// What a condition is about. The order is that of urgency.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        #[non_exhaustive]
+        #[schemars(with = "String")]
+        pub enum Code {
+            $(#[doc = $meaning] #[serde(rename = $name)] $code,)+
+            /// A code of another release.
+            #[serde(other, rename = "unknown")]
+            Unknown,
+        }
+
+        impl Code {
+            /// Every code of this release.
+            pub const ALL: &[Code] = &[$(Code::$code),+];
+
+            /// Its row of the table.
+            #[must_use]
+            pub const fn declaration(self) -> Declaration {
+                let (name, severity, impact, category, meaning) = match self {
+                    $(Code::$code => ($name, $severity, $impact, $category, $meaning),)+
+                    Code::Unknown => ("unknown", None, Healthy, Waiting(Exceptional), ""),
+                };
+                Declaration { name, severity, impact, category, meaning }
+            }
+
+            /// The code with this name.
+            #[must_use]
+            pub fn named(name: &str) -> Code {
+                match name {
+                    $($name => Code::$code,)+
+                    _ => Code::Unknown,
+                }
+            }
+        }
+    };
+}
+
+impl Code {
+    /// The faults that fail a health check although all pods are healthy, since release 1.2.0.
+    pub const RISKS: [Code; 3] =
+        [Code::UnmanagedMember, Code::PeerLinkDown, Code::DataDeleted];
+
+    /// The stable name in JSON and metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.declaration().name
+    }
+
+    /// The name in the findings of `doctor`, which has its own for one code.
+    #[must_use]
+    pub const fn finding_name(self) -> &'static str {
+        match self {
+            Code::NoStore => "no_state_store",
+            code => code.name(),
+        }
+    }
+
+    /// Where it is shown.
+    #[must_use]
+    pub const fn category(self) -> Category {
+        self.declaration().category
+    }
+
+    /// Whether it says that something does not work now. Planned work and risks are no faults.
+    #[must_use]
+    pub fn is_fault(self) -> bool {
+        matches!(self.category(), Waiting(_) | Health)
+            && self.declaration().severity != Some(Info)
+    }
+}
+
+impl fmt::Display for Code {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name())
+    }
+}
+
+codes! {
+    // Causes of an outage, before their symptoms.
+    TooLittleMemory = "too_little_memory", Some(Warning), Degraded, Waiting(Exceptional), "etcd was killed at its memory limit";
+    CertificateExpired = "certificate_expired", Some(Serious), Degraded, Health, "A member's certificate has expired, so clients cannot connect to it";
+    Uninstalled = "uninstalled", Some(Info), Down, Waiting(Exceptional), "The service was uninstalled";
+    Uninstalling = "uninstalling", Some(Info), Down, Waiting(Working("uninstalling")), "The service is being uninstalled";
+    NoStore = "no_store", Some(Serious), Attention, Waiting(Exceptional), "The state store does not respond";
+    NotAdopted = "not_adopted", Some(Warning), Attention, Waiting(Exceptional), "The members of an earlier service have not been taken over yet";
+    NotConnected = "not_connected", Some(Warning), Attention, Waiting(Pending), "The scheduler has no connection to a Mesos master";
+    UsersAreOn = "users_are_on", Some(Serious), Degraded, Waiting(Exceptional), "etcd's authentication rejects the scheduler";
+    ShutOut = "shut_out", Some(Serious), Degraded, Waiting(Exceptional), "The scheduler cannot reach or verify members that may be serving";
+    QuorumMayReturn = "quorum_may_return", Some(Info), Down, Waiting(Exceptional), "A starting member may bring the quorum back, which cancels the restore";
+    NoQuorum = "no_quorum", Some(Serious), Down, Waiting(Exceptional), "Too few voters are up";
+    NoSpace = "no_space", Some(Serious), Down, Waiting(Exceptional), "The database has reached its quota, and etcd rejects writes";
+    DataDiffers = "data_differs", Some(Serious), Degraded, Waiting(Exceptional), "Members have different data at the same revision";
+    CorruptAlarm = "corrupt_alarm", Some(Serious), Down, Health, "etcd has raised the alarm CORRUPT, and rejects writes";
+    // Faults of members and hosts.
+    UnmanagedMember = "unmanaged_member", Some(Serious), Degraded, Waiting(Exceptional), "A member that was added by hand is down";
+    PeerLinkDown = "peer_link_down", Some(Serious), Degraded, Waiting(Exceptional), "One member cannot connect to another's peer port";
+    AgentUnreachable = "agent_unreachable", Some(Warning), Attention, Waiting(Exceptional), "Mesos cannot reach the pod's agent; its etcd may still run";
+    DataDamaged = "data_damaged", Some(Warning), Attention, Waiting(Exceptional), "etcd cannot open the member's data";
+    DataBehind = "data_behind", Some(Warning), Attention, Waiting(Exceptional), "The member's data is older than what it has acknowledged";
+    UpdateFailed = "update_failed", Some(Warning), Attention, Waiting(Exceptional), "The member did not work with the new options";
+    BackOff = "back_off", Some(Warning), Attention, Waiting(Exceptional), "Launches have failed, and the next one is delayed";
+    DataMissing = "data_missing", Some(Warning), Attention, Waiting(Exceptional), "The volume is empty or not mounted, and is checked again";
+    VolumeUnusable = "volume_unusable", Some(Warning), Attention, Health, "A member's volume is unwritable, or has another member's data";
+    Paused = "paused", Some(Info), Changing, Waiting(Exceptional), "An operator has paused the pod";
+    Interrupted = "interrupted", Some(Info), Attention, Waiting(Exceptional), "An operator has paused the plan";
+    NoAgentLeft = "no_agent_left", Some(Warning), Attention, Waiting(Exceptional), "No agent can hold the replacement";
+    AgentDrained = "agent_drained", Some(Info), Attention, Waiting(Exceptional), "Mesos has drained the pod's agent";
+    AgentDeactivated = "agent_deactivated", Some(Warning), Attention, Waiting(Exceptional), "The pod's agent is deactivated in Mesos, and makes no offers";
+    EarlierService = "earlier_service", Some(Warning), Attention, Waiting(Exceptional), "An earlier service of this name has left reservations";
+    AgentsNotListed = "agents_not_listed", Some(Warning), Attention, Waiting(Exceptional), "The master hides its agents, so an earlier service cannot be ruled out";
+    CannotBePlaced = "cannot_be_placed", Some(Warning), Attention, Waiting(Exceptional), "The agents can never hold all members";
+    NoSuitableOffer = "no_suitable_offer", Some(Info), Healthy, Waiting(Working("finding an agent")), "All offers so far were unsuitable";
+    NoCertificates = "no_certificates", Some(Warning), Attention, Waiting(Exceptional), "The member's certificates cannot be issued or read";
+    ProgramMissing = "program_missing", Some(Warning), Attention, Waiting(Exceptional), "A binary cannot be fetched";
+    EtcdRefused = "etcd_refused", Some(Warning), Attention, Waiting(Exceptional), "The requested etcd version cannot run on this data";
+    CannotMove = "cannot_move", Some(Warning), Attention, Waiting(Exceptional), "New options need another agent, and the member cannot be replaced now";
+    NoRoomToGrow = "no_room_to_grow", Some(Warning), Attention, Waiting(Exceptional), "The member has to grow, and its agent lacks the capacity";
+    NoPlaceToMove = "no_place_to_move", Some(Warning), Attention, Waiting(Exceptional), "The member has to grow, and no agent has the capacity";
+    GrowthRefused = "growth_refused", Some(Warning), Attention, Waiting(Exceptional), "The agent did not reserve more resources";
+    SlowDisk = "slow_disk", Some(Warning), Attention, Health, "WAL fsyncs of a member are slow";
+    Degraded = "degraded", Some(Warning), Degraded, Health, "A voter is unhealthy, and no planned work explains it";
+    DataDeleted = "data_deleted", Some(Serious), Degraded, Waiting(Exceptional), "The member runs on deleted files, and would not survive a restart";
+    VolumeUnread = "volume_unread", Some(Warning), Attention, Waiting(Exceptional), "A former volume may have data that is in no backup";
+    VolumeUnwritable = "volume_unwritable", Some(Warning), Attention, Waiting(Exceptional), "A former volume is unwritable, and deleting it would make the agent exit";
+    // Planned work that waits for an operator.
+    AwaitsApproval = "awaits_approval", Some(Info), Attention, Waiting(Exceptional), "A canary step is complete, and the plan has to be resumed";
+    ClientsSwitch = "clients_switch", Some(Info), Attention, Waiting(Exceptional), "Clients have to change their scheme before the TLS switch continues";
+    ClientsRenew = "clients_renew", Some(Info), Attention, Waiting(Exceptional), "Clients need the new CA before its rotation continues";
+    VolumeKept = "volume_kept", Some(Info), Healthy, Waiting(Exceptional), "The volume of a removed pod is retained until an operator releases it";
+    // Planned work.
+    NoCluster = "no_cluster", Some(Info), Down, Health, "The cluster has not formed yet, or its members restart together";
+    Subscribing = "subscribing", Some(Info), Healthy, Health, "The scheduler has just started, and connects to a Mesos master";
+    MemberChanging = "member_changing", Some(Info), Changing, Health, "A member starts, stops, joins, leaves or has not been checked yet";
+    AbandoningBirth = "abandoning_birth", Some(Info), Healthy, Waiting(Working("stopping")), "All members stop, for a restore or a new bootstrap";
+    BeforeAnotherEtcd = "before_another_etcd", Some(Info), Healthy, Waiting(Working("preparing the upgrade")), "A precondition of an etcd upgrade, such as its backup, is not met yet";
+    CollectingOffers = "collecting_offers", Some(Info), Healthy, Waiting(Working("finding an agent")), "More offers are awaited briefly, for a better placement";
+    ComparingVolumes = "comparing_volumes", Some(Info), Healthy, Waiting(Working("comparing volumes")), "The volumes with the newest data are being determined";
+    EarlierStep = "earlier_step", Some(Info), Healthy, Waiting(Queued), "Another pod's step comes first";
+    Growing = "growing", Some(Info), Healthy, Waiting(Working("resizing")), "More resources are being reserved";
+    Launching = "launching", Some(Info), Healthy, Waiting(Working("starting")), "The task or its etcd is starting";
+    LearnerCatchingUp = "learner_catching_up", Some(Info), Healthy, Waiting(Working("copying data")), "The new member receives the data from the leader";
+    LookingElsewhere = "looking_elsewhere", Some(Info), Healthy, Waiting(Working("finding an agent")), "A replacement looks for another agent, for a limited time";
+    Maintenance = "maintenance", Some(Info), Healthy, Waiting(Working("in maintenance")), "A compaction or defragmentation runs, or waits for its turn or for disk space";
+    MembershipUnsettled = "membership_unsettled", Some(Info), Healthy, Waiting(Pending), "etcd would not accept a membership change yet";
+    MovingLeader = "moving_leader", Some(Info), Healthy, Waiting(Working("stopping")), "Leadership is transferred before the member stops";
+    NoOffer = "no_offer", Some(Info), Healthy, Waiting(Working("finding an agent")), "No agent has offered resources yet";
+    NotHealthy = "not_healthy", Some(Info), Healthy, Waiting(Pending), "etcd runs, but does not serve linearizable reads";
+    NotStarted = "not_started", Some(Info), Healthy, Waiting(Queued), "The plan runs only on request";
+    OneAtATime = "one_at_a_time", Some(Info), Healthy, Waiting(Queued), "Another member is being changed";
+    OtherFounders = "other_founders", Some(Info), Healthy, Waiting(Queued), "Another initial member has no agent yet";
+    OthersNotWell = "others_not_well", Some(Info), Healthy, Waiting(Pending), "Another member has to be healthy and in sync first";
+    OwnResourcesNotOffered = "own_resources_not_offered", Some(Info), Healthy, Waiting(Working("starting")), "The pod's agent has not offered its reservation yet";
+    PlacementUnconfirmed = "placement_unconfirmed", Some(Info), Healthy, Waiting(Working("finding an agent")), "The agent has not confirmed the reservation yet";
+    PreparingRestore = "preparing_restore", Some(Info), Healthy, Waiting(Working("checking and staging the data")), "A restore is checked and staged while the members serve";
+    Reconciling = "reconciling", Some(Info), Healthy, Waiting(Pending), "Mesos has not reported the task's status yet";
+    RemovalBlocked = "removal_blocked", Some(Info), Healthy, Waiting(Pending), "The lost member cannot be removed from the cluster yet";
+    RemovingLostMember = "removing_lost_member", Some(Info), Healthy, Waiting(Working("removing the old member")), "The old member is being removed from the cluster";
+    ResizingVolume = "resizing_volume", Some(Info), Healthy, Waiting(Working("resizing")), "The agent resizes the volume";
+    RestoreIsStaging = "restore_is_staging", Some(Info), Healthy, Waiting(Queued), "No member stops while a restore is staged";
+    RoomUnknown = "room_unknown", Some(Info), Healthy, Waiting(Working("resizing")), "The agent's free capacity is not known yet";
+    SavingReplacedData = "saving_replaced_data", Some(Info), Healthy, Waiting(Working("taking the safety backup")), "The data from before a restore is being saved";
+    StopWouldCostQuorum = "stop_would_cost_quorum", Some(Info), Healthy, Waiting(Pending), "The other members would have no quorum without this one";
+    Stopping = "stopping", Some(Info), Healthy, Waiting(Working("stopping")), "The member drains and stops";
+    TryingOptions = "trying_options", Some(Info), Healthy, Waiting(Working("checking the options")), "A trial etcd is started with the new options or binaries";
+    UpdateStopped = "update_stopped", Some(Info), Healthy, Waiting(Queued), "The update has failed at another pod";
+    // Warnings of `status`.
+    Alarm = "alarm", Some(Info), Healthy, Notice, "etcd reports an alarm or an error";
+    OptionsRefused = "options_refused", Some(Warning), Healthy, Notice, "The scheduler has refused the options that it was started with";
+    OptionsOverridden = "options_overridden", Some(Info), Healthy, Notice, "`update start` has changed an option that the options file also sets";
+    UnsavedData = "unsaved_data", Some(Warning), Healthy, Notice, "The data from before a restore is in no backup, and saving it has failed";
+    MemberNote = "member_note", Some(Info), Healthy, Notice, "A member has borrowed memory, has moved or is not managed, or its former data is being saved";
+    ZoneLost = "zone_lost", Some(Warning), Healthy, Notice, "Mesos lists no agent in a pod's zone";
+    AuthNotApplied = "auth_not_applied", Some(Warning), Healthy, Notice, "etcd's authentication does not match the options yet";
+    ManyOpenFiles = "many_open_files", Some(Warning), Healthy, Notice, "A member nears its limit of open files";
+    OptionsUnknown = "options_unknown", Some(Warning), Healthy, Notice, "Members were taken over after a loss of state, and their options are not known";
+    UnknownReservation = "unknown_reservation", Some(Warning), Healthy, Notice, "A reservation has the service's labels, and the scheduler does not know it";
+    NoSpareAgent = "no_spare_agent", Some(Warning), Healthy, Notice, "The agents cannot hold all members, so a lost one could not be replaced";
+    NotReplaced = "not_replaced", Some(Warning), Healthy, Notice, "A replacement was given up, and the old member stays";
+    LeftUndone = "left_undone", Some(Warning), Healthy, Notice, "A step counts as complete although it was not done";
+    VolumeLeft = "volume_left", Some(Info), Healthy, Notice, "A pod has left a volume that is not deleted yet";
+    StandbyNotReady = "standby_not_ready", Some(Serious), Healthy, Notice, "A standby could not take over";
+    NoStandby = "no_standby", Some(Warning), Healthy, Notice, "`scheduler.standby` is set, and no standby runs";
+    StandbyNotValidated = "standby_not_validated", Some(Warning), Healthy, Notice, "A standby is of a release that does not validate itself";
+    StandbyDiffers = "standby_differs", Some(Warning), Healthy, Notice, "A standby has other options or another version";
+    CaUnusable = "ca_unusable", Some(Serious), Healthy, Notice, "The scheduler cannot sign certificates";
+    CaExpires = "ca_expires", Some(Serious), Healthy, Notice, "A CA expires soon";
+    ApiCertificateExpires = "api_certificate_expires", Some(Serious), Healthy, Notice, "The certificate of the scheduler's API expires soon";
+    CertificateExpires = "certificate_expires", Some(Serious), Healthy, Notice, "A member's certificate expires soon";
+    TokensUnchecked = "tokens_unchecked", Some(Warning), Healthy, Notice, "DC/OS lets every token pass";
+    BackupsFail = "backups_fail", Some(Serious), Healthy, Notice, "Full or continuous backups fail";
+    BackupTrouble = "backup_trouble", Some(Warning), Healthy, Notice, "A backup may lack data, failed its verification, or cannot be deleted";
+    BackupStoreChanged = "backup_store_changed", Some(Info), Healthy, Notice, "Older backups are in an earlier store";
+    DatabaseFillsUp = "database_fills_up", Some(Warning), Healthy, Notice, "The database nears its quota";
+    ComparisonFailed = "comparison_failed", Some(Warning), Healthy, Notice, "The members' data could not be compared";
+    PartialRestore = "partial_restore", Some(Info), Healthy, Notice, "A prefix restore runs or has failed";
+    EtcdBugs = "etcd_bugs", None, Healthy, Notice, "This etcd has known data bugs. Serious if a patch release fixes them";
+    // The production check, in the order in which its commands work.
+    LocalBackups = "local_backups", None, Healthy, Setup, "Backups are on the scheduler's host. Serious without `backup.store`";
+    NoBackupSchedule = "no_backup_schedule", Some(Serious), Healthy, Setup, "No backups are scheduled";
+    NoContinuousBackup = "no_continuous_backup", Some(Warning), Healthy, Setup, "Writes since the newest backup are only on the members";
+    NoBackup = "no_backup", Some(Serious), Healthy, Setup, "The store has no backup";
+    BackupDamaged = "backup_damaged", Some(Serious), Healthy, Setup, "The backup that was verified last cannot be restored";
+    NoVerifiedBackup = "no_verified_backup", Some(Serious), Healthy, Setup, "No backup has passed a test restore";
+    NoCompaction = "no_compaction", Some(Serious), Healthy, Setup, "History is never compacted, so the database will fill up";
+    DatabaseExceedsMemory = "database_exceeds_memory", Some(Warning), Healthy, Setup, "The database is larger than `node.mem`";
+    SelfSigned = "self_signed", Some(Serious), Healthy, Setup, "Members use self-signed certificates";
+    NoTls = "no_tls", Some(Serious), Healthy, Setup, "Client and peer traffic is not encrypted";
+    PlaintextAccepted = "plaintext_accepted", Some(Serious), Healthy, Setup, "The switch to TLS is not complete";
+    NoClientCertificates = "no_client_certificates", Some(Serious), Healthy, Setup, "Clients need no certificate";
+    NoAuth = "no_auth", Some(Warning), Healthy, Setup, "etcd's authentication is off";
+    RunsAsRoot = "runs_as_root", Some(Warning), Healthy, Setup, "etcd runs as root";
+    OneMember = "one_member", Some(Serious), Healthy, Setup, "The cluster has a single member";
+    OneZone = "one_zone", Some(Warning), Healthy, Setup, "A majority of members is, or may be, in one zone";
+    StateOnOneDisk = "state_on_one_disk", Some(Warning), Healthy, Setup, "The scheduler's state is not in ZooKeeper";
+    OpenApi = "open_api", None, Healthy, Setup, "The API needs no token. Serious beyond loopback";
+    NoApiTls = "no_api_tls", None, Healthy, Setup, "The API has no TLS. Serious beyond loopback";
+    OpenState = "open_state", Some(Serious), Healthy, Setup, "Anyone can change the state in ZooKeeper";
+}

@@ -1,0 +1,280 @@
+//! One statement about the service, and the verdict that follows from all of them.
+
+use std::fmt;
+
+use etcd_launch::PodIndex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Category, Code, Pod, Remedy, explanation};
+
+/// How much a condition matters.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "ConditionSeverity")]
+pub enum Severity {
+    /// Expected, as during planned work.
+    Info,
+    /// Something does not work, or a failure would cost more than it has to.
+    Warning,
+    /// Clients are affected, data can be lost or exposed, or an outage is a matter of time.
+    Serious,
+}
+
+impl Severity {
+    /// The word in JSON and metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Severity::Info => "info",
+            Severity::Warning => "warning",
+            Severity::Serious => "serious",
+        }
+    }
+}
+
+/// The state of the service in one word, the best first.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// Clients can write, and every member works.
+    Healthy,
+    /// A member is out of service for planned work.
+    Changing,
+    /// The members work, but an operator is needed.
+    Attention,
+    /// A member does not work, or would not survive a restart.
+    Degraded,
+    /// Clients cannot write.
+    Down,
+}
+
+impl Verdict {
+    /// The worst impact of all conditions.
+    #[must_use]
+    pub fn of(conditions: &[Condition]) -> Verdict {
+        let impact = |condition: &Condition| {
+            if condition.needs_operator() {
+                condition.impact.max(Verdict::Attention)
+            } else {
+                condition.impact
+            }
+        };
+        conditions
+            .iter()
+            .map(impact)
+            .max()
+            .unwrap_or(Verdict::Healthy)
+    }
+}
+
+/// What a condition is about.
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Subject {
+    /// The whole service.
+    Service,
+    /// A pod.
+    Pod(Pod),
+    /// A member without a pod, by its ID.
+    Member(String),
+    /// A plan.
+    Plan(String),
+}
+
+impl From<PodIndex> for Subject {
+    fn from(pod: PodIndex) -> Self {
+        Subject::Pod(Pod(pod))
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Service => formatter.write_str("service"),
+            Subject::Pod(pod) => pod.fmt(formatter),
+            Subject::Member(id) => write!(formatter, "member {id}"),
+            Subject::Plan(plan) => write!(formatter, "plan {plan}"),
+        }
+    }
+}
+
+/// Something that holds now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Condition {
+    /// A stable code, such as `no_quorum`.
+    pub code: Code,
+    /// What it is about.
+    pub subject: Subject,
+    /// How much it matters.
+    pub severity: Severity,
+    /// The best verdict that is possible while it holds.
+    pub impact: Verdict,
+    /// What has happened, for people.
+    pub cause: String,
+    /// The single facts, if `cause` sums up several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub details: Vec<String>,
+    /// What to do, in order.
+    pub remedies: Vec<Remedy>,
+}
+
+impl Condition {
+    /// With the severity and impact of its row.
+    pub fn new(
+        code: Code,
+        subject: impl Into<Subject>,
+        cause: impl Into<String>,
+    ) -> Self {
+        let declaration = code.declaration();
+        Condition {
+            code,
+            subject: subject.into(),
+            severity: declaration.severity.unwrap_or(Severity::Warning),
+            impact: declaration.impact,
+            cause: cause.into(),
+            details: Vec::new(),
+            remedies: Vec::new(),
+        }
+    }
+
+    /// About the whole service.
+    pub fn of_service(code: Code, cause: impl Into<String>) -> Self {
+        Condition::new(code, Subject::Service, cause)
+    }
+
+    /// Appends remedies.
+    #[must_use]
+    pub fn with(mut self, remedies: impl IntoIterator<Item = Remedy>) -> Self {
+        self.remedies.extend(remedies);
+        self
+    }
+
+    /// Sets the severity, unless the code's row fixes it.
+    #[must_use]
+    pub fn with_severity(mut self, severity: Severity) -> Self {
+        self.severity = self.code.declaration().severity.unwrap_or(severity);
+        self
+    }
+
+    /// The pod that it is about.
+    #[must_use]
+    pub fn pod(&self) -> Option<PodIndex> {
+        match self.subject {
+            Subject::Pod(pod) => Some(pod.0),
+            _ => None,
+        }
+    }
+
+    /// Whether it describes the current work or health, and not a risk.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        matches!(
+            self.code.category(),
+            Category::Waiting(_) | Category::Health
+        )
+    }
+
+    /// Whether something does not work now.
+    #[must_use]
+    pub fn is_fault(&self) -> bool {
+        self.is_current() && self.severity > Severity::Info
+    }
+
+    /// Whether its remedies can be the next step.
+    #[must_use]
+    pub fn needs_operator(&self) -> bool {
+        self.is_current() && !self.remedies.is_empty()
+    }
+
+    /// Whether `health` fails while it holds.
+    #[must_use]
+    pub fn fails_health_check(&self) -> bool {
+        !matches!(self.impact, Verdict::Healthy | Verdict::Attention)
+    }
+
+    /// The cause as a sentence of its own.
+    #[must_use]
+    pub fn statement(&self) -> String {
+        match &self.subject {
+            _ if !self.is_current() || self.names_its_subject() => self.cause.clone(),
+            Subject::Pod(pod) => format!("Pod {pod}: {}", self.cause),
+            _ => {
+                let mut text = self.labelled_cause();
+                if let Some(first) = text.get_mut(..1) {
+                    first.make_ascii_uppercase();
+                }
+                text
+            }
+        }
+    }
+
+    /// The cause after its subject, unless that is the service.
+    #[must_use]
+    pub fn labelled_cause(&self) -> String {
+        match &self.subject {
+            _ if self.names_its_subject() => self.cause.clone(),
+            Subject::Service => self.cause.clone(),
+            subject => format!("{subject}: {}", self.cause),
+        }
+    }
+
+    fn names_its_subject(&self) -> bool {
+        Code::RISKS.contains(&self.code) || self.code == Code::SlowDisk
+    }
+}
+
+/// The cause, then the advice.
+impl fmt::Display for Condition {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&explanation(&self.cause, &self.remedies))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::Action;
+
+    #[test]
+    fn a_condition_of_a_later_release_still_counts() {
+        let condition: Condition = serde_json::from_value(json!({
+            "code": "later", "subject": {"pod": "etcd-1-leaving"}, "severity": "serious",
+            "impact": "down", "cause": "new",
+            "remedies": [{"text": "Wait", "actions": [{"kind": "later", "x": 1}], "only_if": {"kind": "later"}}],
+        }))
+        .unwrap();
+        assert_eq!(condition.pod(), Some(PodIndex(1).leaving()));
+        assert_eq!(condition.remedies[0].actions, [Action::Unknown]);
+        assert!(condition.is_fault());
+        assert_eq!(Verdict::of(&[condition]), Verdict::Down);
+    }
+
+    #[test]
+    fn a_next_step_rules_out_healthy_and_a_risk_does_not() {
+        let with_remedy =
+            |code| [Condition::of_service(code, "").with([Remedy::manual("Act")])];
+        assert_eq!(
+            Verdict::of(&with_remedy(Code::NoSuitableOffer)),
+            Verdict::Attention
+        );
+        assert_eq!(Verdict::of(&with_remedy(Code::NoTls)), Verdict::Healthy);
+    }
+
+    #[test]
+    fn no_fault_is_healthy() {
+        for code in Code::ALL.iter().filter(|code| code.is_fault()) {
+            assert!(code.declaration().impact > Verdict::Changing, "{code}");
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! What holds for the service, how severe it is, and what an operator can do.
+//!
+//! Checks produce a list of [`Condition`]s, and every interface filters and renders that
+//! list. Code reads the typed parts. The texts are only for people.
+
+mod action;
+mod code;
+mod condition;
+mod pod;
+mod remedy;
+
+pub use action::{Action, PlanCommand, Report};
+pub use code::{Category, Code, Declaration, Progress};
+pub use condition::{Condition, Severity, Subject, Verdict};
+pub use pod::Pod;
+pub use remedy::{Precondition, Remedy, advice, explanation};

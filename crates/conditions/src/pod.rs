@@ -1,0 +1,41 @@
+//! A pod, written by its name.
+
+use std::fmt;
+
+use etcd_launch::PodIndex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A pod. In JSON it is a name such as `etcd-0` or `etcd-0-leaving`.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(into = "String", try_from = "String")]
+#[schemars(with = "String")]
+pub struct Pod(pub PodIndex);
+
+impl fmt::Display for Pod {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+impl From<Pod> for String {
+    fn from(pod: Pod) -> Self {
+        pod.to_string()
+    }
+}
+
+impl TryFrom<String> for Pod {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        let index = match name.strip_suffix("-leaving") {
+            Some(successor) => successor.parse().map(PodIndex::leaving),
+            None => name.parse(),
+        };
+        index
+            .map(Pod)
+            .map_err(|_| format!("{name:?} is not the name of a pod such as etcd-0"))
+    }
+}

@@ -1,0 +1,104 @@
+//! What an operator can do about a condition.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Action, Pod};
+
+/// What only the operator can know, and has to be true before a remedy is applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "each variant documents its fields")]
+pub enum Precondition {
+    /// The host never comes back.
+    HostLost { host: String },
+    /// The pod's log shows no progress.
+    NoProgress { pod: Pod },
+    /// The remedies before this one are impossible.
+    NothingElseHelps,
+    /// The data that the remedy deletes is not needed.
+    DataNotNeeded,
+    /// All clients are prepared for the next stage.
+    ClientsReady,
+    /// Another agent has the capacity for the member.
+    OtherAgentFits,
+    /// The operator's work in the pod is done.
+    WorkDone,
+    /// The service never had data.
+    NeverHadData,
+    /// One of another release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// One sentence of advice, and the same as data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Remedy {
+    /// For people, with the precondition. Commands stand between backticks.
+    pub text: String,
+    /// What has to be true first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_if: Option<Precondition>,
+    /// What to do, in order. Empty if only the text can say it.
+    pub actions: Vec<Action>,
+    /// Why the scheduler would refuse it now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
+}
+
+impl Remedy {
+    /// `text` names the commands among `actions` through their `Display`.
+    pub fn new(
+        text: impl Into<String>,
+        actions: impl IntoIterator<Item = Action>,
+    ) -> Self {
+        Remedy {
+            text: text.into(),
+            only_if: None,
+            actions: actions.into_iter().collect(),
+            refused: None,
+        }
+    }
+
+    /// Advice without an action.
+    pub fn manual(text: impl Into<String>) -> Self {
+        Remedy::new(text, [])
+    }
+
+    /// A sentence that ends with the command.
+    pub fn command(introduction: impl AsRef<str>, action: Action) -> Self {
+        Remedy::new(format!("{} {action}", introduction.as_ref()), [action])
+    }
+
+    /// Sets the precondition that the text states.
+    #[must_use]
+    pub fn only_if(mut self, precondition: Precondition) -> Self {
+        self.only_if = Some(precondition);
+        self
+    }
+}
+
+/// The remedies up to the first that would be refused, and then the reason.
+#[must_use]
+pub fn advice(remedies: &[Remedy]) -> String {
+    let mut sentences = Vec::new();
+    for remedy in remedies {
+        sentences.push(remedy.refused.as_deref().unwrap_or(&remedy.text));
+        if remedy.refused.is_some() {
+            break;
+        }
+    }
+    sentences.join(". ")
+}
+
+/// A cause, followed by its advice.
+#[must_use]
+pub fn explanation(cause: &str, remedies: &[Remedy]) -> String {
+    if remedies.is_empty() {
+        cause.to_owned()
+    } else {
+        format!("{}. {}", cause.trim_end_matches('.'), advice(remedies))
+    }
+}

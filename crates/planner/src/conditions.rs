@@ -1,0 +1,223 @@
+//! All conditions that follow from the model. The scheduler adds those of its own state.
+
+mod members;
+mod notices;
+mod waiting;
+
+use std::collections::BTreeMap;
+
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Remedy, Subject};
+use etcd_launch::PodIndex;
+
+use crate::changes::corruption;
+use crate::changes::restore::sources;
+use crate::commands::judging::Command;
+use crate::health::quorum_loss::Observation;
+use crate::health::{alarms, planned};
+use crate::model::Model;
+use crate::model::offer::Hostname;
+use crate::model::overrides::{PhaseName, PlanName, PlanPart};
+use crate::model::plan_command::PlanVerb;
+use crate::model::record::{HowToReplace, NewPlace};
+use crate::view::plans::PlanView;
+use crate::view::{kept_volumes, risks};
+use crate::words::WaitingReason;
+
+pub use waiting::of_service;
+
+/// Every condition that holds, the most urgent first.
+///
+/// `waiting` and `service_waiting` are those of the decision that `model` has absorbed, and
+/// `plans` is the view of both.
+#[must_use]
+pub fn all(
+    model: &Model,
+    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    service_waiting: Option<&WaitingReason>,
+    plans: &[PlanView],
+) -> Vec<Condition> {
+    let mut conditions = Vec::from_iter(match service_waiting {
+        Some(reason)
+            if reason.condition_code() == Code::NotConnected
+                && planned::is_subscribing(model) =>
+        {
+            Some(Condition::of_service(
+                Code::Subscribing,
+                "connecting to a Mesos master",
+            ))
+        }
+        reason => reason.and_then(of_service),
+    });
+    let is_managed = model.record.uninstall.is_none();
+    if !is_managed
+        && !conditions.iter().any(|condition| {
+            [Code::Uninstalling, Code::Uninstalled].contains(&condition.code)
+        })
+    {
+        conditions.push(Condition::of_service(
+            Code::Uninstalling,
+            "the service is being uninstalled",
+        ));
+    }
+    if is_managed {
+        conditions.extend(of_cluster(model));
+        conditions.extend(risks::conditions(model));
+        conditions.extend(kept_volumes::conditions(&model.record));
+    }
+    let of_pods = waiting
+        .iter()
+        .filter_map(|(pod, reason)| waiting::of_pod(model, *pod, reason));
+    conditions.extend(of_pods);
+    if is_managed {
+        conditions.extend(waiting::of_plans(model, plans));
+        let of_members = members::conditions(model, &conditions);
+        conditions.extend(of_members);
+    }
+    conditions.extend(notices::conditions(model));
+
+    conditions.sort_by(|one, other| {
+        (one.code, &one.subject).cmp(&(other.code, &other.subject))
+    });
+    conditions.dedup_by(|later, first| {
+        let is_same_fault = later.is_current()
+            && (later.code, &later.subject) == (first.code, &first.subject);
+        is_same_fault && later.cause == first.cause
+    });
+    let of_pods = conditions
+        .iter_mut()
+        .filter(|condition| condition.pod().is_some());
+    for remedy in of_pods.flat_map(|condition| &mut condition.remedies) {
+        remedy.refused = refusal(model, remedy);
+    }
+    conditions
+}
+
+/// What keeps the cluster as a whole from taking writes.
+fn of_cluster(model: &Model) -> Vec<Condition> {
+    let cluster = Observation::of_model(model);
+    let outage = cluster
+        .total_loss(sources::remedies)
+        .or_else(|| cluster.unplanned_outage(sources::remedies));
+    let mut conditions =
+        Vec::from_iter(outage.map(|outage| with_resume(model, outage.condition())));
+    conditions.extend(alarms::full_databases(model, &model.record));
+    conditions.extend(corruption::difference(model));
+    if !corruption::corrupt_members(model).is_empty() {
+        let cause = "etcd has raised the alarm CORRUPT, and refuses writes";
+        conditions.push(Condition::of_service(Code::CorruptAlarm, cause));
+    }
+    if !model.record.cluster.is_formed() {
+        let is_restoring = model
+            .record
+            .restore
+            .as_ref()
+            .is_some_and(|restore| restore.is_under_way());
+        let cause = if is_restoring {
+            "the members restart for a restore"
+        } else {
+            "no cluster yet"
+        };
+        let restore = Action::Restore {
+            backup: "BACKUP".to_owned(),
+            without_saving: false,
+        };
+        let remedy = model
+            .record
+            .awaits_source()
+            .then(|| Remedy::command("It waits for a backup. Start", restore));
+        conditions
+            .push(Condition::new(Code::NoCluster, Subject::Service, cause).with(remedy));
+    }
+    conditions
+}
+
+/// A paused member is the vote that is easiest to bring back.
+fn with_resume(model: &Model, mut outage: Condition) -> Condition {
+    let mut seats = model.record.seats.iter();
+    let paused = seats.find(|(_, seat)| waiting::paused_by(seat).is_some());
+    if let Some((pod, _)) = paused.filter(|_| outage.code == Code::NoQuorum) {
+        outage.remedies =
+            vec![Remedy::command("Run", Action::ResumePod { pod: Pod(pod) })];
+    }
+    outage
+}
+
+/// Why the repair of a pod that a remedy ends with would be refused now.
+fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
+    let command = command_for(remedy.actions.last()?)?;
+    let is_repair = matches!(
+        command,
+        Command::RestartPod { .. } | Command::ReplacePod { .. }
+    );
+    let refusal = is_repair
+        .then(|| command.judge(model, String::new()).err())
+        .flatten()?;
+    Some(refusal.to_string())
+}
+
+/// The command that the planner gets for an action, if it is one of the planner's.
+#[must_use]
+pub fn command_for(action: &Action) -> Option<Command> {
+    let replace = |pod: &Pod, place| Command::ReplacePod {
+        pod: pod.0,
+        how: HowToReplace {
+            place,
+            force: false,
+        },
+        dry_run: false,
+    };
+    Some(match action {
+        Action::RestartPod { pod } => Command::RestartPod { pod: pod.0 },
+        Action::ReplacePod {
+            pod,
+            elsewhere: false,
+        } => replace(pod, NewPlace::Any),
+        Action::ReplacePod {
+            pod,
+            elsewhere: true,
+        } => replace(pod, NewPlace::Elsewhere),
+        Action::ResetPod { pod } => replace(pod, NewPlace::InPlace),
+        Action::ResumePod { pod } => Command::ResumePod { pod: pod.0 },
+        Action::AgentGone { host } => Command::AgentGone {
+            host: Hostname(host.clone()),
+            dry_run: false,
+        },
+        Action::Reseed { pod } => Command::Reseed {
+            pod: pod.0,
+            fenced: Vec::new(),
+        },
+        Action::Restore {
+            backup,
+            without_saving,
+        } => Command::Restore {
+            backup: backup.clone(),
+            deletes_old: false,
+            without_saving: *without_saving,
+            fenced: Vec::new(),
+        },
+        Action::DiscardKeptData => Command::DiscardKeptData,
+        Action::FreeSpace => Command::Maintain {
+            pod: None,
+            keep_revisions: Some(0),
+        },
+        Action::Plan {
+            command,
+            plan,
+            phase,
+            step,
+        } => Command::TellPlan {
+            verb: match command {
+                PlanCommand::Start => PlanVerb::Start,
+                PlanCommand::Resume => PlanVerb::Continue,
+                PlanCommand::ForceRestart => PlanVerb::Restart,
+                _ => return None,
+            },
+            part: PlanPart {
+                plan: PlanName::parse(plan)?,
+                phase: phase.clone().map(PhaseName),
+                step: step.map(|pod| pod.0),
+            },
+        },
+        _ => return None,
+    })
+}

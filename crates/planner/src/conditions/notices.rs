@@ -1,0 +1,110 @@
+//! What operators should know, although nothing waits for it.
+
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
+use etcd_launch::OpenFiles;
+
+use crate::model::Model;
+use crate::model::overrides::PlanName;
+use crate::model::record::Fate;
+use crate::places::placing;
+use crate::view::notes;
+use crate::view::plans::left_undone;
+
+pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+    let mut conditions = notes::conditions(model);
+    conditions.extend(options(model));
+    conditions.extend(many_open_files(model));
+    conditions.extend(volumes(model));
+    if let Some(why) = placing::impossible(model) {
+        let cause =
+            format!("{why}. Running members stay. A lost member could not be replaced.");
+        conditions.push(Condition::of_service(Code::NoSpareAgent, cause));
+    }
+    if model.record.uninstall.is_none() {
+        conditions.extend(
+            PlanName::ALL
+                .into_iter()
+                .flat_map(|plan| left_undone::conditions(model, plan)),
+        );
+    }
+    conditions
+}
+
+fn options(model: &Model) -> Vec<Condition> {
+    let (observed, record) = (&model.observed, &model.record);
+    let mut conditions = Vec::new();
+    for error in &observed.target_errors {
+        let cause = format!(
+            "The scheduler refused the options that it was started with. It uses the last accepted ones: {}",
+            error.trim_end_matches('.')
+        );
+        conditions.push(Condition::of_service(Code::OptionsRefused, cause));
+    }
+    for option in &observed.set_since {
+        let condition = Condition::of_service(Code::OptionsOverridden, option);
+        conditions.push(condition.with([Remedy::manual("Correct the options file")]));
+    }
+    if let Some((_, why)) = &observed.authentication_refused {
+        let cause = format!(
+            "etcd authentication does not match the options yet; retrying: {why}"
+        );
+        conditions.push(Condition::of_service(Code::AuthNotApplied, cause));
+    }
+    let adopted = record
+        .seats
+        .iter()
+        .filter(|(_, seat)| record.runs_as_found(seat));
+    let adopted: Vec<String> = adopted.map(|(pod, _)| pod.to_string()).collect();
+    if !adopted.is_empty() {
+        let cause = format!(
+            "The scheduler had lost its state, and took over {}. Their options are not known",
+            adopted.join(", ")
+        );
+        let restart = Action::plan(PlanCommand::Start, PlanName::RollingRestart);
+        let remedy = Remedy::command("Restart them with the current options:", restart);
+        conditions
+            .push(Condition::of_service(Code::OptionsUnknown, cause).with([remedy]));
+    }
+    conditions
+}
+
+/// Members that soon accept no more clients. etcd itself warns at the same share.
+fn many_open_files(model: &Model) -> impl Iterator<Item = Condition> {
+    model.record.seats.names().filter_map(|pod| {
+        let OpenFiles { used, limit } = model.seen(pod).disk_room?.etcd?.open_files?;
+        (used * 10 >= limit * 8).then(|| {
+            let cause = format!(
+                "The etcd of {pod} has {used} files and connections open, and may have {limit}. At the \
+                 limit it accepts no more clients"
+            );
+            let remedy = Remedy::manual("Raise LimitNOFILE of the Mesos agent, and restart the pod");
+            Condition::new(Code::ManyOpenFiles, pod, cause).with([remedy])
+        })
+    })
+}
+
+fn volumes(model: &Model) -> Vec<Condition> {
+    let record = &model.record;
+    let unknown = model.observed.unknown_reservations.iter().map(|reservation| {
+        let cause = format!("Reservation {reservation} has the labels of this service, and the scheduler does not know it");
+        let remedy = Remedy::command("To free it, add its ID to", Action::ReleaseReservations);
+        Condition::of_service(Code::UnknownReservation, cause)
+            .with([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
+    });
+    let left = record.abandoned.iter().map(|old| {
+        let what_follows = if record.is_unwritable(&old.placement) {
+            "The volume is unwritable, and is kept until you release it."
+        } else if old.fate == Fate::GiveBack {
+            "The volume is deleted when the agent offers it."
+        } else {
+            "The volume is kept until all members are healthy without it."
+        };
+        let (volume, host) = (&old.placement.volume_id, &old.placement.hostname);
+        let cause = format!(
+            "{} left its volume {volume} on agent {host} ({}). {what_follows}",
+            old.pod, old.why
+        );
+        Condition::new(Code::VolumeLeft, old.pod, cause)
+    });
+    unknown.chain(left).collect()
+}

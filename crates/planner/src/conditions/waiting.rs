@@ -1,0 +1,218 @@
+//! Waiting reasons as conditions, with the remedies that depend on the pod and the cluster.
+
+use etcd_conditions::{
+    Action, Code, Condition, Pod, Precondition, Remedy, Report, Subject,
+};
+use etcd_launch::PodIndex;
+
+use crate::changes::{rotate_ca, switch_tls, update};
+use crate::health::quorum;
+use crate::members::newest_data;
+use crate::model::Model;
+use crate::model::record::Seat;
+use crate::places::{earlier_service, lent_memory};
+use crate::view::plans::PlanView;
+use crate::words::WaitingReason;
+
+fn condition(subject: impl Into<Subject>, reason: &WaitingReason) -> Condition {
+    let (cause, remedies) = reason.cause_and_remedies();
+    Condition::new(reason.condition_code(), subject, cause).with(remedies)
+}
+
+/// The condition of the service's waiting reason. `None` for the reasons that have a check of
+/// their own, which finds all their instances.
+#[must_use]
+pub fn of_service(reason: &WaitingReason) -> Option<Condition> {
+    let advice = match reason.condition_code() {
+        Code::NoQuorum
+        | Code::ShutOut
+        | Code::UsersAreOn
+        | Code::NoSpace
+        | Code::DataDiffers => return None,
+        code if Code::RISKS.contains(&code) => return None,
+        Code::NotConnected => {
+            Some("Check the Mesos masters, and the option scheduler.masters")
+        }
+        Code::NoStore => {
+            Some("Check the state store: ZooKeeper, or the disk of scheduler.state_dir")
+        }
+        Code::CannotBePlaced => {
+            let remedy = Remedy::new(
+                "Add agents, or change node.placement_constraint",
+                [Action::AddAgent],
+            );
+            return Some(condition(Subject::Service, reason).with([remedy]));
+        }
+        _ => None,
+    };
+    Some(condition(Subject::Service, reason).with(advice.map(Remedy::manual)))
+}
+
+/// The reasons of whole plans and phases.
+pub(super) fn of_plans<'a>(
+    model: &'a Model,
+    plans: &'a [PlanView],
+) -> impl Iterator<Item = Condition> {
+    plans
+        .iter()
+        .filter(|plan| plan.is_active())
+        .flat_map(move |plan| {
+            let of_phases = plan
+                .phases
+                .iter()
+                .filter_map(|phase| phase.waiting.as_ref());
+            plan.waiting
+                .iter()
+                .chain(of_phases)
+                .filter_map(move |reason| match reason.condition_code() {
+                    Code::ClientsSwitch => Some(switch_tls::awaiting_clients(model)),
+                    Code::ClientsRenew => Some(rotate_ca::awaiting_clients()),
+                    Code::VolumeUnread | Code::VolumeUnwritable => None,
+                    _ => Some(condition(Subject::Plan(plan.name.to_owned()), reason)),
+                })
+        })
+}
+
+/// The operator who has paused a pod.
+pub(super) fn paused_by(seat: &Seat) -> Option<&str> {
+    let paused = seat
+        .wish
+        .paused
+        .as_ref()
+        .filter(|_| !newest_data::is_compared(seat))?;
+    Some(&paused.by)
+}
+
+pub(super) fn of_pod(
+    model: &Model,
+    pod: PodIndex,
+    reason: &WaitingReason,
+) -> Option<Condition> {
+    let seat = model.record.seats.get(pod);
+    match reason.condition_code() {
+        // These have checks of their own.
+        Code::DataDeleted | Code::AgentUnreachable => None,
+        Code::TooLittleMemory => lent_memory::condition(seat?),
+        Code::Paused => Some(newest_data::paused(seat?, paused_by(seat?)?)),
+        Code::EarlierService => earlier_service::found(model, &model.record),
+        Code::ClientsSwitch => Some(switch_tls::awaiting_clients(model)),
+        Code::ClientsRenew => Some(rotate_ca::awaiting_clients()),
+        _ => Some(with_remedies(model, pod, condition(pod, reason))),
+    }
+}
+
+/// Adds what the reason's own text cannot know.
+pub(super) fn with_remedies(
+    model: &Model,
+    index: PodIndex,
+    mut condition: Condition,
+) -> Condition {
+    let pod = Pod(index);
+    let host = model.record.seats.get(index).and_then(Seat::hostname);
+    let host = host.map(|host| host.0).unwrap_or_default();
+    let replace = Action::ReplacePod {
+        pod,
+        elsewhere: false,
+    };
+    let logs = Action::ShowLogs {
+        pod,
+        executor: false,
+    };
+    let offers = || {
+        Remedy::command(
+            "See why each offer was refused:",
+            Action::Show {
+                report: Report::Offers,
+            },
+        )
+    };
+    let cancel = |alternative: &str| {
+        Remedy::command(
+            format!("{alternative}, or roll back the options with"),
+            Action::CancelUpdate,
+        )
+    };
+    let remedies = match condition.code {
+        // Without a quorum, any member may have the last copy of a write.
+        Code::DataDamaged | Code::DataBehind if !has_quorum(model) => {
+            vec![Remedy::command("Read the member's log:", logs)]
+        }
+        Code::DataDamaged | Code::DataBehind => {
+            let reset = Action::ResetPod { pod };
+            let text = format!(
+                "If the data of {pod} is not needed, run {reset}. It copies that of the others"
+            );
+            vec![Remedy::new(text, [reset]).only_if(Precondition::DataNotNeeded)]
+        }
+        Code::UpdateFailed => {
+            let retry = std::mem::take(&mut condition.remedies);
+            let text = format!(
+                "To roll them back, run {}; after a change of binaries, go back to the previous package \
+                 version or etcd.uri instead",
+                Action::CancelUpdate
+            );
+            let correct =
+                Remedy::new(format!("Read {logs}, and correct the options"), [logs]);
+            let retry = retry.into_iter().flat_map(|remedy| remedy.actions);
+            [correct, Remedy::new(text, [Action::CancelUpdate])]
+                .into_iter()
+                .chain(retry.map(|action| {
+                    Remedy::command("To try the same options again, run", action)
+                }))
+                .collect()
+        }
+        Code::BackOff | Code::VolumeUnusable => {
+            let restart = Action::RestartPod { pod };
+            let text = format!("Correct the failure on agent {host}, then run {restart}");
+            vec![
+                Remedy::new(text, [Action::RepairHost { host }, restart]),
+                Remedy::command("If you cannot, run", replace)
+                    .only_if(Precondition::NothingElseHelps),
+            ]
+        }
+        Code::AgentDrained => vec![Remedy::command(
+            format!("Reactivate agent {host} in Mesos, or run"),
+            replace,
+        )],
+        Code::AgentDeactivated => {
+            vec![Remedy::manual(format!("Reactivate agent {host} in Mesos"))]
+        }
+        Code::CannotBePlaced | Code::NoSuitableOffer => {
+            let mut seats = model.record.seats.values();
+            let is_updating = seats.any(|seat| update::differs(model, seat));
+            let cancel = Remedy::command(
+                "If the new options fit no agent, roll them back with",
+                Action::CancelUpdate,
+            );
+            let cancel =
+                is_updating.then(|| cancel.only_if(Precondition::NothingElseHelps));
+            [offers()].into_iter().chain(cancel).collect()
+        }
+        Code::NoCertificates => {
+            vec![Remedy::command(
+                "Check the certificates:",
+                Action::Show {
+                    report: Report::Certificates,
+                },
+            )]
+        }
+        Code::ProgramMissing => vec![Remedy::manual(
+            "Check scheduler.etcd_dir and etcd.uri, and restart the scheduler",
+        )],
+        Code::EtcdRefused => vec![Remedy::manual(
+            "Start the scheduler with another version of etcd",
+        )],
+        Code::CannotMove => vec![cancel("Add members")],
+        Code::NoRoomToGrow if condition.remedies.is_empty() => {
+            vec![cancel("Free up resources there")]
+        }
+        Code::NoPlaceToMove => vec![cancel("Free up capacity on an agent")],
+        _ => Vec::new(),
+    };
+    condition.with(remedies)
+}
+
+pub(super) fn has_quorum(model: &Model) -> bool {
+    let mut pods = model.record.seats.names();
+    pods.any(|pod| quorum::is_healthy_voter_seen(model, pod))
+}

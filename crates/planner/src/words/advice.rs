@@ -1,0 +1,166 @@
+//! The cause and the remedies of the waiting reasons whose text has both.
+
+use etcd_conditions::{Action, PlanCommand, Pod, Precondition, Remedy, explanation};
+
+use super::{UNKNOWN_ISSUER, WaitingReason};
+use crate::model::adoption::NotAdopted;
+use crate::model::offer::Hostname;
+use crate::model::overrides::PlanName;
+
+impl WaitingReason {
+    pub(super) fn explanation(&self) -> String {
+        let (cause, remedies) = self.cause_and_remedies();
+        explanation(&cause, &remedies)
+    }
+
+    /// A reason without advice of its own has its whole text as the cause.
+    pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
+        match self {
+            WaitingReason::NotAdopted { why } => {
+                let (cause, remedies) = why.cause_and_remedies();
+                // What the master hides may be a service, or nothing.
+                let introduction = match why {
+                    NotAdopted::Hidden { .. } => "",
+                    _ => "an earlier service of this name is not taken over yet: ",
+                };
+                (format!("{introduction}{cause}"), remedies)
+            }
+            WaitingReason::AgentsNotListed => (
+                "the Mesos master does not list its agents, which may have an earlier service of this name".to_owned(),
+                vec![
+                    Remedy::manual("Set scheduler.mesos_credential"),
+                    Remedy::manual("If there was no such service, set service.new_cluster").only_if(Precondition::NeverHadData),
+                ],
+            ),
+            WaitingReason::Uninstalling { hosts, lost } => uninstalling(hosts, lost),
+            WaitingReason::Uninstalled { left_behind } => uninstalled(left_behind),
+            WaitingReason::OffersRefused(refused) => {
+                let causes = refused.causes();
+                let separator = if causes.is_empty() { "" } else { ": " };
+                (format!("no offer is suitable{separator}{causes}"), refused.remedies())
+            }
+            WaitingReason::Interrupted { part, by } => (
+                format!("{by} has paused {part}"),
+                vec![Remedy::command("Resume it with", part.resume_action())],
+            ),
+            WaitingReason::NotStarted { plan } => (
+                "not started".to_owned(),
+                vec![Remedy::command("Start it with", Action::plan(PlanCommand::Start, plan))],
+            ),
+            WaitingReason::AwaitsApproval { part } => (
+                "waiting for approval".to_owned(),
+                vec![Remedy::command("Continue with", part.resume_action())],
+            ),
+            WaitingReason::UpdateFailed { why, went_back } => {
+                let rollback = if *went_back { ". The member runs with its old options again" } else { "" };
+                let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);
+                (
+                    format!("the update failed: {why}{rollback}"),
+                    vec![Remedy::command("Change the options, or retry with", retry)],
+                )
+            }
+            WaitingReason::NoRoomToGrow { pod, hostname, wanted, lacking } => {
+                let replace = Action::ReplacePod { pod: Pod(*pod), elsewhere: true };
+                (
+                    format!("agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing"),
+                    vec![
+                        Remedy::command("Free up resources there, or roll back the options with", Action::CancelUpdate),
+                        Remedy::command("If another agent has the capacity, set service.move_on_resize, or run", replace)
+                            .only_if(Precondition::OtherAgentFits),
+                    ],
+                )
+            }
+            WaitingReason::NoAgentLeft { hostname } => {
+                let alternative = hostname.as_ref().map(|host| format!(", or bring back {host}"));
+                (
+                    "waiting for an agent for the new member".to_owned(),
+                    vec![Remedy::new(format!("Add an agent{}", alternative.unwrap_or_default()), [Action::AddAgent])],
+                )
+            }
+            WaitingReason::ShutOut { is_served, members } => shut_out(*is_served, members),
+            other => (other.to_string(), Vec::new()),
+        }
+    }
+}
+
+/// An executor's read proves a quorum. It does not prove that a client can connect.
+fn shut_out(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
+    let check = |introduction: &str| {
+        let text = format!(
+            "{introduction} the network, the firewall and the certificates between the scheduler and the members"
+        );
+        Remedy::new(text, [Action::CheckNetwork])
+    };
+    if !has_quorum {
+        let ask = Action::Shell {
+            command: "etcdctl endpoint health".to_owned(),
+        };
+        return (
+            format!(
+                "not known whether clients are served: the scheduler gets no answer from {members}"
+            ),
+            vec![
+                Remedy::new(
+                    format!("Ask a member with {ask} before you restore anything"),
+                    [ask],
+                ),
+                check("Then check whether the hosts are up, and"),
+            ],
+        );
+    }
+    if members.contains(UNKNOWN_ISSUER) {
+        return (
+            format!(
+                "the members have a quorum, but the scheduler does not know the CA of {members}"
+            ),
+            vec![Remedy::manual(
+                "If the members have pre-issued certificates, add their CA to etcd.tls_ca_certificate",
+            )],
+        );
+    }
+    (
+        format!(
+            "the members have a quorum, but the scheduler gets no answer from {members}"
+        ),
+        vec![check("Clients may get none either: check")],
+    )
+}
+
+fn uninstalling(hosts: &[Hostname], lost: &[Hostname]) -> (String, Vec<Remedy>) {
+    let mut cause = "the service is being uninstalled".to_owned();
+    if !hosts.is_empty() {
+        cause += &format!(
+            ": waiting for {} to release volumes and resources",
+            listed(hosts)
+        );
+    }
+    if lost.is_empty() {
+        return (cause, Vec::new());
+    }
+    let skip = Action::Uninstall {
+        skip_lost_agents: true,
+    };
+    (
+        format!("{cause}. Lost agents: {}", listed(lost)),
+        vec![
+            Remedy::command("Bring them back within 10 min, or use", skip)
+                .only_if(Precondition::NothingElseHelps),
+        ],
+    )
+}
+
+fn uninstalled(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
+    let mut remedies = vec![Remedy::manual("Stop the scheduler, then delete its state")];
+    if !left_behind.is_empty() {
+        remedies.push(Remedy::manual(format!(
+            "Agents that are lost or have unwritable volumes still have reservations of the service: {}",
+            listed(left_behind)
+        )));
+    }
+    ("the service was uninstalled".to_owned(), remedies)
+}
+
+fn listed(hosts: &[Hostname]) -> String {
+    let hosts: Vec<&str> = hosts.iter().map(|host| host.0.as_str()).collect();
+    hosts.join(", ")
+}

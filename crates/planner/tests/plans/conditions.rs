@@ -1,0 +1,93 @@
+//! Conditions that the simulation does not trigger.
+
+use etcd_conditions::{Code, Condition};
+use etcd_planner::offer::Bundle;
+use etcd_planner::record::{AbandonedPlacement, Fate, VolumeFault};
+
+use super::resizing::{Run, whole};
+use super::*;
+
+fn conditions(run: &mut Run) -> Vec<Condition> {
+    let decision = run.decides();
+    let plans = plans(&run.model, &decision.waiting);
+    etcd_planner::conditions::all(
+        &run.model,
+        &decision.waiting,
+        decision.service_waiting.as_ref(),
+        &plans,
+    )
+}
+
+#[track_caller]
+fn assert_holds(run: &mut Run, code: Code) {
+    let conditions = conditions(run);
+    assert!(
+        conditions.iter().any(|condition| condition.code == code),
+        "{conditions:#?}"
+    );
+}
+
+#[test]
+fn too_few_agents_are_a_warning() {
+    let mut run = Run::new(|_| {});
+    run.model.observed.agents = Some(BTreeMap::new());
+    assert_holds(&mut run, Code::NoSpareAgent);
+}
+
+#[test]
+fn a_binary_is_missing() {
+    let mut run = Run::new(|_| {});
+    run.ends(1);
+    run.wait(60);
+    let programs = run.model.target.program.clone();
+    run.model
+        .observed
+        .not_at_hand
+        .push((programs, "no copy".to_owned()));
+    let reserved = whole(&run.model.target.needs);
+    run.offers(1, Bundle::default(), reserved, true);
+    assert_holds(&mut run, Code::ProgramMissing);
+}
+
+#[test]
+fn a_former_volume_needs_an_operator() {
+    let mut run = Run::new(|_| {});
+    let placement = pod(7).placement.unwrap();
+    let id = placement.reservation_id.clone();
+    run.model.record.abandoned.push(AbandonedPlacement {
+        pod: PodIndex(1),
+        placement,
+        since: run.now,
+        why: "replaced".to_owned(),
+        fate: Fate::KeepForOperator,
+        superseded: [].into(),
+        partial_since: None,
+        absent_since: None,
+    });
+    run.model.record.unread_volumes.insert(id.clone());
+    assert_holds(&mut run, Code::VolumeUnread);
+    run.model
+        .record
+        .volume_faults
+        .insert(id, VolumeFault::Unwritable);
+    assert_holds(&mut run, Code::VolumeUnwritable);
+}
+
+#[test]
+fn a_full_database_does_not_hide_deleted_files() {
+    let mut run = Run::new(|_| {});
+    for probe in run.model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().errors =
+            vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
+    }
+    let report = etcd_launch::health::HealthReport {
+        format: etcd_launch::FORMAT,
+        pod: PodIndex(1),
+        generation: etcd_launch::PodGeneration::default(),
+        links: etcd_launch::health::PeerLinks::default(),
+        is_data_deleted: true,
+    };
+    run.model.apply(Event::HealthReported(report), run.now);
+    assert_holds(&mut run, Code::NoSpace);
+    assert_holds(&mut run, Code::DataDeleted);
+}

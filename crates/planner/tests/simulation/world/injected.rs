@@ -1,0 +1,146 @@
+//! The faults that hold in the world, and the condition that each must have.
+
+use etcd_conditions::{Action, Code, Condition, Subject};
+use etcd_launch::{MemberId, PodIndex};
+use etcd_planner::record::Seat;
+
+use super::hidden_faults::LOCKS_OUT;
+use super::{TaskPhase, World};
+use crate::etcd::Cluster;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Injected {
+    OfPod(Code, PodIndex),
+    Hang(PodIndex),
+    LockedOut(PodIndex),
+    AddedByHand(MemberId),
+}
+
+impl Injected {
+    pub(super) fn is_reported_by(self, condition: &Condition) -> bool {
+        match self {
+            Injected::OfPod(Code::CertificateExpired, pod) => {
+                condition.code == Code::CertificateExpired
+                    && condition.pod().is_none_or(|subject| subject == pod)
+            }
+            Injected::OfPod(code, pod) => {
+                condition.code == code && condition.pod() == Some(pod)
+            }
+            // From outside, a hang has no cause. If all hang, they may as well be behind a firewall.
+            Injected::Hang(pod) => {
+                condition.pod() == Some(pod)
+                    && (condition.is_fault() || condition.needs_operator())
+                    || [Code::ShutOut, Code::CertificateExpired].contains(&condition.code)
+            }
+            Injected::LockedOut(pod) => {
+                let mut actions =
+                    condition.remedies.iter().flat_map(|remedy| &remedy.actions);
+                condition.pod() == Some(pod)
+                    && actions.any(|action| *action == Action::CancelUpdate)
+            }
+            Injected::AddedByHand(id) => {
+                condition.code == Code::UnmanagedMember
+                    && condition.subject == Subject::Member(id.to_string())
+            }
+        }
+    }
+}
+
+impl World {
+    pub(super) fn injected_faults(&self) -> Vec<Injected> {
+        let record = &self.model.record;
+        let incarnation = record
+            .cluster
+            .incarnation()
+            .filter(|_| record.cluster.is_formed());
+        let Some(cluster) =
+            incarnation.and_then(|known| self.etcd.clusters.get(&known.cluster_id))
+        else {
+            return Vec::new();
+        };
+        // Only a member with a quorum tells the member list.
+        let by_hand = cluster
+            .members
+            .iter()
+            .filter(|(_, member)| member.is_added_by_hand() && cluster.leader.is_some());
+        let mut faults: Vec<Injected> =
+            by_hand.map(|(id, _)| Injected::AddedByHand(*id)).collect();
+        // The fault of a member that is given up does not matter any more.
+        for seat in record
+            .seats
+            .values()
+            .filter(|seat| !seat.is_to_be_replaced() && !seat.name().is_leaving())
+        {
+            faults.extend(self.faults_of(seat, cluster).unwrap_or_default());
+        }
+        faults
+    }
+
+    fn faults_of(&self, seat: &Seat, cluster: &Cluster) -> Option<Vec<Injected>> {
+        let (pod, place) = (seat.name(), seat.placement.as_ref()?);
+        let member_id = seat.membership.enrolled()?.member_id;
+        let member = cluster.members.get(&member_id)?;
+        let agent = self
+            .agents
+            .iter()
+            .position(|agent| agent.id == place.agent_id)?;
+        let of_pod = |code| Injected::OfPod(code, pod);
+        if self.agents[agent].is_dead {
+            return (!seat.notes().host_gone)
+                .then(|| vec![of_pod(Code::AgentUnreachable)]);
+        }
+        let launch = seat.running().filter(|launch| {
+            self.tasks
+                .get(&launch.task_id)
+                .is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
+        });
+        let Some(launch) = launch else {
+            let disk = self.agents[agent]
+                .reserved
+                .get(&place.reservation_id)?
+                .volumes
+                .get(&place.volume_id);
+            let wal = disk.and_then(|disk| disk.wal.as_ref());
+            let code = match wal {
+                _ if disk.is_some_and(|disk| disk.is_read_only) => Code::VolumeUnusable,
+                Some(wal) if wal.is_damaged => Code::DataDamaged,
+                None if member.had_log => Code::DataMissing,
+                _ => return None,
+            };
+            // Without a quorum, a learner is not launched, so nobody looks at its volume.
+            let is_launched = seat.wish.paused.is_none()
+                && (!member.is_learner || cluster.leader.is_some());
+            return is_launched.then(|| vec![of_pod(code)]);
+        };
+        let mut faults = Vec::new();
+        if self.runs_on_deleted_data(&launch.task_id) {
+            faults.push(of_pod(Code::DataDeleted));
+        }
+        if self.tasks[&launch.task_id]
+            .spec
+            .tuning
+            .heartbeat_interval_ms
+            == LOCKS_OUT
+        {
+            faults.extend(
+                (self.model.target.tuning.heartbeat_interval_ms == LOCKS_OUT)
+                    .then_some(Injected::LockedOut(pod)),
+            );
+        } else if member.hangs {
+            faults.push(Injected::Hang(pod));
+        } else {
+            if self.hidden.expired.contains(&agent) && member.serving {
+                faults.push(of_pod(Code::CertificateExpired));
+            }
+            let mut others = cluster.members.iter().filter(|(id, other)| {
+                **id != member_id && other.running.is_some() && !other.hangs
+            });
+            if others.any(|(_, other)| {
+                !other.is_learner && !other.can_dial(member, &self.etcd.blocks)
+            }) {
+                faults.push(of_pod(Code::PeerLinkDown));
+            }
+        }
+        Some(faults)
+    }
+}

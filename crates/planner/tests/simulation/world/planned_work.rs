@@ -1,0 +1,72 @@
+//! An operator's routine work, in a world where only the scheduler is ever killed.
+
+use etcd_launch::PodIndex;
+use etcd_planner::commands::judging::Command;
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::PlanVerb;
+use etcd_planner::record::{HowToReplace, NewPlace};
+
+use super::World;
+
+/// In a tick, while the service is at rest.
+const BEGINS_ONCE_IN: u64 = 5;
+
+impl World {
+    pub(super) fn do_planned_work(&mut self) {
+        if !self.is_well() || !self.chance.once_in(BEGINS_ONCE_IN) {
+            return;
+        }
+        let members = self.model.target.members;
+        let pod = PodIndex(u16::try_from(self.pick(members.into())).unwrap());
+        let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
+        let replace = |place| Command::ReplacePod {
+            pod,
+            how: HowToReplace {
+                place,
+                force: false,
+            },
+            dry_run: false,
+        };
+        let host = self.model.record.seats[pod]
+            .placement
+            .as_ref()
+            .unwrap()
+            .hostname
+            .clone();
+        let command = match self.pick(12) {
+            0 => replace(NewPlace::Any),
+            1 => replace(NewPlace::Elsewhere),
+            2 => replace(NewPlace::InPlace),
+            3 => Command::RestartPod { pod },
+            4 => Command::DrainAgent {
+                host,
+                dry_run: false,
+            },
+            5 => Command::Maintain {
+                pod: None,
+                keep_revisions: None,
+            },
+            6 => return self.set_target(members, 250 - heartbeat),
+            7 => {
+                let members = [1, 3, 5][self.pick(3)];
+                return self.set_target(members, heartbeat);
+            }
+            8 => return self.restore_a_backup(),
+            9 => return self.set_tls(),
+            10 => {
+                return self
+                    .tell_plan(PlanVerb::Start, PlanPart::plan(PlanName::RotateCa));
+            }
+            _ => {
+                return self.tell_plan(
+                    PlanVerb::Start,
+                    PlanPart::plan(PlanName::RollingRestart),
+                );
+            }
+        };
+        if let Ok((event, _)) = command.judge(&self.model, "alice".into()) {
+            self.note(|| format!("planned: {event:?}"));
+            self.inbox.push(event);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The one list of conditions: those of the model, and those of the scheduler's own state.
+
+mod backups;
+mod members;
+mod scheduler;
+mod setup;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use etcd_api::status::StandbyStatus;
+use etcd_backup::catalog::Warning;
+use etcd_conditions::{Action, Code, Condition, Remedy};
+use etcd_config::Options;
+use etcd_launch::PodIndex;
+
+use super::ApiState;
+use super::access::Access;
+use crate::state::published::Published;
+use crate::told::history::Sample;
+
+/// All that the checks read.
+struct Facts<'a> {
+    published: &'a Published,
+    /// Current for `backup` and for what only a start changes. All else is read from the target.
+    options: &'a Options,
+    samples: &'a [Sample],
+    scheduler: SchedulerFacts,
+}
+
+/// What the event loop does not publish.
+#[derive(Default)]
+struct SchedulerFacts {
+    is_on_dcos: bool,
+    is_api_open: bool,
+    /// By the ACLs in ZooKeeper.
+    is_state_world_writable: bool,
+    standbys: Vec<StandbyStatus>,
+    ca_failure: Option<String>,
+    /// Pods with slow disks, and the milliseconds of a WAL fsync.
+    slow_disks: Vec<(PodIndex, u64)>,
+    /// The age of the newest backup, if there is one.
+    backup_age: Option<Duration>,
+    backup_warnings: Vec<Warning>,
+    last_verification: Option<bool>,
+    /// What controllers have found themselves.
+    reported: Vec<Condition>,
+}
+
+/// Every condition that holds, the most urgent first.
+pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
+    let backups = &state.backups;
+    let mut options = Options::clone(&state.options);
+    options.backup = backups.repository.config().options.clone();
+    let notice = |code, cause: Option<String>| {
+        cause.map(|cause| Condition::of_service(code, cause))
+    };
+    let reported = [
+        state.certificates.expiry(&published.record.authority),
+        state.tls.as_ref().and_then(|tls| tls.expiry()),
+        notice(Code::TokensUnchecked, state.access.warning()),
+        notice(Code::DatabaseFillsUp, backups.usage_warning()),
+        notice(
+            Code::ComparisonFailed,
+            backups.comparison.comparison_warning(),
+        ),
+        notice(Code::PartialRestore, backups.partial_restore_warning()),
+    ];
+    let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
+    evaluate(&Facts {
+        published,
+        options: &options,
+        samples: &state.history.up_to(published),
+        scheduler: SchedulerFacts {
+            is_on_dcos: state.started.marathon.app.is_some(),
+            is_api_open: matches!(*state.access, Access::Open),
+            is_state_world_writable: state
+                .store
+                .zookeeper()
+                .is_some_and(|zookeeper| zookeeper.is_world_writable()),
+            standbys: state.store.standbys(),
+            ca_failure: state.ca_failure(),
+            slow_disks: published.pods().into_iter().filter_map(slow_disk).collect(),
+            backup_age: backups
+                .newest()
+                .map(|at| Duration::from_millis(published.at.0.saturating_sub(at))),
+            backup_warnings: backups.monitor.warnings(),
+            last_verification: backups.repository.catalog().last_verification(),
+            reported: reported.into_iter().flatten().collect(),
+        },
+    })
+}
+
+fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
+    let mut conditions = facts.published.conditions.clone();
+    conditions.extend_from_slice(&facts.scheduler.reported);
+    for check in [
+        backups::setup,
+        backups::state,
+        members::alarms,
+        members::certificates,
+        members::etcd_bugs,
+        members::slow_disks,
+        scheduler::access,
+        scheduler::authorities,
+        scheduler::standbys,
+        setup::access,
+        setup::availability,
+        setup::database,
+    ] {
+        conditions.extend(check(facts));
+    }
+    conditions.sort_by_key(|condition| condition.code);
+    conditions
+}
+
+/// A condition of the service that one command fixes.
+fn risk(code: Code, cause: impl Into<String>, fix: Action) -> Condition {
+    Condition::of_service(code, cause).with([Remedy::command("Run", fix)])
+}
+
+impl Facts<'_> {
+    /// The command for options that only a start of the scheduler changes.
+    fn set_at_start(&self, options: &[(&str, &str)]) -> Action {
+        match Action::set(options) {
+            Action::SetOptions { options } if !self.scheduler.is_on_dcos => {
+                Action::RestartScheduler { options }
+            }
+            on_dcos => on_dcos,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Whether the data would survive the loss of all members.
+
+use etcd_backup::catalog::Warning;
+use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
+
+use super::{Facts, risk};
+
+pub(super) fn setup(facts: &Facts<'_>) -> Vec<Condition> {
+    let backup = &facts.options.backup;
+    let off_host = Action::set(&[
+        ("backup.store", "STORE_URL"),
+        ("backup.credentials", "CREDENTIALS"),
+    ]);
+    let mut conditions = Vec::new();
+    match &backup.store {
+        None => {
+            let cause = "Backups are on the scheduler's disk, and are lost with it";
+            conditions.push(
+                risk(Code::LocalBackups, cause, off_host)
+                    .with_severity(Severity::Serious),
+            );
+        }
+        Some(url) if url.starts_with("file:") => {
+            let cause = "Backups are lost with the scheduler's host, unless their directory is a network mount";
+            conditions.push(risk(Code::LocalBackups, cause, off_host));
+        }
+        Some(_) => {}
+    }
+    if backup.schedule.is_empty() {
+        let hourly = Action::set(&[("backup.schedule", "@hourly")]);
+        conditions.push(risk(
+            Code::NoBackupSchedule,
+            "No backups are scheduled",
+            hourly,
+        ));
+    }
+    if !backup.continuous {
+        let now = facts
+            .scheduler
+            .backup_age
+            .map(|age| format!(": now the last {} s", age.as_secs()));
+        let cause = format!(
+            "Writes since the newest backup are lost if all members fail{}",
+            now.unwrap_or_default()
+        );
+        conditions.push(risk(
+            Code::NoContinuousBackup,
+            cause,
+            Action::set(&[("backup.continuous", "true")]),
+        ));
+    }
+    conditions
+}
+
+pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
+    let (create, verify) = (Action::CreateBackup, Action::VerifyBackup);
+    let new_backup = if facts.options.backup.verify {
+        Remedy::command("Once the cause is fixed, run", create.clone())
+    } else {
+        Remedy::new(
+            format!("Once the cause is fixed, run {create} and {verify}"),
+            [create.clone(), verify.clone()],
+        )
+    };
+    let warnings = &facts.scheduler.backup_warnings;
+    let mut conditions = Vec::from_iter(warnings.iter().map(|warning| {
+        match warning {
+            // It has its own advice.
+            Warning::Unrestorable { .. } => {
+                Condition::of_service(Code::BackupsFail, warning.to_string())
+            }
+            _ if warning.is_failure() => {
+                Condition::of_service(Code::BackupsFail, warning.to_string())
+                    .with([new_backup.clone()])
+            }
+            Warning::StoreChanged { .. } => {
+                Condition::of_service(Code::BackupStoreChanged, warning.to_string())
+            }
+            _ => Condition::of_service(Code::BackupTrouble, warning.to_string()),
+        }
+    }));
+    if warnings.iter().any(Warning::is_failure) {
+        return conditions;
+    }
+    conditions.extend(
+        match (
+            facts.scheduler.backup_age,
+            facts.scheduler.last_verification,
+        ) {
+            (None, _) => Some(risk(Code::NoBackup, "The store has no backup", create)),
+            (_, Some(false)) => {
+                let cause = "The backup that was verified last cannot be restored";
+                Some(Condition::of_service(Code::BackupDamaged, cause).with([new_backup]))
+            }
+            (_, None) => Some(risk(
+                Code::NoVerifiedBackup,
+                "No backup has been verified by a test restore",
+                verify,
+            )),
+            (_, Some(true)) => None,
+        },
+    );
+    conditions
+}

@@ -1,0 +1,121 @@
+//! The checks of the scheduler itself, and of its standbys.
+
+use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
+
+use super::{Facts, risk};
+
+pub(super) fn authorities(facts: &Facts<'_>) -> Vec<Condition> {
+    let failures = facts.scheduler.ca_failure.iter();
+    failures
+        .map(|why| {
+            let cause = format!("The scheduler cannot use its CAs: {why}. No member can start or renew its certificates");
+            let remedy = facts.options.scheduler.ca_key_file.as_ref().map(|_| {
+                Remedy::command("With the right key, run", facts.set_at_start(&[("scheduler.ca_key_file", "KEY_FILE")]))
+            });
+            Condition::of_service(Code::CaUnusable, cause).with(remedy)
+        })
+        .collect()
+}
+
+pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
+    let options = &facts.options.scheduler;
+    let is_exposed = !options.listen.ip().is_loopback() || options.insecure_api;
+    let severity = if is_exposed {
+        Severity::Serious
+    } else {
+        Severity::Warning
+    };
+    let mut conditions = Vec::new();
+    if facts.scheduler.is_api_open {
+        let fix = if facts.scheduler.is_on_dcos {
+            ("scheduler.insecure_api", "false")
+        } else {
+            ("scheduler.token_file", "TOKEN_FILE")
+        };
+        let cause = "Anyone who reaches the scheduler's API can read and delete all data";
+        conditions.push(
+            risk(Code::OpenApi, cause, facts.set_at_start(&[fix]))
+                .with_severity(severity),
+        );
+    }
+    // The package has no options for the rest: Admin Router terminates TLS, and DC/OS runs ZooKeeper.
+    if facts.scheduler.is_on_dcos {
+        return conditions;
+    }
+    if options.tls_certificate.is_none() {
+        let cause = "The API has no TLS, so tokens and backups travel in plaintext";
+        let fix = [
+            ("scheduler.tls_certificate", "CERTIFICATE_FILE"),
+            ("scheduler.tls_key", "KEY_FILE"),
+        ];
+        conditions.push(
+            risk(Code::NoApiTls, cause, facts.set_at_start(&fix)).with_severity(severity),
+        );
+    }
+    if facts.scheduler.is_state_world_writable {
+        let cause = "Anyone who reaches ZooKeeper can change the scheduler's state. Give all schedulers the same \
+                     credentials, the standbys first";
+        let fix =
+            facts.set_at_start(&[("scheduler.zookeeper_credentials", "CREDENTIALS")]);
+        conditions.push(risk(Code::OpenState, cause, fix));
+    }
+    conditions
+}
+
+pub(super) fn standbys(facts: &Facts<'_>) -> Vec<Condition> {
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+    let standbys = &facts.scheduler.standbys;
+    let mut conditions = Vec::new();
+    let mut add = |code, cause: String, step: &str| {
+        let restart = Action::Shell {
+            command: "systemctl restart etcd-mesos".to_owned(),
+        };
+        conditions.push(
+            Condition::of_service(code, cause)
+                .with([Remedy::manual(step), Remedy::command("There, run", restart)]),
+        );
+    };
+    if facts.options.scheduler.standby && standbys.is_empty() {
+        let cause = "scheduler.standby is set, but no other scheduler stands by";
+        add(
+            Code::NoStandby,
+            cause.to_owned(),
+            "Start one on another host",
+        );
+    }
+    for standby in standbys {
+        let label = standby.label();
+        let mut differences = standby.differences.clone();
+        match standby.version.as_deref() {
+            None => {
+                let cause = format!(
+                    "The standby ({label}) has not validated its setup: it is starting, or older than 1.2.0"
+                );
+                add(Code::StandbyNotValidated, cause, "Upgrade it");
+            }
+            Some(VERSION) => {}
+            Some(other) => {
+                differences.insert(0, format!("the scheduler: {VERSION} => {other}"))
+            }
+        }
+        if !standby.problems.is_empty() {
+            let cause = format!(
+                "The standby ({label}) is not ready: {}",
+                standby.problems.join("; ")
+            );
+            add(Code::StandbyNotReady, cause, "Fix that on its host");
+        }
+        if !differences.is_empty() {
+            let cause = format!(
+                "A takeover by the standby ({label}) would change {}",
+                differences.join("; ")
+            );
+            add(
+                Code::StandbyDiffers,
+                cause,
+                "Give it the same options and binaries",
+            );
+        }
+    }
+    conditions
+}

@@ -1,0 +1,228 @@
+//! The production check of the cluster's options.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod};
+use etcd_config::Signer;
+use etcd_launch::{PodIndex, TlsStage};
+use etcd_planner::alarms::megabytes;
+use etcd_planner::overrides::PlanName;
+
+use super::{Facts, risk};
+use crate::state::published::Published;
+use crate::told::history::{Sample, largest_database};
+
+/// Growth over a shorter time is no basis for a forecast.
+const FORECAST_NEEDS: Duration = Duration::from_secs(60);
+const FORECAST_HORIZON: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+pub(super) fn database(facts: &Facts<'_>) -> Vec<Condition> {
+    let target = &facts.published.target;
+    let mut conditions = Vec::new();
+    if target.tuning.auto_compaction.is_none() {
+        let forecast = match full_on(facts.samples, target.tuning.quota_backend_bytes) {
+            Some(day) => format!("At the current growth, that is on {day}"),
+            None => "No growth has been measured yet".to_owned(),
+        };
+        let cause = format!(
+            "Compaction is off, so history fills the quota and writes then fail. {forecast}"
+        );
+        conditions.push(risk(
+            Code::NoCompaction,
+            cause,
+            Action::set(&[("etcd.auto_compaction_period", "3600")]),
+        ));
+    }
+    let (size, memory) = (
+        megabytes(largest_database(facts.published)),
+        target.needs.mem.0,
+    );
+    if size > memory {
+        let cause = format!(
+            "The database has {size} MB and a member {memory} MB of memory, so reads wait for the disk and a start takes minutes"
+        );
+        let enough = (size * 3 / 2).next_multiple_of(256).to_string();
+        conditions.push(risk(
+            Code::DatabaseExceedsMemory,
+            cause,
+            Action::set(&[("node.mem", &enough)]),
+        ));
+    }
+    conditions
+}
+
+/// The day on which the database reaches its quota, by its growth since it last shrank.
+fn full_on(samples: &[Sample], quota: u64) -> Option<String> {
+    let measured: Vec<_> = samples.iter().filter(|it| it.database_bytes > 0).collect();
+    let growing = measured
+        .chunk_by(|a, b| a.database_bytes <= b.database_bytes)
+        .next_back()?;
+    let (first, last) = (growing.first()?, growing.last()?);
+    let elapsed = Some(last.at.since(first.at)).filter(|it| *it >= FORECAST_NEEDS)?;
+    let periods = quota.saturating_sub(last.database_bytes) as f64
+        / (last.database_bytes - first.database_bytes) as f64;
+    let left = Duration::try_from_secs_f64(elapsed.as_secs_f64() * periods)
+        .ok()?
+        .min(FORECAST_HORIZON);
+    Some(
+        time::OffsetDateTime::from(UNIX_EPOCH + Duration::from_millis(last.at.0) + left)
+            .date()
+            .to_string(),
+    )
+}
+
+/// Each step needs the one before it.
+pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
+    let target = &facts.published.target;
+    let mut conditions = Vec::from_iter(encryption(facts));
+    if !target.tuning.client_cert_auth {
+        let cause = "Anyone who reaches a member can read and write all keys. Enable TLS and give each client a certificate (`tls issue`) first";
+        conditions.push(risk(
+            Code::NoClientCertificates,
+            cause,
+            Action::set(&[("etcd.client_cert_auth", "true")]),
+        ));
+    }
+    if !target.authentication {
+        let cause = "Authentication is off, so every client has full access. Require client certificates and give each client a user with a role first";
+        conditions.push(risk(
+            Code::NoAuth,
+            cause,
+            Action::set(&[("etcd.auth_enabled", "true")]),
+        ));
+    }
+    if target.user == "root" {
+        let cause = "etcd runs as root. Another user replaces every member";
+        conditions.push(risk(
+            Code::RunsAsRoot,
+            cause,
+            Action::set(&[("service.user", "nobody")]),
+        ));
+    }
+    conditions
+}
+
+fn encryption(facts: &Facts<'_>) -> Option<Condition> {
+    let Published { target, record, .. } = facts.published;
+    if facts.options.signer() == Signer::Members {
+        return Some(self_signed(facts));
+    }
+    if target.tls == TlsStage::Off {
+        let mut with_tls = facts.options.clone();
+        with_tls.etcd.tls_enabled = true;
+        let lacks_ca_key = with_tls
+            .check()
+            .0
+            .iter()
+            .any(|problem| problem.option == "scheduler.ca_key_file");
+        let key = if facts.scheduler.is_on_dcos {
+            ("etcd.tls_ca_key_uri", "KEY_URL")
+        } else {
+            ("scheduler.ca_key_file", "KEY_FILE")
+        };
+        let enable = ("etcd.tls_enabled", "true");
+        let fix = if lacks_ca_key {
+            facts.set_at_start(&[enable, key])
+        } else {
+            Action::set(&[enable])
+        };
+        return Some(risk(
+            Code::NoTls,
+            "Client and peer traffic is not encrypted",
+            fix,
+        ));
+    }
+    let mut recipes = record
+        .seats
+        .values()
+        .filter_map(|seat| seat.launched_recipe());
+    recipes.any(|recipe| recipe.tls != TlsStage::On).then(|| {
+        let cause = "Members still accept http. When the plan switch-tls pauses, move all clients to https first";
+        risk(Code::PlaintextAccepted, cause, Action::plan(PlanCommand::Resume, PlanName::SwitchTls))
+    })
+}
+
+/// The CA can change only while no member has certificates.
+fn self_signed(facts: &Facts<'_>) -> Condition {
+    let Published { target, record, .. } = facts.published;
+    let (step, fix) = if target.tls != TlsStage::Off {
+        (
+            "To change to a CA, disable TLS first",
+            Action::set(&[("etcd.tls_enabled", "false")]),
+        )
+    } else if record.recipes().any(|recipe| recipe.tls.has_certificates()) {
+        (
+            "When the plan switch-tls pauses, move all clients to http first",
+            Action::plan(PlanCommand::Resume, PlanName::SwitchTls),
+        )
+    } else {
+        (
+            "TLS is off; change to a CA before you enable it",
+            facts.set_at_start(&[("etcd.use_auto_tls", "false")]),
+        )
+    };
+    risk(
+        Code::SelfSigned,
+        format!("Self-signed certificates authenticate nobody. {step}"),
+        fix,
+    )
+}
+
+pub(super) fn availability(facts: &Facts<'_>) -> Vec<Condition> {
+    let Published { target, record, .. } = facts.published;
+    let mut zones: BTreeMap<Option<&str>, Vec<PodIndex>> = BTreeMap::new();
+    for (pod, seat) in record.seats.iter().filter(|(pod, _)| !pod.is_leaving()) {
+        if let Some(place) = &seat.placement {
+            zones
+                .entry(place.domain.as_ref().map(|domain| domain.zone.as_str()))
+                .or_default()
+                .push(pod);
+        }
+    }
+    let mut conditions = Vec::new();
+    if target.members == 1 {
+        conditions.push(risk(
+            Code::OneMember,
+            "A single member tolerates no failure",
+            Action::set(&[("node.count", "3")]),
+        ));
+    } else if let Some((zone, pods)) = zones
+        .iter()
+        .find(|(_, pods)| 2 * pods.len() > target.members.into())
+    {
+        let cause = match zone {
+            Some(zone) => format!("{} of {} members are in zone {zone}, so its loss costs the quorum", pods.len(), target.members),
+            None => "The agents have no fault domain (--domain), so all members may be in one zone".to_owned(),
+        };
+        let fix = Action::ReplacePod {
+            pod: Pod(pods[pods.len() - 1]),
+            elsewhere: true,
+        };
+        conditions.push(risk(
+            Code::OneZone,
+            format!("{cause}. Provide an agent in a zone without a member first"),
+            fix,
+        ));
+    }
+    let scheduler = &facts.options.scheduler;
+    if scheduler.zookeeper.is_none() {
+        let mut options = vec![("scheduler.zookeeper", "ZK_URL")];
+        if target.tls.has_certificates()
+            && !facts.scheduler.is_on_dcos
+            && scheduler.ca_key_file.is_none()
+        {
+            options.push((
+                "scheduler.ca_key_file",
+                "STATE_DIR/certificate-authorities.key",
+            ));
+        }
+        let cause = "The scheduler's state, including the CAs, is on one disk. A restart with this option moves it to ZooKeeper";
+        conditions.push(risk(
+            Code::StateOnOneDisk,
+            cause,
+            facts.set_at_start(&options),
+        ));
+    }
+    conditions
+}

@@ -1,0 +1,71 @@
+//! Every interface renders the same list.
+
+use etcd_api::doctor::DoctorReport;
+use etcd_api::{ServiceStatus, What};
+use etcd_conditions::{Code, Condition, Severity, Verdict};
+use etcd_launch::PodIndex;
+
+use super::Service;
+use crate::samples;
+use crate::told::events::faults::Faults;
+
+#[tokio::test]
+async fn every_interface_gives_each_code_the_same_severity() {
+    let mut published = samples::published(&samples::healthy_model());
+    // Each has its own subject, so that none counts as the symptom of another.
+    let conditions = Code::ALL.iter().zip(10..).map(|(code, pod)| {
+        Condition::new(*code, PodIndex(pod), format!("cause of {code}."))
+    });
+    published.conditions = conditions.collect();
+    let events = Faults::default().update(&published);
+    let service = Service::showing(published.clone());
+    let status: ServiceStatus =
+        serde_json::from_value(service.get("/v1/status").await.json()).unwrap();
+    let doctor: DoctorReport =
+        serde_json::from_value(service.get("/v1/doctor").await.json()).unwrap();
+    let (metrics, page) = (
+        service.get("/v1/metrics/prometheus").await.body,
+        service.get("/page/").await.body,
+    );
+    assert_eq!(status.verdict, Some(Verdict::Down));
+    for condition in &published.conditions {
+        let Condition {
+            code,
+            severity,
+            cause,
+            subject,
+            ..
+        } = condition;
+        let name = severity.name();
+        assert!(status.all_conditions().contains(condition), "{code}");
+        assert!(
+            metrics.contains(&format!("reason=\"{code}\",severity=\"{name}\"")),
+            "{code}"
+        );
+
+        let finding = doctor
+            .findings
+            .iter()
+            .find(|finding| finding.text.contains(cause));
+        let found = finding
+            .map(|finding| (finding.code.as_str(), serde_json::json!(finding.severity)));
+        assert_eq!(
+            found,
+            (*severity > Severity::Info)
+                .then(|| (code.finding_name(), serde_json::json!(name))),
+            "{code}"
+        );
+
+        let began = What::FaultBegan {
+            code: code.to_string(),
+            severity: *severity,
+        };
+        assert_eq!(
+            events.iter().any(|event| event.what == began),
+            condition.is_fault(),
+            "{code}"
+        );
+        let mark = format!(">{name}</span> <a href=\"pod?name={subject}\">");
+        assert_eq!(page.contains(&mark), condition.is_fault(), "{code}");
+    }
+}

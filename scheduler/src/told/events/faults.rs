@@ -1,0 +1,58 @@
+//! Events for the faults that no waiting reason reports.
+
+use std::collections::BTreeSet;
+
+use etcd_api::events::What;
+use etcd_conditions::{Code, Condition};
+use etcd_launch::PodIndex;
+
+use super::NewEvent;
+use crate::state::published::Published;
+
+/// The faults whose beginning has had an event, and whose end has not.
+#[derive(Debug, Default)]
+pub(crate) struct Faults(BTreeSet<(Option<PodIndex>, Code)>);
+
+impl Faults {
+    pub(crate) fn update(&mut self, now: &Published) -> Vec<NewEvent> {
+        let key = |fault: &Condition| (fault.pod(), fault.code);
+        let faults = now
+            .conditions
+            .iter()
+            .filter(|condition| condition.is_fault());
+        let mut events = Vec::new();
+        self.0.retain(|&(pod, code)| {
+            let holds = faults.clone().any(|fault| key(fault) == (pod, code));
+            if !holds {
+                events.push(NewEvent {
+                    pod,
+                    ..NewEvent::of_service(What::FaultEnded {
+                        code: code.to_string(),
+                    })
+                });
+            }
+            holds
+        });
+        for fault in faults.filter(|fault| !is_reported_otherwise(fault, now)) {
+            if self.0.insert(key(fault)) {
+                let what = What::FaultBegan {
+                    code: fault.code.to_string(),
+                    severity: fault.severity,
+                };
+                events.push(NewEvent {
+                    pod: fault.pod(),
+                    ..NewEvent::of_service(what).because(Some(&fault.cause))
+                });
+            }
+        }
+        events
+    }
+}
+
+fn is_reported_otherwise(fault: &Condition, now: &Published) -> bool {
+    let of_pod = fault.pod().and_then(|pod| now.waiting.get(&pod));
+    let mut reasons = of_pod.into_iter().chain(&now.service_waiting);
+    let has_cause = |pod| now.faults_of(pod).any(|cause| cause.code != Code::Degraded);
+    reasons.any(|reason| reason.condition_code() == fault.code)
+        || fault.code == Code::Degraded && fault.pod().is_some_and(has_cause)
+}
