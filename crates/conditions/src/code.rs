@@ -255,6 +255,7 @@ codes! {
     CaExpires = "ca_expires", Some(Serious), Healthy, Notice, "A CA expires soon";
     ApiCertificateExpires = "api_certificate_expires", Some(Serious), Healthy, Notice, "The certificate of the scheduler's API expires soon";
     CertificateExpires = "certificate_expires", Some(Serious), Healthy, Notice, "A member's certificate expires soon";
+    CredentialsUnusable = "credentials_unusable", Some(Serious), Healthy, Notice, "A changed token or certificate file of the API cannot be used, so the previous one stays in force";
     TokensUnchecked = "tokens_unchecked", Some(Warning), Healthy, Notice, "DC/OS lets every token pass";
     BackupsFail = "backups_fail", Some(Serious), Healthy, Notice, "Full or continuous backups fail";
     BackupTrouble = "backup_trouble", Some(Warning), Healthy, Notice, "A backup may lack data, failed its verification, or cannot be deleted";

@@ -1,6 +1,7 @@
 //! Clients of the systems around the scheduler: Mesos, etcd, DC/OS and the state store.
 
 pub mod artifacts;
+pub(crate) mod credential_file;
 pub mod members;
 pub mod mesos;
 pub mod secrets;

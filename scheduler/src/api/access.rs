@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::http::{HeaderMap, Method, header};
@@ -17,6 +18,7 @@ use sha2::{Digest, Sha256};
 
 use super::admin_router::AdminRouter;
 use super::refusal::Refusal;
+use crate::adapters::credential_file::CredentialFile;
 use crate::state::commands::Actor;
 
 /// Shorter tokens can be tried out over a network.
@@ -45,6 +47,8 @@ pub struct Token {
     scope: Who,
     /// Who is said to have asked.
     holder: Actor,
+    /// The file that it is from. Its current content replaces the tokens of the start.
+    file: Option<Arc<CredentialFile<Vec<Token>>>>,
 }
 
 /// The token file cannot be used.
@@ -86,18 +90,17 @@ pub enum TokenFileError {
 impl Access {
     /// Reads tokens from a file with one `read:TOKEN`, `operate:TOKEN` or `write:TOKEN` on each
     /// line. A token without a prefix may write. A name may follow after a space; events show
-    /// it. Empty lines and lines that start with `#` are skipped.
+    /// it. Empty lines and lines that start with `#` are skipped. Changes of the file apply at once.
     ///
     /// # Errors
     ///
     /// When the file cannot be read, holds a bad line, or no token.
     pub fn from_file(path: &Path) -> Result<Self, TokenFileError> {
-        let unreadable = |why| TokenFileError::Unreadable {
+        let mut tokens = read_tokens(path)?;
+        let metadata = fs::metadata(path).map_err(|why| TokenFileError::Unreadable {
             path: path.to_owned(),
             why,
-        };
-        let text = text_file::read(path).map_err(unreadable)?;
-        let metadata = fs::metadata(path).map_err(unreadable)?;
+        })?;
         let is_owner = metadata.uid() == geteuid().as_raw();
         if let Some(change) = advised_chmod(
             metadata.mode(),
@@ -109,26 +112,33 @@ impl Access {
                 "other users of this machine can read the token file; {change}"
             );
         }
-        let mut tokens = Vec::new();
-        for (number, line) in (1..).zip(text.lines()) {
-            let line = line.trim();
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let token =
-                parse_token(line, number).map_err(|why| TokenFileError::BadLine {
-                    path: path.to_owned(),
-                    line: number,
-                    why,
-                })?;
-            tokens.push(token);
-        }
         if tokens.is_empty() {
             return Err(TokenFileError::Empty {
                 path: path.to_owned(),
             });
         }
+        // From now on, an empty file revokes all tokens.
+        let owned = path.to_owned();
+        let reload = move || match fs::read(&owned) {
+            Ok(bytes) if bytes.trim_ascii().is_empty() => Ok(Vec::new()),
+            _ => read_tokens(&owned).map_err(|error| error.to_string()),
+        };
+        let file = Arc::new(CredentialFile::new(
+            vec![path.to_owned()],
+            read_tokens(path)?,
+            reload,
+        ));
+        for token in &mut tokens {
+            token.file = Some(Arc::clone(&file));
+        }
         Ok(Access::Tokens(tokens))
+    }
+
+    pub(crate) fn token_file(&self) -> Option<&CredentialFile<Vec<Token>>> {
+        match self {
+            Access::Tokens(tokens) => tokens.first()?.file.as_deref(),
+            Access::Open | Access::Dcos(_) => None,
+        }
     }
 
     /// Says in the log what holds. Called when the API starts to listen.
@@ -173,10 +183,33 @@ impl Access {
             Access::Tokens(tokens) => tokens,
         };
         let given = token.ok_or(Refusal::NoToken)?;
-        let token = find(tokens, given).ok_or(Refusal::WrongToken)?;
+        let current = self.token_file().map(CredentialFile::current);
+        let token = find(current.as_deref().unwrap_or(tokens), given)
+            .ok_or(Refusal::WrongToken)?;
         judge_scope(token.scope, needed)?;
         Ok((token.holder.clone(), token.scope))
     }
+}
+
+fn read_tokens(path: &Path) -> Result<Vec<Token>, TokenFileError> {
+    let text = text_file::read(path).map_err(|why| TokenFileError::Unreadable {
+        path: path.to_owned(),
+        why,
+    })?;
+    let mut tokens = Vec::new();
+    for (number, line) in (1..).zip(text.lines()) {
+        let line = line.trim();
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let token = parse_token(line, number).map_err(|why| TokenFileError::BadLine {
+            path: path.to_owned(),
+            line: number,
+            why,
+        })?;
+        tokens.push(token);
+    }
+    Ok(tokens)
 }
 
 /// How to hide a file from other users so that the scheduler can still read it. `None` if it is hidden.
@@ -284,6 +317,7 @@ fn parse_token(line: &str, number: usize) -> Result<Token, String> {
         digest: digest(token),
         scope,
         holder,
+        file: None,
     })
 }
 
@@ -324,6 +358,41 @@ mod tests {
         let file = directory.path().join("tokens");
         fs::write(&file, text).unwrap();
         Access::from_file(&file)
+    }
+
+    #[tokio::test]
+    async fn changes_of_the_token_file_apply_at_once() {
+        const OLD: &str = "old-old-old-old-old";
+        const NEW: &str = "new-new-new-new-new-new";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, OLD).unwrap();
+        let access = Access::from_file(file.path()).unwrap();
+        for (content, accepted, is_usable) in [
+            (Some(OLD), Some(OLD), true),
+            (Some(NEW), Some(NEW), true),
+            (Some("write:short"), Some(NEW), false),
+            (None, Some(NEW), false),
+            (Some(""), None, true),
+            (Some(OLD), Some(OLD), true),
+        ] {
+            match content {
+                Some(content) => fs::write(&file, content).unwrap(),
+                None => fs::remove_file(&file).unwrap(),
+            }
+            for token in [Some(OLD), Some(NEW), None] {
+                let is_accepted = access.judge(Who::Readers, "", token).await.is_ok();
+                assert_eq!(
+                    is_accepted,
+                    token.is_some() && token == accepted,
+                    "{content:?}, {token:?}"
+                );
+            }
+            assert_eq!(
+                access.token_file().unwrap().condition().is_none(),
+                is_usable,
+                "{content:?}"
+            );
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use etcd_launch::PodIndex;
 
 use super::ApiState;
 use super::access::Access;
+use crate::adapters::credential_file::CredentialFile;
 use crate::state::published::Published;
 use crate::told::history::Sample;
 
@@ -59,6 +60,11 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let reported = [
         state.certificates.expiry(&published.record.authority),
         state.tls.as_ref().and_then(|tls| tls.expiry()),
+        state.tls.as_ref().and_then(|tls| tls.reload_failure()),
+        state
+            .access
+            .token_file()
+            .and_then(CredentialFile::condition),
         notice(Code::TokensUnchecked, state.access.warning()),
         notice(Code::DatabaseFillsUp, backups.usage_warning()),
         notice(

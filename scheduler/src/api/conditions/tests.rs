@@ -270,6 +270,7 @@ const TRIGGERED_BY: &[(Code, &str)] = &[
     (Code::ZoneLost, "crates/planner/tests/plans/moved_hosts.rs a_lost_zone_is_named_with_the_option_that_holds_its_pod"),
     (Code::CaExpires, "scheduler/src/controllers/certificates/tests.rs an_expiring_authority_is_a_condition"),
     (Code::ApiCertificateExpires, "scheduler/src/controllers/certificates/api_tls.rs an_expired_certificate_is_a_condition"),
+    (Code::CredentialsUnusable, "scheduler/src/api/access.rs changes_of_the_token_file_apply_at_once"),
     (Code::TokensUnchecked, "scheduler/src/api/admin_router.rs a_cluster_without_logins_is_noticed"),
     (Code::DatabaseFillsUp, "scheduler/src/controllers/keyspace/usage.rs from_80_percent_on_a_prefix_is_named_but_never_a_key"),
     (Code::ComparisonFailed, "scheduler/src/controllers/keyspace/comparing.rs a_failed_round_is_reported"),

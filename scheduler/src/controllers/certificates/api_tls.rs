@@ -2,10 +2,8 @@
 //! renewed without a restart.
 
 use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+use std::sync::Arc;
 
 use etcd_conditions::{Action, Code, Condition, Remedy};
 use rustls::pki_types::pem::PemObject;
@@ -13,9 +11,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection};
 use tokio_rustls::TlsAcceptor;
-use tracing::{info, warn};
 use x509_parser::prelude::parse_x509_certificate;
 
+use crate::adapters::credential_file::CredentialFile;
 use crate::adapters::secrets::Unusable;
 use crate::controllers::certificates::expiry;
 use crate::controllers::certificates::reading::{self, Pair};
@@ -28,14 +26,10 @@ const CLIENT_CA: &str = "scheduler.client_ca";
 /// The certificate of the API, and its key.
 pub struct Tls {
     certificate: PathBuf,
-    key: PathBuf,
-    clients: Option<PathBuf>,
-    loaded: Mutex<Loaded>,
+    files: CredentialFile<Loaded>,
 }
 
 struct Loaded {
-    /// When the files were written.
-    written: Vec<Option<SystemTime>>,
     certificates: Vec<String>,
     acceptor: TlsAcceptor,
 }
@@ -57,12 +51,25 @@ impl Tls {
         key: &Path,
         clients: Option<&Path>,
     ) -> Result<Self, Unusable> {
+        let initial = load(certificate, key, clients)?;
+        let paths: Vec<PathBuf> = [certificate, key]
+            .into_iter()
+            .chain(clients)
+            .map(Path::to_owned)
+            .collect();
+        let owned = paths.clone();
+        let reload = move || {
+            load(&owned[0], &owned[1], owned.get(2).map(PathBuf::as_path))
+                .map_err(|error| error.to_string())
+        };
         Ok(Tls {
             certificate: certificate.to_owned(),
-            key: key.to_owned(),
-            clients: clients.map(Path::to_owned),
-            loaded: Mutex::new(load(certificate, key, clients)?),
+            files: CredentialFile::new(paths, initial, reload),
         })
+    }
+
+    pub(crate) fn reload_failure(&self) -> Option<Condition> {
+        self.files.condition()
     }
 
     /// What operators have to renew soon.
@@ -71,8 +78,7 @@ impl Tls {
     }
 
     pub(crate) fn expiry(&self) -> Option<Condition> {
-        let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let what = expiry::expires_soon(&loaded.certificates)?;
+        let what = expiry::expires_soon(&self.files.current().certificates)?;
         let replace = Action::ReplaceCertificate {
             file: self.certificate.display().to_string(),
         };
@@ -85,23 +91,7 @@ impl Tls {
 
     /// With the newest certificate that can be used.
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let (certificate, key) = (&self.certificate, &self.key);
-        let clients = self.clients.as_deref();
-        let written = written([Some(certificate), Some(key), clients]);
-        if written != loaded.written {
-            match load(certificate, key, clients) {
-                Ok(new) => {
-                    *loaded = new;
-                    info!("the API has a new certificate");
-                }
-                Err(error) => {
-                    loaded.written = written;
-                    warn!(%error, "the API keeps its old certificate");
-                }
-            }
-        }
-        loaded.acceptor.clone()
+        self.files.current().acceptor.clone()
     }
 }
 
@@ -120,12 +110,6 @@ impl Shown {
             .unwrap_or("no name");
         Some(Shown(Actor::named(name)))
     }
-}
-
-/// Files are renewed one after the other, so the time of each counts.
-fn written(files: [Option<&Path>; 3]) -> Vec<Option<SystemTime>> {
-    let written = |file: &Path| fs::metadata(file).and_then(|it| it.modified()).ok();
-    files.into_iter().flatten().map(written).collect()
 }
 
 fn read(certificate: &Path, key: &Path) -> Result<Pair, Unusable> {
@@ -157,7 +141,6 @@ fn load(
     key: &Path,
     clients: Option<&Path>,
 ) -> Result<Loaded, Unusable> {
-    let written = written([Some(certificate), Some(key), clients]);
     let ders = |certificates: &[String]| -> Vec<CertificateDer<'static>> {
         let read = |it: &String| CertificateDer::from_pem_slice(it.as_bytes()).ok();
         certificates.iter().filter_map(read).collect()
@@ -184,7 +167,6 @@ fn load(
         .with_single_cert(ders(&pair.certificates), own_key)
         .map_err(|why| Unusable::new(CERTIFICATE, certificate.display(), why))?;
     Ok(Loaded {
-        written,
         certificates: pair.certificates,
         acceptor: TlsAcceptor::from(Arc::new(config)),
     })
@@ -192,7 +174,8 @@ fn load(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::fs;
+    use std::time::{Duration, SystemTime};
 
     use super::*;
 
