@@ -179,6 +179,7 @@ async fn pass_on(
             }
             Ok(_) if filter.hides(&line) || refused.repeats(&line) => {}
             Ok(_) => {
+                crate::log_redaction::redact(&mut line);
                 let _ = io::stderr().write_all(&line);
                 tail.feed(&line);
             }

@@ -42,6 +42,7 @@ mod health_report;
 mod kept_data;
 pub mod log_in_memory;
 mod log_level;
+mod log_redaction;
 mod log_rotation;
 pub mod log_tail;
 mod lone_etcd;

@@ -61,6 +61,9 @@ async fn they_take_effect_unless_they_are_misspelt_or_lock_us_out() {
     let endpoint = tuned.pods[0].client_url.as_ref().unwrap();
     shell.run(&format!("export ETCDCTL_ENDPOINTS={endpoint} ETCDCTL_CACERT=ca.crt ETCDCTL_CERT=root.crt ETCDCTL_KEY=root.key
         for round in 1 2 3; do seq 150000 | etcdctl put /large; sleep 0.2; done"));
+    shell.run(&format!("etcdctl --endpoints {endpoint} --cacert ca.crt --cert root.crt --key root.key put /key sentinel-value"));
+    let log = shell.run("dcos-etcd logs etcd-0 --lines 5000");
+    assert!(log.contains(r#""raftReq":"[redacted]""#) && !log.contains("sentinel-value"));
     shell.run("dcos-etcd update start --set 'etcd.defragment_schedule=* * * * *' --set etcd.defragment_from=1 --set etcd.defragment_free_percent=1");
     shell.wait_for("dcos-etcd events", |events| events.contains("defragmented"));
     shell.run("dcos-etcd update start --set etcd.defragment_schedule= && dcos-etcd plan watch maintenance");

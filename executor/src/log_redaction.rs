@@ -1,0 +1,97 @@
+//! Removes values, password hashes and tokens from etcd's log before it reaches the sandbox.
+//!
+//! The fields are those that the servers of etcd 3.5 to 3.7 fill with such content.
+
+use std::ops::Range;
+
+const MASK: &[u8] = b"[redacted]";
+
+/// `raftReq`, `raft-request` and `V2request` are whole requests.
+const SECRET_FIELDS: [&str; 6] = [
+    "token",
+    "initial-cluster-token",
+    "raftReq",
+    "raft-request",
+    "V2request",
+    "value",
+];
+
+/// At the other levels, etcd leaves the values out of this field itself.
+const SECRET_AT_DEBUG: &str = "request";
+
+/// A warning about a slow login has the session token after this.
+const SESSION_TOKEN: &[u8] = b"simple_token:";
+
+/// Works for JSON lines, and for the console format, which ends with the same fields.
+pub(crate) fn redact(line: &mut Vec<u8>) {
+    let head = &line[..line.len().min(48)];
+    let is_debug = find(head, b"debug").is_some();
+    for field in SECRET_FIELDS
+        .into_iter()
+        .chain(is_debug.then_some(SECRET_AT_DEBUG))
+    {
+        if let Some(value) = string_of(line, field) {
+            line.splice(value, MASK.iter().copied());
+        }
+    }
+    if let Some(start) = find(line, SESSION_TOKEN).map(|at| at + SESSION_TOKEN.len()) {
+        let length = line[start..]
+            .iter()
+            .take_while(|byte| byte.is_ascii_alphanumeric())
+            .count();
+        line.splice(start..start + length, MASK.iter().copied());
+    }
+}
+
+fn find(line: &[u8], wanted: &[u8]) -> Option<usize> {
+    line.windows(wanted.len())
+        .position(|window| window == wanted)
+}
+
+/// Where the content of a field's string is. Within another string, its quotes would be escaped.
+fn string_of(line: &[u8], field: &str) -> Option<Range<usize>> {
+    let key = format!("\"{field}\":");
+    let after_key = find(line, key.as_bytes())? + key.len();
+    let rest = line[after_key..].trim_ascii_start().strip_prefix(b"\"")?;
+    let mut is_escaped = false;
+    let length = rest.iter().position(|byte| {
+        let is_end = *byte == b'"' && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        is_end
+    });
+    let start = line.len() - rest.len();
+    Some(start..start + length.unwrap_or(rest.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_masked_and_all_else_stays() {
+        for line in [
+            r#"{"level":"debug","msg":"apply","raftReq":"<put:<key:\"k\" value:\"s\\\\\" >>","index":7}"#,
+            r#"{"level":"debug","msg":"apply","request":"<Val:\"s\">"}"#,
+            r#"{"level":"info","msg":"deleted a simple token","user-name":"app","token":"<aBc.12>"}"#,
+            r#"{"level":"warn","request":"header:(ID:1) authenticate:(name:app simple_token:<aBc>)"}"#,
+            "2026-01-01T00:00:00.000000Z\tdebug\tserver.go:1\tapply\t{\"raftReq\": \"<put>\"}",
+            r#"{"level":"warn","msg":"slow","request":"key:\"\"token\":\"k\" value_size:1"}"#,
+            "panic: no JSON",
+        ] {
+            // The secret stands between the outermost angle brackets.
+            let (input, expected) = match line
+                .split_once('<')
+                .and_then(|(before, rest)| Some((before, rest.rsplit_once('>')?)))
+            {
+                Some((before, (secret, after))) => (
+                    format!("{before}{secret}{after}"),
+                    format!("{before}[redacted]{after}"),
+                ),
+                None => (line.to_owned(), line.to_owned()),
+            };
+            let mut bytes = input.into_bytes();
+            redact(&mut bytes);
+            assert_eq!(String::from_utf8(bytes).unwrap(), expected);
+        }
+    }
+}
