@@ -25,6 +25,10 @@ pub(super) fn shown(published: &Published, name: &str) -> Option<PlanView> {
     if let Some((_, rollout)) = active_rollout(published) {
         merge(published, &mut plan, rollout);
     }
+    // As in the SDK, also if the members run with the options from before.
+    if !plan.errors.is_empty() {
+        plan.status = Status::Error;
+    }
     Some(plan)
 }
 
@@ -42,6 +46,13 @@ pub(super) fn recipients(published: &Published, plan: PlanName) -> Vec<PlanName>
     } else {
         vec![rollout]
     }
+}
+
+/// Whether members restart for a TLS switch now. During its pause they do not.
+pub(super) fn is_switching_tls(published: &Published) -> bool {
+    active_rollout(published).is_some_and(|(name, plan)| {
+        name == PlanName::SwitchTls && plan.status != Status::Waiting
+    })
 }
 
 fn active_rollout(published: &Published) -> Option<(PlanName, &PlanView)> {

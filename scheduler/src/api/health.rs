@@ -111,7 +111,9 @@ fn questions(published: &Published) -> [(HealthCode, bool, String); 7] {
         (HealthCode::Delayed, deploy.is_delayed(), deploy.to_string()),
         (
             HealthCode::Deploying,
-            deploy.is_under_way() || update.is_under_way(),
+            deploy.is_under_way()
+                || update.is_under_way()
+                || super::deploy_plan::is_switching_tls(published),
             if deploy.is_under_way() {
                 deploy.to_string()
             } else {

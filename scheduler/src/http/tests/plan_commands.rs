@@ -276,6 +276,17 @@ async fn deploy_shows_and_controls_an_update() {
 }
 
 #[tokio::test]
+async fn deploy_has_the_status_error_after_refused_options() {
+    let mut model = samples::healthy_model();
+    model.observed.target_errors = vec!["refused".to_owned()];
+    let answer = Service::of(&model).get("/v1/plans/deploy").await;
+    assert_eq!(
+        (answer.status, answer.json()["status"].as_str()),
+        (417, Some("ERROR"))
+    );
+}
+
+#[tokio::test]
 async fn deploy_is_incomplete_during_a_tls_switch() {
     let mut model = samples::healthy_model();
     model.target.tls = etcd_launch::TlsStage::ALL[3];
