@@ -389,4 +389,5 @@ fn small_disk(option: &str, json: &Json) -> Option<String> {
     let default_quota = crate::Options::default().etcd.quota;
     (option == "node.disk" && disk < crate::check::MIN_DISK.0)
         .then(|| crate::check::small_disk_advice(crate::Megabytes(disk), default_quota))
+        .map(|advice| format!("{advice}. The first figure assumes the default quota"))
 }

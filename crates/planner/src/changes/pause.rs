@@ -10,6 +10,7 @@ use etcd_launch::PodIndex;
 use crate::floor::stopping;
 use crate::members::newest_data;
 use crate::model::Model;
+use crate::model::observed::TaskState;
 use crate::model::record::{Seat, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
@@ -66,6 +67,14 @@ pub(crate) fn stop_paused_and_resumed(draft: &mut Draft<'_>) {
 /// The waiting reason of a paused pod.
 pub(crate) fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
     let seat = draft.seat(index);
-    let runs_no_etcd = seat.running().is_some_and(|launch| launch.paused);
+    // Until then there is no container to enter.
+    let is_staging = draft
+        .model
+        .task(index)
+        .is_some_and(|task| task.state == TaskState::Staging);
+    let runs_no_etcd = seat
+        .running()
+        .is_some_and(|launch| launch.paused && launch.seen)
+        && !is_staging;
     newest_data::why_paused(seat).filter(|_| runs_no_etcd)
 }

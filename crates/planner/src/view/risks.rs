@@ -14,10 +14,9 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
     if !matches!(record.cluster, Cluster::Forming(_) | Cluster::Formed(_)) {
         return Vec::new();
     }
-    let unmanaged = record
-        .unmanaged
-        .iter()
-        .filter(|member| !tolerance::is_connected(model, member));
+    let unmanaged = record.unmanaged.iter().filter(|member| {
+        !tolerance::is_connected(model, member) && !is_for_paused_pod(model, member)
+    });
     let deleted = record
         .seats
         .names()
@@ -27,6 +26,21 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
         .chain(links::conditions(model))
         .chain(deleted.map(|pod| deleted_data(model, pod)))
         .collect()
+}
+
+/// A learner of the manual repair. It becomes the pod's member with the next member list.
+fn is_for_paused_pod(model: &Model, member: &UnmanagedMember) -> bool {
+    let paused = model
+        .record
+        .seats
+        .values()
+        .filter(|seat| seat.wish.paused.is_some());
+    let mut places = paused.filter_map(|seat| seat.placement.as_ref());
+    !member.is_voter
+        && places.any(|place| {
+            let authority = format!("//{}:{}", place.address, place.needs.peer_port);
+            member.peer_urls.iter().any(|url| url.ends_with(&authority))
+        })
 }
 
 fn unmanaged_member(member: &UnmanagedMember) -> Condition {
