@@ -256,14 +256,14 @@ pub enum What {
         /// The id of the cluster that ends.
         cluster_id: String,
     },
-    /// A fault that is no waiting reason of the pod or the service has begun.
+    /// A fault of the pod or the service has begun.
     FaultBegan {
         /// The code of its condition.
         code: String,
         /// The severity of its condition.
         severity: etcd_conditions::Severity,
     },
-    /// Such a fault has ended.
+    /// The fault has ended, and the pod or the service works again.
     FaultEnded {
         /// The code of its condition.
         code: String,

@@ -400,7 +400,9 @@ impl PlanSummary {
 /// The lists below the headline have the whole cause.
 fn shortened(cause: &str) -> String {
     match cause.char_indices().nth(LONGEST_REASON) {
-        Some((end, _)) => format!("{} ...", cause[..end].trim_end()),
+        Some((end, _)) => {
+            format!("{} ...", &cause[..cause[..end].rfind(' ').unwrap_or(end)])
+        }
         None => cause.to_owned(),
     }
 }

@@ -213,6 +213,7 @@ impl Model {
             self.record.set_volume_fault(pod, None);
         }
         let now = self.clock;
+        crate::health::links::note_losses(self, pod, &report);
         self.see(pod, |seen| seen.health = Some((now, report)));
     }
 

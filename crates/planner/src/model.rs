@@ -76,6 +76,8 @@ pub struct Model {
     pub(crate) next_effect: EffectId,
     /// When the first event came.
     pub(crate) started: Option<Timestamp>,
+    /// When the first pod last reported that it has lost its link to the member.
+    pub(crate) links_lost: BTreeMap<(PodIndex, etcd_launch::MemberId), Timestamp>,
 }
 
 impl Model {
@@ -92,6 +94,7 @@ impl Model {
             next_due: |_, _, _| None,
             next_effect: EffectId(1),
             started: None,
+            links_lost: BTreeMap::new(),
         }
     }
 

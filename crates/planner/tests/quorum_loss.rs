@@ -151,7 +151,7 @@ fn what_is_said_of_voters_that_are_down() {
     check(
         "alone dead unreachable",
         &format!(
-            "no quorum: 1 of 3 voters are up, and 2 are needed. Bring back 1 of: etcd-1 (etcd does not answer), etcd-2 (agent 10.0.0.2 unreachable){rest}. If the others are permanently lost, save the data of etcd-0 first. If host 10.0.0.2 is permanently lost, run `agent gone 10.0.0.2`"
+            "no quorum: 1 of 3 voters are up, and 2 are needed. Bring back 1 of: etcd-1 (etcd does not answer), etcd-2 (agent 10.0.0.2 unreachable){rest}. If host 10.0.0.2 is permanently lost, run `agent gone 10.0.0.2`"
         ),
     );
     check(
@@ -173,8 +173,7 @@ fn what_is_said_of_voters_that_are_down() {
     check(
         "alone alone dead unreachable ended",
         &format!(
-            "no quorum: 2 of 5 voters are up, and 3 are needed. Bring back 1 of: etcd-2 (etcd does not answer), etcd-3 (agent 10.0.0.3 unreachable), etcd-4 (not running){rest}. If the others are permanently lost, save the data of etcd-0 or etcd-1 \
-         first. If host 10.0.0.3 is permanently lost, run `agent gone 10.0.0.3`"
+            "no quorum: 2 of 5 voters are up, and 3 are needed. Bring back 1 of: etcd-2 (etcd does not answer), etcd-3 (agent 10.0.0.3 unreachable), etcd-4 (not running){rest}. If host 10.0.0.3 is permanently lost, run `agent gone 10.0.0.3`"
         ),
     );
 }

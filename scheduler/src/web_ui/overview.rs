@@ -88,7 +88,8 @@ fn safety(
     let conditions = status.all_conditions();
     let (tone, word) = match Verdict::of(&conditions) {
         Verdict::Healthy if summary.safety == Safety::Safe => ("good", "Healthy"),
-        Verdict::Healthy | Verdict::Degraded => ("busy", "At risk"),
+        Verdict::Healthy => ("busy", "At risk"),
+        Verdict::Degraded => ("busy", "Degraded"),
         Verdict::Changing => ("busy", "Changing"),
         Verdict::Attention => ("busy", "Needs attention"),
         Verdict::Down => ("bad", "Down"),

@@ -56,7 +56,8 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
             let advice = lasting(model, pod, seat);
             conditions
                 .push(Condition::new(Code::MemberChanging, pod, cause).with(advice));
-        } else if !is_shut_out || !seat.runs() {
+        } else if !is_shut_out || !seat.runs() || seat.wish.updating.is_some() {
+            // A member that is being updated may have a cause of its own.
             conditions.push(degraded(model, pod, seat));
         }
     }
@@ -178,8 +179,14 @@ fn degraded(model: &Model, pod: PodIndex, seat: &Seat) -> Condition {
     };
     let mut condition =
         Condition::new(Code::Degraded, pod, state).with(lasting(model, pod, seat));
-    let may_serve =
-        |voter| !matches!(serving::of_member(model, voter), Serving::Absent(_));
+    // A scheduler that has just started has not asked yet.
+    let may_serve = |voter| match serving::of_member(model, voter) {
+        Serving::Seen(_) => true,
+        Serving::NotKnown(_) => {
+            model.seen(voter).probe.is_none() && model.record.seats[voter].runs()
+        }
+        Serving::Absent(_) => false,
+    };
     if !model.record.seats.names().any(may_serve) {
         condition.impact = Verdict::Down;
     }
@@ -199,6 +206,7 @@ fn lasting(model: &Model, index: PodIndex, seat: &Seat) -> Vec<Remedy> {
     if !seat.down_since.or(forming_since).is_some_and(has_lasted)
         || is_lost
         || seat.wish.paused.is_some()
+        || seat.is_told_to_stop()
     {
         return Vec::new();
     }

@@ -29,6 +29,46 @@ pub(crate) fn report(model: &Model, pod: PodIndex) -> Option<(Timestamp, &Health
     (model.clock.since(*at) <= REPORT_EXPIRES_AFTER).then_some((*at, report))
 }
 
+/// Notes the links that this report shows as down, and the one before as up.
+pub(crate) fn note_losses(model: &mut Model, from: PodIndex, new: &HealthReport) {
+    let down = new
+        .links
+        .outgoing
+        .iter()
+        .filter(|(_, state)| **state != LinkState::Up);
+    let lost: Vec<MemberId> = down
+        .map(|(to, _)| *to)
+        .filter(|to| is_up(model, from, *to))
+        .collect();
+    let now = model.clock;
+    model
+        .links_lost
+        .retain(|_, at| now.since(*at) <= REPORT_EXPIRES_AFTER);
+    model
+        .links_lost
+        .extend(lost.into_iter().map(|to| ((from, to), now)));
+}
+
+/// The death of a host breaks its links first, while its last answers still look fresh.
+fn has_outlived_link(model: &Model, from: PodIndex, to: PodIndex) -> bool {
+    let member_id = model
+        .record
+        .seats
+        .get(to)
+        .and_then(|seat| seat.membership.member_id());
+    let Some(lost) = member_id.and_then(|id| model.links_lost.get(&(from, id))) else {
+        return true;
+    };
+    let answered = model
+        .seen(to)
+        .probe
+        .as_ref()
+        .filter(|probe| probe.answer.is_ok());
+    let reported = report(model, to).map(|(at, _)| at);
+    let sign = reported.max(answered.map(|probe| probe.at));
+    sign.is_some_and(|at| at.since(*lost) >= Duration::from_secs(1))
+}
+
 /// Whether a member's data would be gone with its process.
 pub(crate) fn is_data_deleted(model: &Model, pod: PodIndex) -> bool {
     model
@@ -79,8 +119,14 @@ pub(crate) struct FailedLink {
     pub(crate) cause: String,
 }
 
+/// Whether the executor has sent its last periodic report.
+fn is_reporting(model: &Model, pod: PodIndex) -> bool {
+    let interval = etcd_launch::health::REPORT_INTERVAL + Duration::from_secs(2);
+    report(model, pod).is_some_and(|(at, _)| model.clock.since(at) <= interval)
+}
+
 fn failed_link(model: &Model, from: PodIndex, to: PodIndex) -> Option<FailedLink> {
-    let error = error(model, from, to)?;
+    let error = error(model, from, to).filter(|_| has_outlived_link(model, from, to))?;
     let source_started = model.seen(from).task.as_ref().map(|task| task.at);
     state(
         model,
@@ -98,7 +144,7 @@ fn failed_link(model: &Model, from: PodIndex, to: PodIndex) -> Option<FailedLink
     if quorum::fresh_answer(model, to).is_none()
         && self::error(model, to, from).is_none()
         && !awaits_data
-        && !matches!(serving::of_member(model, to), Serving::Seen(_))
+        && !matches!(serving::of_member(model, to), Serving::Seen(_) if is_reporting(model, to))
     {
         return None;
     }

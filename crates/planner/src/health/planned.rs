@@ -79,26 +79,27 @@ pub(crate) fn explains_unhealthy(model: &Model, pod: PodIndex) -> bool {
         return true;
     }
     if seat.membership.is_lost() {
-        return false;
+        // An initial member whose reservation was never made had no data to lose.
+        return !seat.deployed && seat.failures.in_a_row == 0;
     }
     let Some(launch) = &seat.launch else {
         return seat
             .down_since
             .is_none_or(|since| is_recent(model, since, STARTS_WITHIN));
     };
-    if let Some(end) = &launch.end {
-        let is_expected = end.kind == EndKind::Asked
-            || was_never_sent(seat) && seat.down_since.is_none();
-        return is_expected && is_recent(model, end.at, STARTS_WITHIN);
-    }
-    if launch.stop_asked.is_some() || launch.paused {
-        return true;
-    }
     // The members of a restored cluster were down from its beginning.
     let incarnation = model.record.cluster.incarnation();
     let is_bootstrap = incarnation
         .is_some_and(|cluster| is_recent(model, cluster.since, STARTS_WITHIN))
         && seat.failures.in_a_row == 0;
+    if let Some(end) = &launch.end {
+        let is_expected = end.kind == EndKind::Asked
+            || was_never_sent(seat) && (is_bootstrap || seat.down_since.is_none());
+        return is_expected && is_recent(model, end.at, STARTS_WITHIN);
+    }
+    if launch.stop_asked.is_some() || launch.paused {
+        return true;
+    }
     if !is_bootstrap && seat.down_since.is_some_and(|since| since <= launch.issued) {
         return false;
     }
@@ -110,7 +111,11 @@ pub(crate) fn explains_unhealthy(model: &Model, pod: PodIndex) -> bool {
     let task = model.task(pod);
     match task.and_then(|task| Some(&task.report.as_ref()?.phase)) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
-        Some(Phase::Answering { .. }) => is_briefly_silent(model, pod),
+        Some(Phase::Answering { .. }) => {
+            let has_served =
+                !is_starting || task.is_some_and(|task| seat.down_since > Some(task.at));
+            is_briefly_silent(model, pod) && !(has_served && seat.down_since.is_some())
+        }
         _ => is_starting || is_briefly_silent(model, pod),
     }
 }

@@ -77,8 +77,9 @@ fn a_former_volume_needs_an_operator() {
 fn a_full_database_does_not_hide_deleted_files() {
     let mut run = Run::new(|_| {});
     for probe in run.model.observed.probes_mut() {
-        probe.answer.as_mut().unwrap().errors =
-            vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
+        let answer = probe.answer.as_mut().unwrap();
+        (answer.db_size_bytes, answer.db_size_in_use_bytes) = (3 << 30, 3 << 30);
+        answer.errors = vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
     }
     let report = etcd_launch::health::HealthReport {
         format: etcd_launch::FORMAT,

@@ -138,3 +138,16 @@ fn an_uninstall_leaves_an_unwritable_volume() {
     let left = run.decides().record.uninstall.unwrap().left_behind;
     assert_eq!(Vec::from_iter(left), [Hostname("10.0.0.1".into())]);
 }
+
+#[test]
+fn a_lost_link_counts_only_once_its_target_has_answered_again() {
+    let mut run = Run::new(|_| {});
+    run.wait(60);
+    report_link(&mut run, 0, 1, LinkState::Up);
+    report_link(&mut run, 0, 1, LinkState::Down("unexpected EOF".into()));
+    let reason =
+        |run: &mut Run| run.decides().service_waiting.map(|reason| reason.code());
+    assert_eq!(reason(&mut run), None);
+    run.wait(2);
+    assert_eq!(reason(&mut run), Some("peer_link_down"));
+}

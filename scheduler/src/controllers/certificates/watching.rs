@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_conditions::Code;
 use etcd_config::Signer;
 use etcd_launch::PodIndex;
 use etcd_launch::spec::bare_host;
@@ -127,10 +126,7 @@ pub async fn watch(
             certificates.trust_members(&now).await;
         }
         // An operator may replace an expired certificate at any moment.
-        let has_expired = now
-            .conditions
-            .iter()
-            .any(|condition| condition.code == Code::CertificateExpired);
+        let has_expired = now.days_left().any(|(_, _, days)| days == 0);
         if is_time || has_new || has_expired {
             looked = Some(Instant::now());
             let answered = look(&certificates, &now, &results).await;

@@ -1,4 +1,4 @@
-//! Events for the faults that no waiting reason reports.
+//! Events for the beginning and the end of each fault.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,8 @@ impl Faults {
             .filter(|condition| condition.is_fault());
         let mut events = Vec::new();
         self.0.retain(|&(pod, code)| {
-            let holds = faults.clone().any(|fault| key(fault) == (pod, code));
+            let holds = faults.clone().any(|fault| key(fault) == (pod, code))
+                || !has_recovered(pod, now);
             if !holds {
                 events.push(NewEvent {
                     pod,
@@ -33,7 +34,7 @@ impl Faults {
             }
             holds
         });
-        for fault in faults.filter(|fault| !is_reported_otherwise(fault, now)) {
+        for fault in faults.filter(|fault| !is_symptom(fault, now)) {
             if self.0.insert(key(fault)) {
                 let what = What::FaultBegan {
                     code: fault.code.to_string(),
@@ -49,10 +50,15 @@ impl Faults {
     }
 }
 
-fn is_reported_otherwise(fault: &Condition, now: &Published) -> bool {
-    let of_pod = fault.pod().and_then(|pod| now.waiting.get(&pod));
-    let mut reasons = of_pod.into_iter().chain(&now.service_waiting);
+/// A condition also leaves the list when a cause hides it, or while its pod is launched again.
+fn has_recovered(pod: Option<PodIndex>, now: &Published) -> bool {
+    match pod {
+        Some(pod) => now.healthy.contains(&pod) || !now.record.seats.has(pod),
+        None => !now.healthy.is_empty() || !now.record.cluster.is_formed(),
+    }
+}
+
+fn is_symptom(fault: &Condition, now: &Published) -> bool {
     let has_cause = |pod| now.faults_of(pod).any(|cause| cause.code != Code::Degraded);
-    reasons.any(|reason| reason.condition_code() == fault.code)
-        || fault.code == Code::Degraded && fault.pod().is_some_and(has_cause)
+    fault.code == Code::Degraded && fault.pod().is_some_and(has_cause)
 }

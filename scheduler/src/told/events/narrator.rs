@@ -128,9 +128,20 @@ impl Narrator {
             }
             let is_news = match code {
                 Some(code) if TOLD_OTHERWISE.contains(&Code::named(code)) => false,
+                // Each start has a moment between the executor's report and the first probe.
+                Some(code)
+                    if Code::named(code) == Code::NotHealthy
+                        && waiter
+                            .is_some_and(|pod| after.faults_of(pod).next().is_none()) =>
+                {
+                    false
+                }
                 Some(code) => self.known_waits.entry(waiter).or_default().insert(code),
                 // Operators want to know that a pod is ready, whatever it waited for.
-                None => self.known_waits.remove(&waiter).is_some() || waiter.is_some(),
+                None => {
+                    let has_waited = self.known_waits.remove(&waiter).is_some();
+                    waiter.map_or(has_waited, |pod| after.healthy.contains(&pod))
+                }
             };
             if is_news {
                 let what = What::WaitingChanged {

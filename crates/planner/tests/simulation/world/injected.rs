@@ -6,7 +6,7 @@ use etcd_planner::record::Seat;
 
 use super::hidden_faults::LOCKS_OUT;
 use super::{TaskPhase, World};
-use crate::etcd::Cluster;
+use crate::etcd::{Cluster, Member};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Injected {
@@ -22,6 +22,12 @@ impl Injected {
             Injected::OfPod(Code::CertificateExpired, pod) => {
                 condition.code == Code::CertificateExpired
                     && condition.pod().is_none_or(|subject| subject == pod)
+            }
+            // A launch that cannot write does not come to look at the data.
+            Injected::OfPod(Code::DataMissing | Code::DataDamaged, pod)
+                if condition.code == Code::VolumeUnusable =>
+            {
+                condition.pod() == Some(pod)
             }
             Injected::OfPod(code, pod) => {
                 condition.code == code && condition.pod() == Some(pod)
@@ -110,7 +116,8 @@ impl World {
             // Without a quorum, a learner is not launched, so nobody looks at its volume.
             let is_launched = seat.wish.paused.is_none()
                 && (!member.is_learner || cluster.leader.is_some());
-            return is_launched.then(|| vec![of_pod(code)]);
+            // A running task is still finding it out.
+            return (is_launched && seat.running().is_none()).then(|| vec![of_pod(code)]);
         };
         let mut faults = Vec::new();
         if self.runs_on_deleted_data(&launch.task_id) {
@@ -127,7 +134,10 @@ impl World {
                     .then_some(Injected::LockedOut(pod)),
             );
         } else if member.hangs {
-            faults.push(Injected::Hang(pod));
+            // Without a quorum, a learner would not answer anyway.
+            let is_expected_to_answer =
+                seat.membership.has_vote() || cluster.leader.is_some();
+            faults.extend(is_expected_to_answer.then_some(Injected::Hang(pod)));
         } else {
             if self.hidden.expired.contains(&agent) && member.serving {
                 faults.push(of_pod(Code::CertificateExpired));
@@ -135,9 +145,15 @@ impl World {
             let mut others = cluster.members.iter().filter(|(id, other)| {
                 **id != member_id && other.running.is_some() && !other.hangs
             });
-            if others.any(|(_, other)| {
-                !other.is_learner && !other.can_dial(member, &self.etcd.blocks)
-            }) {
+            // A link counts as failed only some time after the start of both ends.
+            let is_settled = |end: &Member| end.started_at + 20 <= self.tick;
+            if is_settled(member)
+                && others.any(|(_, other)| {
+                    !other.is_learner
+                        && is_settled(other)
+                        && !other.can_dial(member, &self.etcd.blocks)
+                })
+            {
                 faults.push(of_pod(Code::PeerLinkDown));
             }
         }
