@@ -125,3 +125,36 @@ fn connections_use_our_resolver() {
         }
     }
 }
+
+/// Code reads conditions, and never takes their sentences or commands apart.
+#[test]
+fn no_message_is_split() {
+    // They lay out an option's help, and set commands in a code font.
+    const RENDERERS: [&str; 2] = ["web_ui/option_form.rs", "web_ui/quantities.rs"];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let parts = [
+        "scheduler",
+        "crates/planner",
+        "crates/api",
+        "crates/cli",
+        "crates/conditions",
+    ];
+    for file in parts
+        .into_iter()
+        .flat_map(|part| sources(root.join(part).join("src")))
+    {
+        let name = file.strip_prefix(&root).unwrap().to_str().unwrap();
+        if name.contains("tests") || RENDERERS.iter().any(|end| name.ends_with(end)) {
+            continue;
+        }
+        let code = String::from_utf8_lossy(&fs::read(&file).unwrap()).into_owned();
+        for separator in ["\". ", "\": \"", "'`'", "\"`"] {
+            for call in ["split(", "split_once("] {
+                assert!(
+                    !code.contains(&format!("{call}{separator}")),
+                    "{name} has {call}{separator}"
+                );
+            }
+        }
+    }
+}
