@@ -28,6 +28,7 @@ mod names;
 mod options;
 pub mod placement;
 mod plugin_labels;
+mod protections;
 mod quantities;
 #[cfg(feature = "load")]
 mod schedule;
@@ -50,6 +51,7 @@ pub use options::{
 };
 pub use placement::PlacementConstraints;
 pub use plugin_labels::PluginLabels;
+pub use protections::PROTECTIONS;
 pub use quantities::{Megabytes, MemberCount, MilliCpus, Millis, Port, Seconds};
 #[cfg(feature = "load")]
 pub use schedule::Schedule;

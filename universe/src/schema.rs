@@ -87,8 +87,11 @@ fn property(row: &OptionRow) -> Value {
     let mut property = json!({
         "title": title(row.name),
         "description": lines.join("\n").trim(),
-        "default": default(row),
     });
+    // Cosmos would fill it in, and the scheduler could not tell a missing option from `false`.
+    if !etcd_config::PROTECTIONS.contains(&row.name) {
+        property["default"] = default(row);
+    }
     let limits = match row.kind {
         Kind::Switch => json!({"type": "boolean"}),
         Kind::Whole { min, max, .. } => {

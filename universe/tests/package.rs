@@ -443,3 +443,16 @@ fn binaries_for_macos_and_windows_fill_their_slots() {
     let windows = zip.by_name("bin/dcos-etcd.exe").unwrap();
     assert_eq!(std::io::read_to_string(windows).unwrap(), "windows");
 }
+
+#[test]
+fn the_scheduler_can_tell_a_missing_protection_from_false() {
+    for cosmos in Cosmos::ALL {
+        for (given, expected) in [
+            (json!({}), ""),
+            (json!({"etcd": {"tls_enabled": false}}), "false"),
+        ] {
+            let app = render::app_by(cosmos, &package(), &given, None, "").unwrap();
+            assert_eq!(app["env"]["ETCDFW_ETCD__TLS_ENABLED"], expected);
+        }
+    }
+}

@@ -204,6 +204,10 @@ impl Reading {
                 continue;
             }
             let name = rest.to_ascii_lowercase().replacen("__", ".", 1);
+            // The DC/OS package has no defaults for these, and renders a missing one so.
+            if text.is_empty() && crate::PROTECTIONS.contains(&name.as_str()) {
+                continue;
+            }
             let value = Json::String(text.clone());
             let origin = Origin::Environment(variable.clone());
             self.take(&name, &value, origin, Spelling::Text);

@@ -261,15 +261,28 @@ async fn change_options(
 }
 
 async fn describe(client: &Client, all: bool, output: &Output) -> Result<(), Failure> {
+    let request = Request::get(&["v1", "configurations", "target", "options"]);
     if let Some(service) = client.dcos_service()
         && let Ok(known) = cosmos::describe(client, service).await
         && let Some(set) = known.user_provided_options
     {
         let mut shown = known.resolved_options.filter(|_| all).unwrap_or(set);
+        // The package has no defaults for the protections.
+        if all && let Ok(current) = client.read::<ConfigurationOptions>(&request).await {
+            for (section, key) in etcd_config::PROTECTIONS
+                .iter()
+                .filter_map(|option| option.split_once('.'))
+            {
+                let value = &current.options[section][key];
+                shown = etcd_config::merged(
+                    serde_json::json!({section: {key: value}}),
+                    &shown,
+                );
+            }
+        }
         cosmos::hide_passwords(&mut shown);
         return output.print(&pretty(&shown)?);
     }
-    let request = Request::get(&["v1", "configurations", "target", "options"]);
     let options: ConfigurationOptions = client.read(&request).await?;
     let shown = options.given.filter(|_| !all).unwrap_or(options.options);
     output.print(&pretty(&shown)?)

@@ -118,6 +118,7 @@ pub(crate) async fn update(
                 restarts = !change.changes.is_empty()
                     || given.optional(arg::PACKAGE_VERSION).is_some();
                 changed = update::changed_options(&change);
+                confirm_protections(&change, options);
                 change.dry_run = given.is_set(arg::DRY_RUN);
                 told = update::told(&change, typed, output.paint);
             }
@@ -148,6 +149,18 @@ pub(crate) async fn update(
         target_id: None,
         options: changed,
     }))
+}
+
+/// With `--replace`, a missing option gets its default. The scheduler's next start accepts that of a
+/// protection only if it is spelled out.
+fn confirm_protections(change: &TargetChange, options: &mut Value) {
+    for change in &change.changes {
+        if etcd_config::PROTECTIONS.contains(&change.option.as_str())
+            && let Some((section, key)) = change.option.split_once('.')
+        {
+            *options = merged(json!({section: {key: change.to}}), options);
+        }
+    }
 }
 
 /// DC/OS keeps the permission to remove members. It counts only for the change that it came with.
@@ -215,6 +228,21 @@ mod tests {
         let ended = json!({"node": {"count": 1}, "service": {"allow_scale_in": false}});
         check(allowed.clone(), one, ended);
         check(allowed.clone(), allowed.clone(), allowed);
+    }
+
+    #[test]
+    fn a_replacement_spells_out_the_protections_that_it_ends() {
+        let ended = |option: &str| json!({"option": option, "from": true, "to": false, "class": "free", "meaning": ""});
+        let change = json!({
+            "target_id": "b", "previous_id": "a", "dry_run": true, "restarts_members": false, "order": [],
+            "warnings": [], "changes": [ended("etcd.auth_enabled"), ended("backup.continuous")],
+        });
+        let mut options = json!({"etcd": {"tls_enabled": true}});
+        confirm_protections(&serde_json::from_value(change).unwrap(), &mut options);
+        assert_eq!(
+            options,
+            json!({"etcd": {"tls_enabled": true, "auth_enabled": false}})
+        );
     }
 
     #[test]

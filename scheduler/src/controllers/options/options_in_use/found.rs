@@ -101,6 +101,9 @@ impl Found {
             Ok(changes) => (changes, Vec::new()),
             Err(refusals) => (Vec::new(), refusals),
         };
+        if self.is_new {
+            refusals.extend(self.started.given.validate_protections(old));
+        }
         if brought::is_touched(&changes) {
             refusals.extend(served.unusable.iter().cloned());
         }

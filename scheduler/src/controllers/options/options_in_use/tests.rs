@@ -641,3 +641,62 @@ fn backup_options_of_release_1_0_0_count_as_given() {
         assert_eq!(service.start(&file).options.backup.schedule, schedule);
     }
 }
+
+#[test]
+fn only_false_switches_a_protection_off() {
+    let secure = json!({"etcd": {"tls_enabled": true, "client_cert_auth": true, "auth_enabled": true}});
+    for app in [None, Some("/etcd".to_owned())] {
+        for (etcd, expected, refused) in [
+            (json!({}), [true; 3], 3),
+            (json!({"tls_enabled": true}), [true; 3], 2),
+            (json!({"auth_enabled": false}), [true; 3], 2),
+            (
+                json!({"tls_enabled": true, "client_cert_auth": true}),
+                [true; 3],
+                1,
+            ),
+            (
+                json!({"tls_enabled": true, "client_cert_auth": false}),
+                [true, false, false],
+                0,
+            ),
+            (json!({"tls_enabled": false}), [false; 3], 0),
+        ] {
+            let service = Service::new();
+            service.start(&secure);
+            let mut start = started(&json!({"etcd": etcd}));
+            start.marathon.app.clone_from(&app);
+            // A refused start must not count as the last one.
+            for _ in 0..2 {
+                let beginning = begin(&service.store, &start, &usual()).unwrap();
+                let held = &beginning.options.etcd;
+                assert_eq!(
+                    [held.tls_enabled, held.client_cert_auth, held.auth_enabled],
+                    expected,
+                    "{etcd}"
+                );
+                assert_eq!(
+                    beginning.model.observed.target_errors.len(),
+                    refused,
+                    "{etcd}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_protection_that_a_request_has_set_needs_no_line_in_the_file() {
+    let service = Service::new();
+    service.start(&file(3, 100));
+    service
+        .put(
+            &file(3, 100),
+            &json!({"etcd": {"tls_enabled": true}}),
+            false,
+        )
+        .unwrap();
+    let beginning = service.start(&file(3, 120));
+    check(&beginning, (3, 120), &[]);
+    assert!(beginning.options.etcd.tls_enabled);
+}
