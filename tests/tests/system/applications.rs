@@ -274,7 +274,14 @@ async fn patroni_and_go_clients_stay_up_through_all_operations() {
     site.shell.healthy(3);
     site.configure_patroni("");
     let mut running = vec![
-        site.shell.start("haproxy", &site.block("haproxy")),
+        site.shell.start(
+            "haproxy",
+            &format!(
+                "echo LISTEN={}:23790 >balancer; '{}' balancer",
+                site.address,
+                crate::load_balancer::BALANCER
+            ),
+        ),
         site.start_node(1),
     ];
     site.shell

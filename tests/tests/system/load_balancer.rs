@@ -1,4 +1,4 @@
-//! The guide's HAProxy recipe in front of bare etcd members. The steps are in `tests/load_balancer/run`.
+//! `etcd-balancer` in front of bare etcd members. The steps are in `tests/load_balancer/run`.
 
 use std::process::Command;
 
@@ -7,9 +7,9 @@ use etcd_local::setup::applications;
 use etcd_tests::programs;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/load_balancer/run");
-const GUIDE: &str = concat!(
+pub(crate) const BALANCER: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../docs/operations/applications.md"
+    "/../packages/dcos-etcd/etcd-balancer"
 );
 
 fn run_recipe(etcd_version: &str, mode: &str) {
@@ -24,7 +24,7 @@ fn run_recipe(etcd_version: &str, mode: &str) {
     let status = Command::new("bash")
         .arg("-c")
         .arg(format!("{exports}exec \"$0\" \"$@\""))
-        .args([SCRIPT, GUIDE, network, mode])
+        .args([SCRIPT, BALANCER, network, mode])
         .current_dir(directory.path())
         .env_clear()
         .env("PATH", format!("{}:/usr/bin:/bin", etcd.display()))
