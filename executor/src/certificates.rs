@@ -81,7 +81,9 @@ impl Keeper {
                 None => write_private(&file, pem.as_bytes())?,
             }
         }
-        let names = CertificateParams::new([spec.pod.task_name()])?;
+        let mut names = CertificateParams::new([spec.pod.task_name()])?;
+        // The CA of DC/OS would copy a common name into the client port's certificate, which must have none.
+        names.distinguished_name = rcgen::DistinguishedName::new();
         let request = CertificateRequest {
             format: FORMAT,
             pod: spec.pod,
