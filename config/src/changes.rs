@@ -138,6 +138,26 @@ pub struct Change {
     pub class: ChangeClass,
 }
 
+impl Change {
+    /// Whether two schedulers of one service may differ so: each host has its own addresses, and may keep the same
+    /// files at other paths.
+    #[must_use]
+    pub fn is_host_specific(&self) -> bool {
+        const ADDRESSES: [&str; 3] = [
+            "scheduler.listen",
+            "scheduler.advertise_url",
+            "scheduler.programs_listen",
+        ];
+        let is_path = crate::find_option(self.option)
+            .is_some_and(|row| row.kind.type_name() == "path");
+        let is_moved = is_path
+            && self.option.starts_with("scheduler.")
+            && self.from != Value::Unset
+            && self.to != Value::Unset;
+        is_moved || ADDRESSES.contains(&self.option)
+    }
+}
+
 impl fmt::Display for Change {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Change {

@@ -392,7 +392,7 @@ section! {
         /// later have no v2 API, so the option is refused there.
         enable_v2: bool = false, Kind::Switch, RESTART;
 
-        /// Further flags for etcd, such as `--log-level=debug`. Give a list, or a comma-separated
+        /// Further flags for etcd, such as `--tls-min-version=TLS1.3`. Give a list, or a comma-separated
         /// string. Flags that the scheduler owns are refused, and the others are tried before a
         /// member stops. Everyone who can read the options sees them.
         extra_flags: Vec<String> = Vec::new(), Kind::List(text::ONE_LINE), RESTART;
@@ -491,7 +491,7 @@ section! {
 
         /// A file with the credential for Mesos masters that demand one, as Mesos' own agents
         /// have it: `{"principal": "...", "secret": "..."}`. The principal must be
-        /// `service.principal`.
+        /// `service.principal`. While its secret changes, give one credential on each line.
         mesos_credential: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
         /// The address of DC/OS, such as `http://master.mesos`. The API then accepts the tokens
@@ -507,7 +507,7 @@ section! {
 
         /// A file with CA certificates, in PEM format. A client with a certificate of one
         /// of them needs no token. It may do everything, unless its common name starts
-        /// with `read:` or `operate:`. Needs
+        /// with `read:` or `operate:`. It must not have the CA of etcd's clients. Needs
         /// `scheduler.tls_certificate`.
         client_ca: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
@@ -518,7 +518,8 @@ section! {
 
         /// A file with at least 32 random characters. They encrypt the CAs
         /// in the state store. Empty for a file that the scheduler makes in
-        /// `scheduler.state_dir`. Without this file no certificate can be renewed.
+        /// `scheduler.state_dir`. Without this file no certificate can be renewed. To change the
+        /// key, add a second line.
         ca_key_file: Option<PathBuf> = None, Kind::OptionalText(text::PATH), PROCESS;
 
         /// Whether the API may be open to other hosts without any token. Anyone who can
@@ -556,7 +557,7 @@ section! {
         standby: bool = false, Kind::Switch, PROCESS;
 
         /// A file with `user:password` for ZooKeeper. Only this user can then read and
-        /// write the state store.
+        /// write the state store. To change the password, add a second line.
         zookeeper_credentials: Option<PathBuf> = None,
             Kind::OptionalText(text::PATH), PROCESS;
 

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use etcd_scheduler::cycle::failpoint;
 use etcd_scheduler::options::marathon::Marathon;
 use etcd_scheduler::options::options_in_use::Started;
 use etcd_scheduler::start;
 use etcd_scheduler::start::command_line::{CommandLine, PlanUpdate, Task};
+use etcd_scheduler::start::init::Init;
 use etcd_scheduler::start::logging;
 use etcd_scheduler::start::plan_update;
 use etcd_scheduler::start::{EXIT_OPTIONS, EXIT_SYSTEM, StartError};
@@ -23,7 +24,18 @@ use tokio::sync::watch;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let command_line = CommandLine::parse();
+    // `Task` is released, so it cannot get another variant.
+    let matches = CommandLine::command()
+        .subcommand(Init::command())
+        .get_matches();
+    if let Some(matches) = matches.subcommand_matches("init") {
+        let options = matches.get_one::<PathBuf>("options");
+        return Init::from_arg_matches(matches)
+            .unwrap_or_else(|error| error.exit())
+            .run(options.map(PathBuf::as_path));
+    }
+    let command_line =
+        CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if command_line.list_failpoints {
         let names: Vec<String> = failpoint::names().collect();
         // A reader such as `head` closes the pipe early.
@@ -33,6 +45,7 @@ fn main() -> ExitCode {
     if let Some(Task::PlanUpdate(arguments)) = &command_line.task {
         return plan_update(&command_line, arguments);
     }
+    start::note_start_files(command_line.options.as_deref());
     let marathon = Marathon::new(|name| std::env::var(name).ok());
     let loaded = match marathon.removes_service {
         true => command_line.load_leniently(),

@@ -49,3 +49,16 @@ pub fn open(sealed: &str, key: &[u8]) -> Option<KeptAuthorities> {
 fn digest(key: &[u8]) -> [u8; 32] {
     Sha256::digest(key.trim_ascii()).into()
 }
+
+/// The keys that a key file may hold, the newest last. One key can span several lines, or be binary. During a
+/// rotation, the last line is the new key.
+#[must_use]
+pub fn candidate_keys(file: &[u8]) -> Vec<&[u8]> {
+    let whole = file.trim_ascii();
+    let mut keys = vec![whole];
+    if let Some(end) = whole.iter().rposition(|byte| *byte == b'\n') {
+        keys.push(whole[..end].trim_ascii());
+        keys.extend(whole.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
+    }
+    keys
+}

@@ -38,6 +38,21 @@ pub(crate) fn keys(settings: &[(String, String)]) -> Result<Vec<Key>, BackupErro
     Ok(keys.into_iter().flatten().chain(last).collect())
 }
 
+/// A setting with a new key for the encryption of backups.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "earlier releases and Debian's age read only X25519 keys"
+)]
+pub fn generate_key() -> (String, String) {
+    use age::secrecy::ExposeSecret;
+
+    (
+        SETTING.to_owned(),
+        Key::generate().to_string().expose_secret().to_owned(),
+    )
+}
+
 pub(crate) fn key_id(key: &Key) -> KeyId {
     let hash = digest(&SHA256, key.to_public().to_string().as_bytes());
     KeyId(

@@ -40,6 +40,7 @@ pub mod unpacking;
 mod writing;
 
 pub use doubt::Doubt;
+pub use encryption::generate_key;
 pub use manifest::{Content, Manifest};
 pub use retention::Keep;
 pub use store::{BackupError, Known, Store};

@@ -47,11 +47,15 @@ impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let sending = client(options).map_err(|why| Error::Generic {
             store: "HTTP",
-            source: why.into(),
+            // `reqwest` itself says only "builder error".
+            source: match std::error::Error::source(&why) {
+                Some(cause) => format!("{cause}. Is ca-certificates installed?").into(),
+                None => why.into(),
+            },
         });
         Ok(HttpClient::new(Service {
-            usual: ReqwestConnector::default().connect(options)?,
             sending: sending?,
+            usual: ReqwestConnector::default().connect(options)?,
             silent_for: self.silent_for,
             checksum: self.checksum.clone(),
         }))

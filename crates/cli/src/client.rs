@@ -37,6 +37,8 @@ const STARTS_WITHIN: Duration = Duration::from_secs(10);
 const ROUTED_WITHIN: Duration = Duration::from_secs(30);
 /// A standby answers by then.
 pub(crate) const TAKEOVER_WITHIN: Duration = Duration::from_secs(30);
+/// The same after a clean stop, with a margin.
+const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// The scheduler's largest answer, a thousand events, is below one megabyte.
@@ -184,6 +186,14 @@ impl Client {
     ///
     /// If no answer comes in time, or the answer is an error.
     pub(crate) async fn ask(&self, request: &Request) -> Result<Answer, Failure> {
+        self.retry(request, || self.ask_once(request)).await
+    }
+
+    async fn retry<T, Attempt: Future<Output = Result<T, Failure>>>(
+        &self,
+        request: &Request,
+        attempt: impl Fn() -> Attempt,
+    ) -> Result<T, Failure> {
         let direct = if self.standbys.is_empty() {
             STARTS_WITHIN
         } else {
@@ -193,18 +203,26 @@ impl Client {
             .dcos_service()
             .map_or(direct, |_| ROUTED_WITHIN)
             .min(self.answer_within);
-        let until = Instant::now() + within;
-        let mut is_silent = self.is_silent || request.changes_nothing();
+        let (started, mut is_silent) = (Instant::now(), self.is_silent);
+        // Queries pass over a restart on DC/OS, and over a clean handover, without a word.
+        let explain_after = match (request.changes_nothing(), self.dcos_service()) {
+            (false, _) => Duration::ZERO,
+            (true, None) => HANDOVER_WITHIN,
+            (true, Some(_)) => within,
+        };
         loop {
-            let failure = match self.ask_once(request).await {
-                Err(why) if self.may_repeat(request, &why) && Instant::now() < until => {
+            let failure = match attempt().await {
+                Err(why)
+                    if self.may_repeat(request, &why) && started.elapsed() < within =>
+                {
                     why.to_string()
                 }
                 answered => return answered,
             };
-            if !is_silent {
+            if !is_silent && started.elapsed() >= explain_after {
                 let why = failure.lines().next().unwrap_or_default();
-                let (why, seconds) = (why.trim_end_matches(':'), within.as_secs_f64());
+                let (why, seconds) =
+                    (why.trim_end_matches([':', '.']), within.as_secs_f64());
                 eprintln!("{why}. Trying again for up to {seconds} s");
                 is_silent = true;
             }
@@ -215,6 +233,9 @@ impl Client {
     fn may_repeat(&self, request: &Request, failure: &Failure) -> bool {
         if !request.changes_nothing() {
             return failure.has_not_arrived(request.replaces_data());
+        }
+        if !self.standbys.is_empty() {
+            return failure.has_not_arrived(false);
         }
         let is_away =
             matches!(failure, Failure::Refused(refusal) if refusal.status == 502);
@@ -278,6 +299,13 @@ impl Client {
     ///
     /// If no answer begins in time, or the answer is an error.
     pub(crate) async fn begin(&self, request: &Request) -> Result<Response, Failure> {
+        if self.standbys.is_empty() {
+            return self.begin_once(request).await;
+        }
+        self.retry(request, || self.begin_once(request)).await
+    }
+
+    async fn begin_once(&self, request: &Request) -> Result<Response, Failure> {
         let url = request.url(&self.base).to_string();
         let begun = async {
             let response = self.send(request, None).await?;
@@ -415,6 +443,16 @@ impl Client {
             body: &body,
         };
         let mut refusal = refusal::of(&answered, &self.through);
+        // Only a standby, or a proxy without an active scheduler, answers so.
+        if answered.status == 503
+            && refusal.code.is_none()
+            && self.standbys.is_empty()
+            && self.dcos_service().is_none()
+        {
+            refusal
+                .text
+                .push_str("\n- Give --url the URLs of all schedulers.");
+        }
         if answered.may_be_of_a_proxy() {
             let proxy = self.proxy.iter().map(Proxy::to_string);
             refusal.text.extend(proxy);

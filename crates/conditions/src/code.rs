@@ -255,7 +255,9 @@ codes! {
     CaExpires = "ca_expires", Some(Serious), Healthy, Notice, "A CA expires soon";
     ApiCertificateExpires = "api_certificate_expires", Some(Serious), Healthy, Notice, "The certificate of the scheduler's API expires soon";
     CertificateExpires = "certificate_expires", Some(Serious), Healthy, Notice, "A member's certificate expires soon";
-    CredentialsUnusable = "credentials_unusable", Some(Serious), Healthy, Notice, "A changed token or certificate file of the API cannot be used, so the previous one stays in force";
+    CredentialsUnusable = "credentials_unusable", Some(Serious), Healthy, Notice, "A changed credential file cannot be used, so the previous one stays in force";
+    RotationWaits = "rotation_waits", Some(Warning), Healthy, Notice, "A standby lacks the new ZooKeeper password or CA encryption key, so the old one is still needed";
+    RestartNeeded = "restart_needed", Some(Warning), Healthy, Notice, "A scheduler's options file or binary has changed since its start";
     TokensUnchecked = "tokens_unchecked", Some(Warning), Healthy, Notice, "DC/OS lets every token pass";
     BackupsFail = "backups_fail", Some(Serious), Healthy, Notice, "Full or continuous backups fail";
     BackupTrouble = "backup_trouble", Some(Warning), Healthy, Notice, "A backup may lack data, failed its verification, or cannot be deleted";
@@ -283,6 +285,8 @@ codes! {
     OneZone = "one_zone", Some(Warning), Healthy, Setup, "A majority of members is, or may be, in one zone";
     StateOnOneDisk = "state_on_one_disk", Some(Warning), Healthy, Setup, "The scheduler's state is not in ZooKeeper";
     OpenApi = "open_api", None, Healthy, Setup, "The API needs no token. Serious beyond loopback";
+    SharedClientCa = "shared_client_ca", Some(Serious), Healthy, Setup, "The API accepts the certificates of etcd's clients";
+    MemberNamesUser = "member_names_user", Some(Serious), Healthy, Setup, "A member's certificate has the name of an etcd user, whose rights the JSON gateway then lends to its clients";
     NoApiTls = "no_api_tls", None, Healthy, Setup, "The API has no TLS. Serious beyond loopback";
     OpenState = "open_state", Some(Serious), Healthy, Setup, "Anyone can change the state in ZooKeeper";
 }

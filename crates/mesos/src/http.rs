@@ -50,12 +50,12 @@ const MAX_ERROR_BODY_BYTES: usize = 16 * 1024;
 /// A credential for Mesos: the value of the `Authorization` header. `Debug` never shows it.
 /// Clones share it.
 #[derive(Clone)]
-pub struct Credential(watch::Sender<String>);
+pub struct Credential(watch::Sender<Vec<String>>);
 
 impl Credential {
     /// Any value of the header, for example `token=...` on DC/OS.
     pub fn new(value: String) -> Self {
-        Self(watch::Sender::new(value))
+        Self(watch::Sender::new(vec![value]))
     }
 
     /// HTTP basic authentication, which masters check with
@@ -73,13 +73,26 @@ impl Credential {
     /// For credentials that expire: everything that uses this one sends another value from
     /// now on.
     pub fn renew(&self, value: String) {
-        self.0.send_replace(value);
+        self.0.send_replace(vec![value]);
     }
 
-    fn header(&self) -> Result<HeaderValue, InvalidHeaderValue> {
-        let mut value = HeaderValue::from_str(&self.0.borrow())?;
-        value.set_sensitive(true);
-        Ok(value)
+    /// Everything that uses this one tries these from now on, in order, until a server accepts one. Masters know only
+    /// one secret for each principal, so a client needs both while it changes.
+    pub fn replace_with(&self, credentials: &[Credential]) {
+        let values = credentials
+            .iter()
+            .flat_map(|credential| credential.0.borrow().clone())
+            .collect();
+        self.0.send_replace(values);
+    }
+
+    fn headers(&self) -> Result<Vec<HeaderValue>, InvalidHeaderValue> {
+        let header = |value: &String| {
+            let mut value = HeaderValue::from_str(value)?;
+            value.set_sensitive(true);
+            Ok(value)
+        };
+        self.0.borrow().iter().map(header).collect()
     }
 }
 
@@ -150,7 +163,7 @@ impl HttpClient {
             (None, Scheme::Https) => {}
         }
         if let Some(credential) = &access.credential {
-            credential.header().map_err(|_| {
+            credential.headers().map_err(|_| {
                 let why = "the credential has characters that a header cannot carry";
                 ClientSetupError(why.to_owned())
             })?;
@@ -163,11 +176,7 @@ impl HttpClient {
     }
 
     /// A request that posts one Protobuf message.
-    pub(crate) fn post(
-        &self,
-        url: &str,
-        message: &impl prost::Message,
-    ) -> RequestBuilder {
+    pub(crate) fn post(&self, url: &str, message: &impl prost::Message) -> Request {
         let request = self
             .client
             .post(url)
@@ -178,16 +187,49 @@ impl HttpClient {
     }
 
     /// A request for a page, in the form that the server prefers.
-    pub(crate) fn get(&self, url: &str) -> RequestBuilder {
+    pub(crate) fn get(&self, url: &str) -> Request {
         self.with_credential(self.client.get(url))
     }
 
-    fn with_credential(&self, request: RequestBuilder) -> RequestBuilder {
+    fn with_credential(&self, builder: RequestBuilder) -> Request {
         // Wrong characters were refused when the client was created.
-        match self.credential.as_ref().map(Credential::header) {
-            Some(Ok(value)) => request.header(AUTHORIZATION, value),
-            _ => request,
+        let credentials = self
+            .credential
+            .iter()
+            .flat_map(|credential| credential.headers().unwrap_or_default());
+        Request {
+            builder,
+            credentials: credentials.collect(),
         }
+    }
+}
+
+/// A request with the credentials to try for it.
+pub(crate) struct Request {
+    builder: RequestBuilder,
+    credentials: Vec<HeaderValue>,
+}
+
+impl Request {
+    pub(crate) fn header(mut self, name: &'static str, value: impl AsRef<str>) -> Self {
+        self.builder = self.builder.header(name, value.as_ref());
+        self
+    }
+
+    /// A request that is refused with 401 has had no effect, so it can be repeated.
+    pub(crate) async fn send(mut self) -> reqwest::Result<Response> {
+        let Some(last) = self.credentials.pop() else {
+            return self.builder.send().await;
+        };
+        for credential in self.credentials {
+            if let Some(builder) = self.builder.try_clone() {
+                let response = builder.header(AUTHORIZATION, credential).send().await?;
+                if response.status() != reqwest::StatusCode::UNAUTHORIZED {
+                    return Ok(response);
+                }
+            }
+        }
+        self.builder.header(AUTHORIZATION, last).send().await
     }
 }
 
@@ -217,7 +259,7 @@ pub enum CallError {
 }
 
 /// Sends a call that has no answer but that it was accepted.
-pub(crate) async fn send(request: RequestBuilder) -> Result<(), CallError> {
+pub(crate) async fn send(request: Request) -> Result<(), CallError> {
     let response = request.send().await;
     let response = response.map_err(|error| CallError::Transport(explain(&error)))?;
     if response.status().is_success() {
@@ -278,7 +320,7 @@ impl Streams {
 /// Reports the headers of the answer, then the pieces of the stream. Nobody waits for them only
 /// if the session has ended, and this with it.
 async fn carry(
-    request: RequestBuilder,
+    request: Request,
     attempt: Attempt,
     inputs: &mpsc::Sender<(Attempt, Input)>,
 ) -> Result<(), reqwest::Error> {

@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message;
-use reqwest::RequestBuilder;
 use reqwest::header::LOCATION;
 use thiserror::Error;
 
@@ -277,7 +276,7 @@ impl OperatorClient {
     async fn ask(
         &self,
         call: &'static str,
-        request: impl Fn(&Endpoint) -> RequestBuilder,
+        request: impl Fn(&Endpoint) -> crate::http::Request,
     ) -> Result<(Endpoint, Bytes), OperatorError> {
         let mut reasons = Vec::new();
         for mut server in self.masters.get() {

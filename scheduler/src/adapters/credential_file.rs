@@ -5,11 +5,98 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use etcd_conditions::{Code, Condition, Remedy};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use tokio::sync::watch;
 use tracing::{info, warn};
+
+/// For credentials that have to be pushed somewhere. The others are checked at each use.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often the operator has asked for a reload.
+static RELOADS: LazyLock<watch::Sender<u64>> = LazyLock::new(watch::Sender::default);
+
+/// Has every file read again now.
+pub(crate) fn reload() {
+    RELOADS.send_modify(|count| *count += 1);
+}
+
+pub(crate) fn reloads() -> u64 {
+    *RELOADS.borrow()
+}
+
+/// Returns when the files are due for a check.
+pub(crate) async fn next_check() {
+    // Elapsing is the usual way.
+    let _ = tokio::time::timeout(CHECK_INTERVAL, RELOADS.subscribe().changed()).await;
+}
+
+/// The condition of a file whose previous content stays in force. `why` names the file and its option.
+pub(crate) fn unusable(why: &str) -> Condition {
+    let cause = format!("The scheduler still uses the previous credentials: {why}");
+    let remedy = Remedy::manual(
+        "Correct the file before the scheduler restarts. It is read again by itself",
+    );
+    Condition::of_service(Code::CredentialsUnusable, cause).with([remedy])
+}
+
+/// Lets schedulers compare their secrets. It stays in ZooKeeper, and is never shown.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Fingerprint(String);
+
+impl Fingerprint {
+    pub(crate) fn of(secret: &[u8]) -> Self {
+        // The plain hash of the CA encryption key is the cipher's key.
+        let hash = Sha256::new_with_prefix("fingerprint:").chain_update(secret);
+        Fingerprint(hex::encode(&hash.finalize()[..8]))
+    }
+}
+
+/// The last usable value of a credential, and why the newest one is not usable.
+pub(crate) struct LastGood<T>(Mutex<(Option<Arc<T>>, Option<String>)>);
+
+impl<T> Default for LastGood<T> {
+    fn default() -> Self {
+        LastGood(Mutex::new((None, None)))
+    }
+}
+
+impl<T> LastGood<T> {
+    /// Returns the value that is in force. It fails only if none has ever been usable.
+    pub(crate) fn update(&self, read: Result<T, String>) -> Result<Arc<T>, String> {
+        let (value, failure) = &mut *lock(&self.0);
+        match read {
+            Ok(new) => {
+                *failure = None;
+                Ok(Arc::clone(value.insert(Arc::new(new))))
+            }
+            Err(why) => {
+                let previous = value.clone().ok_or_else(|| why.clone())?;
+                if failure.as_ref() != Some(&why) {
+                    warn!(why, "the previous credentials stay in force");
+                }
+                *failure = Some(why);
+                Ok(previous)
+            }
+        }
+    }
+
+    pub(crate) fn failure(&self) -> Option<String> {
+        lock(&self.0).1.clone()
+    }
+
+    pub(crate) fn condition(&self) -> Option<Condition> {
+        self.failure().as_deref().map(unusable)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// A failure may end without a change of the file, as when its directory becomes readable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -22,14 +109,25 @@ type Loader<T> =
 pub(crate) struct CredentialFile<T> {
     paths: Vec<PathBuf>,
     load: Loader<T>,
+    last_good: LastGood<T>,
     state: Mutex<State<T>>,
 }
 
 struct State<T> {
     value: Arc<T>,
-    /// Empty before the first check, which so notices a change since the initial value was read.
-    stamps: Vec<Option<Stamp>>,
-    failure: Option<(Instant, String)>,
+    /// `None` before the first check, which so notices a change since the initial value was read.
+    version: Option<Version>,
+    read_at: Instant,
+}
+
+/// Differs after a change of one of the files, and after a reload.
+#[derive(PartialEq)]
+pub(crate) struct Version(u64, Vec<Option<Stamp>>);
+
+impl Version {
+    pub(crate) fn of(paths: &[PathBuf]) -> Self {
+        Version(reloads(), paths.iter().map(|path| stamp(path)).collect())
+    }
 }
 
 /// Inode, size and ctime. The ctime also shows a new owner or mode.
@@ -52,57 +150,50 @@ impl<T> CredentialFile<T> {
         + RefUnwindSafe
         + 'static,
     ) -> Self {
-        let state = State {
-            value: Arc::new(initial),
-            stamps: Vec::new(),
-            failure: None,
-        };
+        let value = Arc::new(initial);
         CredentialFile {
             paths,
             load: Box::new(load),
-            state: Mutex::new(state),
+            last_good: LastGood(Mutex::new((Some(Arc::clone(&value)), None))),
+            state: Mutex::new(State {
+                value,
+                version: None,
+                read_at: Instant::now(),
+            }),
         }
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
-        Arc::clone(&self.refresh().value)
+        let mut state = lock(&self.state);
+        let version = Some(Version::of(&self.paths));
+        let is_retry_due = self.last_good.failure().is_some()
+            && state.read_at.elapsed() >= RETRY_INTERVAL;
+        if version != state.version || is_retry_due {
+            let read = (self.load)();
+            if read.is_ok() && state.version.is_some() {
+                info!(files = ?self.paths, "reloaded credentials");
+            }
+            let value = self
+                .last_good
+                .update(read)
+                .unwrap_or_else(|_| Arc::clone(&state.value));
+            *state = State {
+                value,
+                version,
+                read_at: Instant::now(),
+            };
+        }
+        Arc::clone(&state.value)
     }
 
-    /// Holds while the files cannot be used.
+    /// Why the files cannot be used now.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.current();
+        self.last_good.failure()
+    }
+
     pub(crate) fn condition(&self) -> Option<Condition> {
-        let (_, why) = self.refresh().failure.clone()?;
-        let cause = format!("The scheduler still uses the previous credentials: {why}");
-        let remedy = Remedy::manual("Correct the file. No restart is needed");
-        Some(Condition::of_service(Code::CredentialsUnusable, cause).with([remedy]))
-    }
-
-    fn refresh(&self) -> MutexGuard<'_, State<T>> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let stamps: Vec<_> = self.paths.iter().map(|path| stamp(path)).collect();
-        let has_changed = stamps != state.stamps;
-        let is_retry_due = state
-            .failure
-            .as_ref()
-            .is_some_and(|(at, _)| at.elapsed() >= RETRY_INTERVAL);
-        if !has_changed && !is_retry_due {
-            return state;
-        }
-        let is_first_check = std::mem::replace(&mut state.stamps, stamps).is_empty();
-        match (self.load)() {
-            Ok(value) => {
-                if !is_first_check {
-                    info!(files = ?self.paths, "reloaded credentials");
-                }
-                (state.value, state.failure) = (Arc::new(value), None);
-            }
-            Err(why) => {
-                if has_changed {
-                    warn!(why, "the previous credentials stay in force");
-                }
-                state.failure = Some((Instant::now(), why));
-            }
-        }
-        state
+        self.failure().as_deref().map(unusable)
     }
 }
 

@@ -6,4 +6,5 @@ pub mod members;
 pub mod mesos;
 pub mod secrets;
 pub mod service_account;
+pub(crate) mod start_files;
 pub mod store;

@@ -17,7 +17,10 @@ use etcd_launch::PodIndex;
 
 use super::ApiState;
 use super::access::Access;
-use crate::adapters::credential_file::CredentialFile;
+use crate::adapters::credential_file::{self, CredentialFile};
+use crate::adapters::mesos;
+use crate::adapters::start_files;
+use crate::adapters::store::{StandbyReport, ZooKeeper};
 use crate::state::published::Published;
 use crate::told::history::Sample;
 
@@ -38,6 +41,9 @@ struct SchedulerFacts {
     /// By the ACLs in ZooKeeper.
     is_state_world_writable: bool,
     standbys: Vec<StandbyStatus>,
+    /// The files that have changed since a scheduler's start: of each standby by its label, and of this one.
+    changed_on_standbys: Vec<(String, Vec<String>)>,
+    changed_here: Vec<String>,
     ca_failure: Option<String>,
     /// Pods with slow disks, and the milliseconds of a WAL fsync.
     slow_disks: Vec<(PodIndex, u64)>,
@@ -60,11 +66,29 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let reported = [
         state.certificates.expiry(&published.record.authority),
         state.tls.as_ref().and_then(|tls| tls.expiry()),
-        state.tls.as_ref().and_then(|tls| tls.reload_failure()),
+        state
+            .tls
+            .as_ref()
+            .and_then(|tls| tls.reload_failure())
+            .as_deref()
+            .map(credential_file::unusable),
         state
             .access
             .token_file()
             .and_then(CredentialFile::condition),
+        state.tls.as_ref().and_then(|tls| {
+            state
+                .certificates
+                .shared_client_ca(&published.record.authority, tls)
+        }),
+        state.certificates.member_names_user(),
+        state.certificates.key_condition(),
+        state
+            .store
+            .zookeeper()
+            .and_then(ZooKeeper::credentials_condition),
+        mesos::credential::condition(),
+        backups.repository.config().settings.condition(),
         notice(Code::TokensUnchecked, state.access.warning()),
         notice(Code::DatabaseFillsUp, backups.usage_warning()),
         notice(
@@ -74,6 +98,8 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         notice(Code::PartialRestore, backups.partial_restore_warning()),
     ];
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
+    let changed_files =
+        |report: StandbyReport| (report.status.label().to_owned(), report.changed_files);
     evaluate(&Facts {
         published,
         options: &options,
@@ -86,6 +112,14 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
                 .zookeeper()
                 .is_some_and(|zookeeper| zookeeper.is_world_writable()),
             standbys: state.store.standbys(),
+            changed_on_standbys: state
+                .store
+                .standby_reports()
+                .into_iter()
+                .flatten()
+                .map(changed_files)
+                .collect(),
+            changed_here: start_files::changed(),
             ca_failure: state.ca_failure(),
             slow_disks: published.pods().into_iter().filter_map(slow_disk).collect(),
             backup_age: backups
@@ -100,6 +134,10 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
 
 fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
     let mut conditions = facts.published.conditions.clone();
+    if !facts.scheduler.changed_here.is_empty() {
+        // It compares with a file that may have been corrected since.
+        conditions.retain(|condition| condition.code != Code::OptionsOverridden);
+    }
     conditions.extend_from_slice(&facts.scheduler.reported);
     for check in [
         backups::setup,
@@ -110,6 +148,7 @@ fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
         members::slow_disks,
         scheduler::access,
         scheduler::authorities,
+        scheduler::restarts,
         scheduler::standbys,
         setup::access,
         setup::availability,

@@ -29,6 +29,8 @@ enum WriteError {
     Refused(String),
     #[error(transparent)]
     Etcd(#[from] EtcdError),
+    #[error(transparent)]
+    Fenced(#[from] crate::adapters::store::LockNotHeld),
 }
 
 #[derive(Deserialize)]
@@ -49,16 +51,22 @@ async fn create(
     let nodes = body.and_then(|body| serde_json::from_slice::<Vec<V2Node>>(&body).ok());
     let nodes = nodes
         .ok_or_else(|| Refused::bad_request("The body must be a JSON list of keys."))?;
-    let written = match (
-        snapshots::watchable(&state.published()).first(),
-        destination.prefix,
-    ) {
-        (None, _) => Err(WriteError::NoMember),
-        (Some(member), Some(prefix)) => {
-            Box::pin(write_v3(&member.url, &prefix, nodes)).await
+    let members = snapshots::watchable(&state.published());
+    let write = async {
+        match (members.first(), destination.prefix) {
+            (None, _) => Err(WriteError::NoMember),
+            (Some(member), Some(prefix)) => {
+                Box::pin(write_v3(&member.url, &prefix, nodes)).await
+            }
+            (Some(member), None) => write_v2(&member.url, nodes).await,
         }
-        (Some(member), None) => write_v2(&member.url, nodes).await,
     };
+    let written = state
+        .store
+        .fence()
+        .run(write)
+        .await
+        .unwrap_or_else(|error| Err(error.into()));
     Ok(match written {
         Ok(()) => answer::ok(&json!({"message": "The keys were created."})),
         Err(error) => answer::json(

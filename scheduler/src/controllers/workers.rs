@@ -40,6 +40,7 @@ use crate::told::metrics::Metrics;
 pub use etcd_api::backup_id::LATEST;
 
 pub use super::backups::full::importing::Upload;
+pub(crate) use super::backups::settings::read as read_store_settings;
 pub(crate) use super::backups::stores::{probe_store, validate_store};
 pub(crate) use super::context::Context;
 pub use super::errors::{NoBackup, NoKeys};

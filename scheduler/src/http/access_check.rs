@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use etcd_api::routes::Who;
+use futures_util::StreamExt;
 
 use super::tls::Shown;
+use crate::adapters::credential_file;
 use crate::api::access::{
     Access, given_token, judge_scope, needed_scope, scope_of_certificate,
 };
@@ -36,6 +39,9 @@ pub(crate) async fn check(
     // Where everyone may do everything, a token says nothing.
     let is_known =
         !matches!(*access, Access::Open) && (shown.is_some() || token.is_some());
+    let revocable = token
+        .clone()
+        .filter(|_| shown.is_none() && access.token_file().is_some());
     let judged = match shown {
         // Admin Router adds the token of whoever has logged in, also for other sites.
         _ if is_change && is_of_other_site(&headers) => Err(Refusal::OtherSite),
@@ -59,12 +65,36 @@ pub(crate) async fn check(
         Ok((actor, scope)) => {
             request.extensions_mut().insert(actor);
             request.extensions_mut().insert(scope);
-            next.run(request).await
+            let response = next.run(request).await;
+            match revocable.filter(|_| is_event_stream(&response)) {
+                Some(token) => end_with(response, revoked(access, needed, token)),
+                None => response,
+            }
         }
         Err(refusal) if is_page => {
             web_ui::refused(&refusal.to_string(), refuse(refusal, &path))
         }
         Err(refusal) => refuse(refusal, &path),
+    }
+}
+
+fn is_event_stream(response: &Response) -> bool {
+    response
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind == "text/event-stream")
+}
+
+fn end_with(
+    response: Response,
+    end: impl Future<Output = ()> + Send + 'static,
+) -> Response {
+    response.map(|body| Body::from_stream(body.into_data_stream().take_until(end)))
+}
+
+async fn revoked(access: Arc<Access>, needed: Who, token: String) {
+    while access.judge(needed, "", Some(&token)).await.is_ok() {
+        credential_file::next_check().await;
     }
 }
 
@@ -140,6 +170,45 @@ fn challenge(refusal: Refusal, challenge: &'static str) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_event_stream_ends_with_its_token() {
+        use std::convert::Infallible;
+        use std::time::Duration;
+
+        use axum::response::sse::{Event, Sse};
+        use futures_util::FutureExt;
+        use tower::ServiceExt;
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "read:0123456789abcdef").unwrap();
+        let access = Arc::new(Access::from_file(file.path()).unwrap());
+        let endless = async || {
+            Sse::new(futures_util::stream::pending::<Result<Event, Infallible>>())
+        };
+        let router = axum::Router::new()
+            .route("/v1/events", axum::routing::get(endless))
+            .layer(axum::middleware::from_fn_with_state(access, check));
+        let request =
+            Request::get("/v1/events").header("authorization", "Bearer 0123456789abcdef");
+        let response = router
+            .oneshot(request.body(Body::empty()).unwrap())
+            .await
+            .unwrap();
+        let mut events = response.into_body().into_data_stream();
+        assert!(
+            events.next().now_or_never().is_none(),
+            "it has ended too early"
+        );
+        std::fs::write(file.path(), "").unwrap();
+        credential_file::reload();
+        assert!(
+            tokio::time::timeout(Duration::from_secs(60), events.next())
+                .await
+                .unwrap()
+                .is_none()
+        );
+    }
 
     #[test]
     fn web_pages_send_no_commands() {

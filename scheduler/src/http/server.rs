@@ -118,7 +118,16 @@ async fn converse(
             Some(shown) => router.layer(Extension(shown)),
             None => router,
         };
-        answer(stream, taken, router, watcher).await;
+        let chain = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .unwrap_or_default()
+            .to_vec();
+        tokio::select! {
+            () = answer(stream, taken, router, watcher) => {}
+            () = tls.revoked(&chain) => {}
+        }
     }
 }
 

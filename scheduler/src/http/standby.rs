@@ -13,7 +13,7 @@ use serde::Deserialize;
 use tokio::sync::watch;
 
 use super::access_check;
-use crate::adapters::store::Store;
+use crate::adapters::store::{Store, ZOOKEEPER_REFUSES};
 use crate::api::access::Access;
 use crate::api::metrics::OPENMETRICS;
 use crate::told::metrics::standby_page;
@@ -23,6 +23,8 @@ use crate::told::metrics::standby_page;
 pub(crate) enum LockState {
     HeldBy(String),
     Pending,
+    /// ZooKeeper answers, and refuses the credentials.
+    Refused,
     /// With ZooKeeper's error.
     Unknown(String),
 }
@@ -31,9 +33,8 @@ impl IntoResponse for LockState {
     /// Without an error code, so that every release of the CLI knows that it may send a command again.
     fn into_response(self) -> Response {
         let detail = match self {
-            LockState::HeldBy(active) => format!(
-                "The active one is {active}. Give --url the URLs of all schedulers"
-            ),
+            LockState::HeldBy(active) => format!("The active one is {active}"),
+            LockState::Refused => format!("It cannot take over: {ZOOKEEPER_REFUSES}"),
             LockState::Pending => "It is waiting for the lock in ZooKeeper".to_owned(),
             LockState::Unknown(error) => format!(
                 "Members keep running, but no scheduler is active without ZooKeeper: {error}"
@@ -49,17 +50,14 @@ impl IntoResponse for LockState {
 
 type Lock = State<watch::Receiver<LockState>>;
 
-pub(crate) fn router(access: Access, lock: watch::Receiver<LockState>) -> Router {
+pub(crate) fn router(access: Arc<Access>, lock: watch::Receiver<LockState>) -> Router {
     let metrics = async || ([(header::CONTENT_TYPE, OPENMETRICS)], standby_page());
     Router::new()
         .route("/v1/livez", get(livez))
         .route("/v1/metrics/prometheus", get(metrics))
         .route("/v1/metrics/targets", get(targets))
         .fallback(async |lock: Lock| lock.borrow().clone())
-        .layer(middleware::from_fn_with_state(
-            Arc::new(access),
-            access_check::check,
-        ))
+        .layer(middleware::from_fn_with_state(access, access_check::check))
         // A browser has no token to send here.
         .route("/", get(async || LockState::Pending))
         .with_state(lock)
@@ -129,7 +127,7 @@ mod tests {
             ),
         ] {
             let request = Request::get(path).body(Body::empty()).unwrap();
-            let response = router(access, watch::channel(lock).1)
+            let response = router(Arc::new(access), watch::channel(lock).1)
                 .oneshot(request)
                 .await
                 .unwrap();

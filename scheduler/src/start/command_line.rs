@@ -109,22 +109,26 @@ impl CommandLine {
                 value: Value::String(value.clone()?),
             })
         });
-        let set = self.set.iter().map(|text| {
-            let (option, value) = text.split_once('=').unwrap_or((text, ""));
-            Override {
-                option: option.to_owned(),
-                flag: format!("--set {option}"),
-                // Numbers and switches as JSON writes them; all else is text, such as 1e5.
-                value: serde_json::from_str(value)
-                    .ok()
-                    .filter(|json: &Value| json.is_number() || json.is_boolean())
-                    .filter(|json| {
-                        let written = json.to_string();
-                        written == value
-                    })
-                    .unwrap_or_else(|| Value::String(value.to_owned())),
-            }
-        });
-        named.chain(set).collect()
+        named
+            .chain(self.set.iter().map(|text| parse_set(text)))
+            .collect()
+    }
+}
+
+/// The value of `--set`.
+pub(super) fn parse_set(text: &str) -> Override {
+    let (option, value) = text.split_once('=').unwrap_or((text, ""));
+    Override {
+        option: option.to_owned(),
+        flag: format!("--set {option}"),
+        // Numbers and switches as JSON writes them; all else is text, such as 1e5.
+        value: serde_json::from_str(value)
+            .ok()
+            .filter(|json: &Value| json.is_number() || json.is_boolean())
+            .filter(|json| {
+                let written = json.to_string();
+                written == value
+            })
+            .unwrap_or_else(|| Value::String(value.to_owned())),
     }
 }

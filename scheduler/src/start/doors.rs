@@ -26,10 +26,13 @@ pub(super) struct Doors {
 }
 
 impl Doors {
-    pub(super) async fn open(options: &Options) -> Result<Self, StartError> {
+    pub(super) async fn open(
+        options: &Options,
+        tls: Option<Arc<Tls>>,
+    ) -> Result<Self, StartError> {
         let scheduler = &options.scheduler;
         let (api, address) = listen(scheduler.listen).await?;
-        let Some(tls) = tls(options)? else {
+        let Some(tls) = tls else {
             let base_url = scheduler.advertised_url(address);
             return Ok(Doors {
                 api,
@@ -46,7 +49,7 @@ impl Doors {
         let base_url = scheduler.advertised_url(for_agents);
         Ok(Doors {
             api,
-            tls: Some(Arc::new(tls)),
+            tls: Some(tls),
             programs: Some(programs),
             web_url: with_tls(&base_url, address.port()),
             base_url,
@@ -118,7 +121,9 @@ mod tests {
         let mut options = Options::default();
         let scheduler = &mut options.scheduler;
         scheduler.listen = "127.0.0.1:0".parse().unwrap();
-        let doors = Doors::open(&options).await.unwrap();
+        let doors = Doors::open(&options, tls(&options).unwrap().map(Arc::new))
+            .await
+            .unwrap();
         assert_eq!(doors.web_url, doors.base_url);
         assert!(doors.web_url.starts_with("http://"), "{}", doors.web_url);
 
@@ -130,7 +135,9 @@ mod tests {
         }
         options.scheduler.tls_certificate = Some(certificate);
         options.scheduler.tls_key = Some(key);
-        let doors = Doors::open(&options).await.unwrap();
+        let doors = Doors::open(&options, tls(&options).unwrap().map(Arc::new))
+            .await
+            .unwrap();
         let port = doors.api.local_addr().unwrap().port();
         assert_eq!(doors.web_url, format!("https://127.0.0.1:{port}"));
         assert!(doors.base_url.starts_with("http://"), "{}", doors.base_url);

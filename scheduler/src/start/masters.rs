@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_config::Options;
-use etcd_config::load::json_text;
 use etcd_config::text_file;
 use mesos_v1::{Credential, Endpoint, Masters, Scheme};
 use serde::Deserialize;
 use tracing::{info, warn};
 use zookeeper_client::{Client, Error};
 
+use crate::adapters::mesos;
 use crate::adapters::secrets::Unusable;
 use crate::adapters::store::resolve_zookeeper;
 
@@ -140,38 +140,15 @@ pub fn authorities(options: &Options) -> Result<Option<Vec<u8>>, Unusable> {
     Ok(Some(text.into_bytes()))
 }
 
-/// Principal and secret: as JSON, or with a space between them. Mesos itself reads both forms.
-fn principal_and_secret(text: &str) -> Result<[String; 2], String> {
-    if text.trim_start().starts_with(['{', '[']) {
-        return json_text::texts(text, ["principal", "secret"]);
-    }
-    let words: Vec<&str> = text.split_whitespace().collect();
-    match words[..] {
-        [principal, secret] => Ok([principal.to_owned(), secret.to_owned()]),
-        [_] => Err("the secret is missing".to_owned()),
-        _ => Err("it is no JSON".to_owned()),
-    }
-}
-
 /// The credential in a file, by which the scheduler proves to Mesos who it is.
 ///
 /// # Errors
 ///
 /// When the file has no credential for this principal.
 pub fn credential(path: &Path, principal: &str) -> Result<Credential, Unusable> {
-    let unusable = |why| Unusable::new("scheduler.mesos_credential", path.display(), why);
-    let text = text_file::read(path).map_err(|why| unusable(why.to_string()))?;
-    let [found, secret] = principal_and_secret(&text).map_err(|why| {
-        unusable(format!(
-            "{why}. Write {{\"principal\": \"...\", \"secret\": \"...\"}}"
-        ))
-    })?;
-    // Mesos refuses a framework with another principal than its credential's.
-    if found != principal {
-        let advice = format!("Set service.principal = {found}");
-        return Err(unusable(format!("it is for {found}. {advice}")));
-    }
-    Ok(Credential::basic(&found, &secret))
+    let credential = Credential::new(String::new());
+    credential.replace_with(&mesos::credential::read(path, principal)?);
+    Ok(credential)
 }
 
 #[cfg(test)]
@@ -222,6 +199,10 @@ mod tests {
         check(json, "good");
         check(&format!("\u{feff}{json}\r\n"), "good");
         check("me hunter2\r\n", "good");
+        check("me hunter2\n\nme newer\n", "good");
+        check(&format!("{json}\nme newer"), "good");
+        check(&json.replace(", ", ",\n"), "good");
+        check("me hunter2\nyou newer", "Set service.principal = you");
         check(&json.replace("me", "you"), "Set service.principal = you");
         check(&json.replace("hunter2", ""), "secret is missing");
         check(&json.replace("secret", "secert"), "Did you mean secret?");

@@ -1,8 +1,10 @@
 //! Putting the parts together, and taking them apart.
 
 pub mod command_line;
+mod credentials;
 mod doors;
 mod error;
+pub mod init;
 pub mod logging;
 pub mod masters;
 pub mod plan_update;
@@ -41,6 +43,7 @@ use crate::cycle::event_loop::{EventLoop, RESULTS_AT_MOST, Wiring};
 use crate::http::ApiState;
 use crate::http::access::Access;
 use crate::http::admin_router::AdminRouter;
+use crate::start::credentials::Credentials;
 use crate::start::doors::Doors;
 use crate::start::subscribing::subscribe;
 use crate::state::clock;
@@ -51,6 +54,7 @@ use crate::told::metrics::Metrics;
 use crate::told::past::{Keeper, Past};
 use crate::told::statsd;
 
+pub use crate::adapters::start_files::note_start_files;
 pub use crate::controllers::options::binaries::sources;
 pub use error::{EXIT_MESOS, EXIT_OPTIONS, EXIT_STORE, EXIT_SYSTEM, StartError};
 pub use store::open_store;
@@ -64,33 +68,47 @@ pub async fn run(
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
     refuse_other_app(&started)?;
-    let store = tokio::select! {
-        store = store::acquire(&started) => Arc::new(store?),
-        () = stopped(shutdown.clone()) => return Ok(()),
+    credentials::reload_on_hangup();
+    let credentials = Credentials::open(&started)?;
+    let Some(store) =
+        Box::pin(store::acquire(&started, &credentials, shutdown.clone())).await?
+    else {
+        return Ok(());
     };
-    tokio::select! {
+    let store = Arc::new(store);
+    let ended = tokio::select! {
         biased;
         error = store::end_of_term(&store) => Err(error.into()),
-        ended = Box::pin(run_active(started, Arc::clone(&store), shutdown)) => ended,
-    }
+        ended = Box::pin(run_active(started, credentials, Arc::clone(&store), shutdown)) => ended,
+    };
+    store.release();
+    ended
 }
 
 async fn run_active(
     started: Started,
+    credentials: Credentials,
     store: Arc<Store>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
     let (commands_sender, commands) = mpsc::channel(QUEUE_LENGTH);
     let (results_sender, results) = mpsc::channel(RESULTS_AT_MOST);
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
-    let prepared = prepare(started, store, commands_sender, &results_sender).await?;
+    let prepared = prepare(
+        started,
+        credentials.access,
+        store,
+        commands_sender,
+        &results_sender,
+    )
+    .await?;
     let (mut api, published, beginning) = prepared;
     let Beginning {
         model,
         version,
         options,
     } = beginning;
-    let doors = Doors::open(&options).await?;
+    let doors = Doors::open(&options, credentials.tls).await?;
     api.tls.clone_from(&doors.tls);
     api.backups.resume_partial_restore(&api.store).await;
     tokio::spawn(Arc::clone(&api.backups).keep_persisted());
@@ -101,6 +119,8 @@ async fn run_active(
     tokio::spawn(Arc::clone(&api.backups).watch_usage());
     tokio::spawn(Arc::clone(&api.backups).watch_newest());
     tokio::spawn(Arc::clone(&api.backups).follow_options(Arc::clone(&api.store)));
+    tokio::spawn(Arc::clone(&api.backups.repository).watch_settings());
+    tokio::spawn(Arc::clone(&api.certificates).watch_key());
     let past = keeper(&api);
     tokio::spawn(past.clone().keep());
     let web_url = doors.web_url.clone();
@@ -109,7 +129,15 @@ async fn run_active(
         let metrics = Arc::clone(&api.metrics);
         tokio::spawn(statsd::send(to, metrics, api.published.clone()));
     }
-    let subscribed = subscribe(&api, &options, web_url, &model, &results_sender, jobs);
+    let subscribed = subscribe(
+        &api,
+        &options,
+        credentials.mesos,
+        web_url,
+        &model,
+        &results_sender,
+        jobs,
+    );
     let session = tokio::select! {
         session = subscribed => session?,
         () = stopped(shutdown.clone()) => return Ok(()),
@@ -151,6 +179,7 @@ async fn run_active(
 /// pictures to the API.
 async fn prepare(
     started: Started,
+    access: Arc<Access>,
     store: Arc<Store>,
     commands: mpsc::Sender<Order>,
     results: &mpsc::Sender<Event>,
@@ -163,7 +192,6 @@ async fn prepare(
     let target_before = store.load()?.map(|it| it.record.target);
     let mut beginning = begin(&started, &store, &artifacts, served).await?;
     let options = &beginning.options;
-    let access = Arc::new(access(options, marathon)?);
     let certificates = certificates(&store, options, marathon, &mut beginning.model)?;
     let now = clock::now();
     let first = Published::of(&beginning.model, Default::default(), None, now);

@@ -7,15 +7,21 @@ use std::time::{Duration, Instant};
 
 use etcd_api::status::StandbyStatus;
 use etcd_backup::Known;
-use etcd_config::{Change, Options, Value, find_option};
+use etcd_config::{Change, Options};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::doors::{self, Doors};
-use super::{StartError, access, masters, plan_update, sources};
+use super::credentials::{self, Credentials};
+use super::doors::Doors;
+use super::{StartError, masters, plan_update, sources};
 use crate::adapters::artifacts::Artifacts;
-use crate::adapters::store::{Store, StoreError, ZooKeeperPlace};
+use crate::adapters::credential_file::Version;
+use crate::adapters::start_files;
+use crate::adapters::store::{
+    Readiness, StandbyReport, StateAccess, Store, StoreError, ZOOKEEPER_REFUSES,
+    ZooKeeperPlace,
+};
 use crate::controllers::certificates;
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
@@ -23,34 +29,26 @@ use crate::controllers::options::options_in_use::{self, NotProposed, Started};
 use crate::controllers::workers;
 use crate::http::standby::{self, LockState};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A validation reads all binaries and lists the backups.
 const VALIDATE_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-const OWN_ADDRESSES: [&str; 3] = [
-    "scheduler.listen",
-    "scheduler.advertise_url",
-    "scheduler.programs_listen",
-];
 
 /// Fails as a takeover would, for the files that do not depend on the stored options.
-pub(super) fn validate_files(started: &Started) -> Result<(), StartError> {
-    let options = &started.options;
-    access(options, &started.marathon)?;
-    doors::tls(options)?;
+pub(super) fn validate_files(options: &Options) -> Result<(), StartError> {
     masters::authorities(options)?;
-    if let Some(file) = &options.scheduler.mesos_credential {
-        masters::credential(file, &options.service.principal())?;
-    }
     Ok(Store::check_directory(&options.scheduler.state_dir)?)
 }
 
 /// Serves and reports until it is dropped.
 pub(super) async fn serve(
     started: &Started,
+    credentials: &Credentials,
     place: ZooKeeperPlace,
+    readiness: watch::Sender<Readiness>,
 ) -> Result<Infallible, StartError> {
-    let (doors, url) = match Doors::open(&started.options).await {
+    let (doors, url) = match Doors::open(&started.options, credentials.tls.clone()).await
+    {
         Ok(doors) => {
             let url = doors.web_url.clone();
             (Some(doors), Ok(url))
@@ -67,17 +65,19 @@ pub(super) async fn serve(
         Err(error) => return Err(error),
     };
     let (lock, lock_receiver) = watch::channel(LockState::Pending);
-    let router =
-        standby::router(access(&started.options, &started.marathon)?, lock_receiver);
+    let router = standby::router(Arc::clone(&credentials.access), lock_receiver);
     let reporter = Reporter {
         started: started.clone(),
+        credentials: credentials.clone(),
+        place,
         url,
         lock,
+        readiness,
         manifests: Arc::default(),
         runtime: Handle::current(),
         logged: None,
     };
-    tokio::task::spawn_blocking(move || reporter.run(&place));
+    tokio::task::spawn_blocking(move || reporter.run());
     if let Some(doors) = doors {
         doors.serve_router(router).await;
     }
@@ -87,6 +87,9 @@ pub(super) async fn serve(
 /// Its methods block.
 struct Reporter {
     started: Started,
+    credentials: Credentials,
+    place: ZooKeeperPlace,
+    readiness: watch::Sender<Readiness>,
     /// Or why the standby does not listen.
     url: Result<String, String>,
     lock: watch::Sender<LockState>,
@@ -96,17 +99,17 @@ struct Reporter {
 }
 
 impl Reporter {
-    fn run(mut self, place: &ZooKeeperPlace) {
+    fn run(mut self) {
         while self.pause() {
             if let Err(error) =
-                Store::observe(place).and_then(|store| self.observe(&store))
+                Store::observe(&self.place).and_then(|store| self.observe(&store))
             {
                 self.lock
                     .send_replace(LockState::Unknown(error.to_string()));
                 if self.logged.is_none() {
-                    let mut problems = Vec::new();
-                    self.validate_options(&self.started.options, None, &mut problems);
-                    self.log(&problems);
+                    let mut report = StandbyReport::default();
+                    self.validate_options(&self.started.options, None, &mut report);
+                    self.log(&report.status.problems);
                 }
             }
         }
@@ -121,36 +124,61 @@ impl Reporter {
     /// Reports until the session fails or the scheduler takes over.
     fn observe(&mut self, store: &Store) -> Result<(), StoreError> {
         let mut due = Instant::now();
-        let mut validated_target = None;
+        let (mut validated, mut files) =
+            (None, credentials::paths(&self.started.options));
         while let Some(zookeeper) = store.zookeeper() {
-            self.lock.send_replace(
-                zookeeper
-                    .active_scheduler()?
-                    .map_or(LockState::Pending, LockState::HeldBy),
-            );
+            let state = match zookeeper.active_scheduler() {
+                Ok(active) => active.map_or(LockState::Pending, LockState::HeldBy),
+                Err(_) if zookeeper.state_access()? == StateAccess::Refused => {
+                    LockState::Refused
+                }
+                Err(error) => return Err(error),
+            };
+            let is_refused = matches!(state, LockState::Refused);
+            self.lock.send_replace(state);
             let target = store
                 .load()
                 .ok()
                 .flatten()
                 .map(|stored| stored.record.target);
-            if Instant::now() >= due || target != validated_target {
-                let mut report = StandbyStatus {
-                    url: self.url.clone().ok(),
-                    version: Some(env!("CARGO_PKG_VERSION").to_owned()),
-                    problems: Vec::from_iter(self.url.clone().err()),
-                    ..StandbyStatus::default()
+            let inputs = Some((target, Version::of(&files), start_files::changed()));
+            if !is_refused && (Instant::now() >= due || inputs != validated) {
+                let mut report = StandbyReport {
+                    status: StandbyStatus {
+                        url: self.url.clone().ok(),
+                        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+                        problems: Vec::from_iter(self.url.clone().err()),
+                        ..StandbyStatus::default()
+                    },
+                    secrets: self.place.fingerprints(),
+                    changed_files: start_files::changed(),
                 };
-                if let Err(error) = self.validate(store, &mut report) {
-                    report.problems.push(error.to_string());
+                let problems = &mut report.status.problems;
+                problems.extend(
+                    self.credentials
+                        .failures()
+                        .chain(self.place.credentials_failure()),
+                );
+                if zookeeper.state_access()? == StateAccess::Refused {
+                    problems
+                        .push(format!("after a restart it would be {ZOOKEEPER_REFUSES}"));
                 }
-                self.log(&report.problems);
-                due = Instant::now()
-                    + if report.is_ready() {
-                        VALIDATE_INTERVAL
-                    } else {
-                        RETRY_INTERVAL
-                    };
-                validated_target = target;
+                match self.validate(store, &mut report) {
+                    Ok(options) => files = credentials::paths(&options),
+                    Err(error) => report.status.problems.push(error.to_string()),
+                }
+                self.log(&report.status.problems);
+                let (readiness, interval) = if report.status.is_ready() {
+                    (Readiness::Ready, VALIDATE_INTERVAL)
+                } else {
+                    (Readiness::NotReady, RETRY_INTERVAL)
+                };
+                self.readiness.send_modify(|state| {
+                    if *state != Readiness::Stopping {
+                        *state = readiness;
+                    }
+                });
+                (due, validated) = (Instant::now() + interval, inputs);
                 zookeeper.report_standby(report)?;
             }
             if !self.pause() {
@@ -160,21 +188,23 @@ impl Reporter {
         Ok(())
     }
 
+    /// Returns the options that a takeover would begin with.
     fn validate(
         &self,
         store: &Store,
-        report: &mut StandbyStatus,
-    ) -> Result<(), StartError> {
+        report: &mut StandbyReport,
+    ) -> Result<Options, StartError> {
         let options = options_in_use::effective(store, &self.started)?.0.options;
         if let Some(served) =
-            self.validate_options(&options, store.authorities()?, &mut report.problems)
+            self.validate_options(&options, store.authorities()?, report)
         {
+            let report = &mut report.status;
             match options_in_use::preview(store, &self.started, &served)? {
                 Ok(preview) => {
                     let changes = preview
                         .changes
                         .iter()
-                        .filter(|change| !is_host_specific(change));
+                        .filter(|change| !change.is_host_specific());
                     report.differences.extend(changes.map(Change::to_string));
                     report.differences.extend(plan_update::other_programs(
                         &preview.present,
@@ -185,7 +215,7 @@ impl Reporter {
                 Err(error) => report.problems.push(error.to_string()),
             }
         }
-        validate_files(&self.started)
+        validate_files(&self.started.options).map(|()| options)
     }
 
     /// Returns the binaries, if they can be used.
@@ -193,13 +223,13 @@ impl Reporter {
         &self,
         options: &Options,
         sealed_cas: Option<String>,
-        problems: &mut Vec<String>,
+        report: &mut StandbyReport,
     ) -> Option<Served> {
+        let problems = &mut report.status.problems;
         self.runtime.block_on(async {
-            if let Err(error) =
-                certificates::validate_key(options, sealed_cas.as_deref()).await
-            {
-                problems.push(format!("it cannot use the CAs: {error}"));
+            match certificates::validate_key(options, sealed_cas.as_deref()).await {
+                Ok(keys) => report.secrets.extend(keys),
+                Err(error) => problems.push(format!("it cannot use the CAs: {error}")),
             }
             if let Err(error) = workers::validate_store(options, &self.manifests).await {
                 problems.push(format!("it cannot read the backups: {error}"));
@@ -231,15 +261,4 @@ impl Reporter {
             info!("this standby has validated its setup");
         }
     }
-}
-
-/// Each host has its own addresses, and may keep the same files at other paths.
-fn is_host_specific(change: &Change) -> bool {
-    let is_path =
-        find_option(change.option).is_some_and(|row| row.kind.type_name() == "path");
-    let is_moved = is_path
-        && change.option.starts_with("scheduler.")
-        && change.from != Value::Unset
-        && change.to != Value::Unset;
-    is_moved || OWN_ADDRESSES.contains(&change.option)
 }

@@ -4,10 +4,15 @@ use std::time::Duration;
 
 use etcd_config::Options;
 
-use super::{StartError, standby};
-use crate::adapters::store::{Store, StoreError, ZooKeeperPlace};
+use tokio::sync::watch;
+
+use super::credentials::Credentials;
+use super::{StartError, standby, stopped};
+use crate::adapters::store::{Readiness, Store, StoreError, ZooKeeperPlace};
 use crate::controllers::options::options_in_use::Started;
 
+/// Without an answer, a standby's place in the queue ends with its session.
+const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -18,20 +23,38 @@ const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// As [`Store::open`] and [`Store::open_in_zookeeper`].
 pub async fn open_store(options: &Options) -> Result<Store, StoreError> {
-    open(options, false).await
+    open(options, place(options)?, None).await
 }
 
-/// Opens the store for a scheduler that is about to run. A standby also waits for ZooKeeper itself.
-pub(super) async fn acquire(started: &Started) -> Result<Store, StartError> {
+/// Opens the store for a scheduler that is about to run. A standby also waits for ZooKeeper itself. `None` if the
+/// scheduler is stopped first.
+pub(super) async fn acquire(
+    started: &Started,
+    credentials: &Credentials,
+    shutdown: watch::Receiver<bool>,
+) -> Result<Option<Store>, StartError> {
     let options = &started.options;
-    let Some(place) = place(options)?.filter(|_| options.scheduler.standby) else {
-        return Ok(wait_for_lock(options).await?);
+    let place = place(options)?;
+    let Some(observed) = place.clone().filter(|_| options.scheduler.standby) else {
+        return tokio::select! {
+            store = wait_for_lock(options, place, None) => Ok(Some(store?)),
+            () = stopped(shutdown) => Ok(None),
+        };
     };
-    standby::validate_files(started)?;
-    tokio::select! {
-        store = wait_for_lock(options) => Ok(store?),
-        Err(error) = standby::serve(started, place) => Err(error),
+    standby::validate_files(options)?;
+    let readiness = watch::Sender::new(Readiness::Unknown);
+    let mut waiting =
+        std::pin::pin!(wait_for_lock(options, place, Some(readiness.subscribe())));
+    let ended = tokio::select! {
+        store = &mut waiting => return Ok(Some(store?)),
+        Err(error) = standby::serve(started, credentials, observed, readiness.clone()) => Err(error),
+        () = stopped(shutdown) => Ok(None),
+    };
+    readiness.send_replace(Readiness::Stopping);
+    if let Ok(Ok(store)) = tokio::time::timeout(LEAVE_WITHIN, waiting).await {
+        store.release();
     }
+    ended
 }
 
 /// Returns when the scheduler has to stand by again.
@@ -44,11 +67,20 @@ pub(super) async fn end_of_term(store: &Store) -> StoreError {
     }
 }
 
-async fn wait_for_lock(options: &Options) -> Result<Store, StoreError> {
+async fn wait_for_lock(
+    options: &Options,
+    place: Option<ZooKeeperPlace>,
+    standby: Option<watch::Receiver<Readiness>>,
+) -> Result<Store, StoreError> {
     let scheduler = &options.scheduler;
     loop {
-        match open(options, scheduler.standby).await {
-            Err(error) if scheduler.standby && error.passes_by() => {
+        let is_waiting = || {
+            standby
+                .as_ref()
+                .is_some_and(|state| *state.borrow() != Readiness::Stopping)
+        };
+        match open(options, place.clone(), standby.clone()).await {
+            Err(error) if is_waiting() && error.passes_by() => {
                 tracing::warn!(%error, "standing by: waiting for ZooKeeper");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -69,14 +101,19 @@ fn place(options: &Options) -> Result<Option<ZooKeeperPlace>, StoreError> {
         .transpose()
 }
 
-async fn open(options: &Options, is_standby: bool) -> Result<Store, StoreError> {
+async fn open(
+    options: &Options,
+    place: Option<ZooKeeperPlace>,
+    standby: Option<watch::Receiver<Readiness>>,
+) -> Result<Store, StoreError> {
     let scheduler = &options.scheduler;
-    let (Some(url), Some(mut place)) = (&scheduler.zookeeper, place(options)?) else {
+    let (Some(url), Some(mut place)) = (&scheduler.zookeeper, place) else {
         return Store::open(&scheduler.state_dir);
     };
-    place.is_standby = is_standby;
+    place.is_standby = standby.is_some();
     tracing::info!(%url, "opening the state store in ZooKeeper");
-    let opened = tokio::task::spawn_blocking(move || Store::open_in_zookeeper(&place));
+    let opened =
+        tokio::task::spawn_blocking(move || Store::open_when_ready(&place, standby));
     opened
         .await
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))

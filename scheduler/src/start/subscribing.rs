@@ -5,8 +5,8 @@ use std::sync::Arc;
 use etcd_config::{Options, Signer};
 use etcd_planner::{Event, Model, Record};
 use mesos_v1::{
-    Access, ClientSetupError, OperatorClient, SchedulerSession, Scheme, SessionConfig,
-    SessionEvent, v1,
+    Access, ClientSetupError, Credential, OperatorClient, SchedulerSession, Scheme,
+    SessionConfig, SessionEvent, v1,
 };
 use tokio::sync::mpsc;
 
@@ -25,6 +25,7 @@ use crate::start::{StartError, masters, service_account};
 pub(super) async fn subscribe(
     api: &ApiState,
     options: &Options,
+    credential: Option<Credential>,
     web_url: String,
     model: &Model,
     results: &mpsc::Sender<Event>,
@@ -34,7 +35,7 @@ pub(super) async fn subscribe(
         // A framework that subscribes would exist again.
         return Ok(mpsc::channel(1).1);
     }
-    let access = masters_access(options, &api.started.marathon).await?;
+    let access = masters_access(options, credential, &api.started.marathon).await?;
     let scheme = match access.certificate_authorities {
         Some(_) => Scheme::Https,
         None => Scheme::Http,
@@ -88,11 +89,12 @@ pub(super) async fn subscribe(
 /// How the scheduler proves to the masters who it is, and how they prove it.
 async fn masters_access(
     options: &Options,
+    credential: Option<Credential>,
     marathon: &Marathon,
 ) -> Result<Access, StartError> {
     let account = service_account(options, marathon)?;
-    let credential = match (&options.scheduler.mesos_credential, account) {
-        (Some(file), _) => Some(masters::credential(file, &options.service.principal())?),
+    let credential = match (credential, account) {
+        (Some(credential), _) => Some(credential),
         (None, Some(account)) => Some(account.log_in().await?),
         (None, None) => None,
     };

@@ -140,7 +140,9 @@ pub(crate) async fn export(
     let wrong = |why: &str| Failure::Usage(format!("{}: {why}", file.display()));
     let key = fs::read(file).map_err(|why| wrong(&why.to_string()))?;
     let answer = client.ask(&Request::of(given)).await?;
-    let kept = sealed::open(&answer.body, &key);
+    let kept = sealed::candidate_keys(&key)
+        .into_iter()
+        .find_map(|key| sealed::open(&answer.body, key));
     let kept = kept.ok_or_else(|| wrong("this is not the encryption key of the CAs"))?;
     for (number, pair) in kept {
         for (of, authority) in ["members", "clients"].into_iter().zip(pair) {

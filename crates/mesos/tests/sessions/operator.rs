@@ -101,3 +101,24 @@ async fn acts_need_no_body_in_the_answer() {
     request.answer(200, "", b"").await;
     within("the answer", asked).await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn each_credential_is_tried_until_one_is_accepted() {
+    let mut master = StandIn::start().await;
+    let credential = mesos_v1::Credential::bearer("retired");
+    let access = Access {
+        credential: Some(credential.clone()),
+        ..Access::default()
+    };
+    let client =
+        OperatorClient::new(master.address.to_string().parse().unwrap(), &access)
+            .unwrap();
+    credential.replace_with(&["old", "new", "unused"].map(mesos_v1::Credential::bearer));
+    let asked = tokio::spawn(async move { client.agents_page().await });
+    for (expected, status) in [("Bearer old", 401), ("Bearer new", 200)] {
+        let request = master.request().await;
+        assert_eq!(request.header("authorization"), expected);
+        request.answer(status, "", b"page").await;
+    }
+    assert_eq!(within("the answer", asked).await.unwrap().unwrap(), "page");
+}

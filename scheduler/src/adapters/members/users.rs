@@ -1,14 +1,11 @@
 //! The password of etcd's user `root`. Operators change it by another text at the same place.
 
-use std::time::Duration;
-
 use etcd_planner::Event;
 use tokio::sync::mpsc;
 
+use crate::adapters::credential_file;
 use crate::adapters::secrets;
 use crate::state::published::PublishedReceiver;
-
-const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Tells the event loop of each new password until the loop ends. Other places than files are
 /// read once: they may count requests.
@@ -29,6 +26,6 @@ pub async fn watch_password(published: PublishedReceiver, results: mpsc::Sender<
                 let _ = results.send(Event::RootPasswordRead).await;
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        credential_file::next_check().await;
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod adoption;
 pub mod agents;
+pub(crate) mod credential;
 pub mod executor_messages;
 pub mod framework;
 pub mod log_lines;

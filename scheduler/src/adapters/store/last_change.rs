@@ -20,12 +20,21 @@ struct LastChange {
     before_start: Option<Value>,
 }
 
-/// Marathon sets these at each start.
-const SET_BY_MARATHON: [&str; 3] = [
-    "scheduler.listen",
-    "scheduler.advertise_url",
-    "scheduler.state_dir",
-];
+/// Each host may keep etcd elsewhere, and no step back changes the binaries.
+fn without_etcd_dir(mut options: Value) -> Value {
+    if let Some(Value::Object(scheduler)) = options.get_mut("scheduler") {
+        scheduler.remove("etcd_dir");
+    }
+    if let Value::Object(sections) = &mut options {
+        sections
+            .retain(|_, section| section.as_object().is_none_or(|keys| !keys.is_empty()));
+    }
+    options
+}
+
+fn names_a_binary(change: &Change) -> bool {
+    find_option(change.option).is_some_and(OptionRow::names_a_binary)
+}
 
 fn is_set_at_start(change: &Change) -> bool {
     option_table().any(|row| row.name == change.option && row.change.only_at_start)
@@ -55,8 +64,12 @@ impl Store {
             return Ok(None);
         };
         // A crash, or an earlier release, may have left another change unnoted.
-        let is_present = self.given(present)?.as_ref() == Some(&last.after);
-        Ok(is_present.then(|| last.before_start.iter().fold(last.before, merged)))
+        let is_present = self.given(present)? == Some(without_etcd_dir(last.after));
+        Ok(is_present.then(|| {
+            last.before_start
+                .iter()
+                .fold(without_etcd_dir(last.before), merged)
+        }))
     }
 
     /// Notes that the service was brought from one target to another. The way back does not count as
@@ -71,18 +84,15 @@ impl Store {
         };
         let changes = self.changes(from, to)?;
         let at_start: Vec<_> = changes.iter().filter(|it| is_set_at_start(it)).collect();
-        if before == after && at_start.is_empty() {
+        // Other binaries come with a package version, which no option takes back.
+        let has_other_binaries = changes.iter().any(names_a_binary);
+        if before == after && at_start.is_empty() && !has_other_binaries {
             return Ok(());
         }
         let before_start = self.options(from)?.and_then(|it| values(&at_start, &it));
         let after_start = self.options(to)?.and_then(|it| values(&at_start, &it));
         let is_way_back = self.options_before(from)?
             == Some(after_start.iter().fold(after.clone(), merged));
-        // Other binaries come with a package version, which no option takes back.
-        let has_other_binaries = changes
-            .iter()
-            .filter_map(|it| find_option(it.option))
-            .any(OptionRow::names_a_binary);
         let change = match is_way_back || has_other_binaries {
             true => LastChange::default(),
             false => LastChange {
@@ -104,7 +114,13 @@ impl Store {
         let both = self.options(from)?.zip(self.options(to)?);
         let mut changes =
             both.map_or_else(Vec::new, |(old, new)| etcd_config::changes(&old, &new));
-        changes.retain(|it| !SET_BY_MARATHON.contains(&it.option));
+        let programs = |id| {
+            Ok::<_, StoreError>(self.target(id)?.map(|stored| stored.target.program))
+        };
+        let has_other_programs = programs(from)? != programs(to)?;
+        changes.retain(|change| {
+            !change.is_host_specific() || has_other_programs && names_a_binary(change)
+        });
         Ok(changes)
     }
 
@@ -117,7 +133,7 @@ impl Store {
     fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
         Ok(self
             .target(id)?
-            .and_then(|it| Some(it.completing(it.given.as_ref()?))))
+            .and_then(|it| Some(without_etcd_dir(it.completing(it.given.as_ref()?)))))
     }
 }
 

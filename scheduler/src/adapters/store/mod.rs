@@ -53,9 +53,11 @@ pub(crate) use fence::Fence;
 pub use fence::LockNotHeld;
 use file::FileStore;
 pub use past::PAST_LIMIT_BYTES;
-use zookeeper::ZooKeeper;
 pub use zookeeper::ZooKeeperPlace;
+pub(crate) use zookeeper::election::{Readiness, holder as this_scheduler};
 pub(crate) use zookeeper::servers::resolve as resolve_zookeeper;
+pub(crate) use zookeeper::standbys::StandbyReport;
+pub(crate) use zookeeper::{REFUSES as ZOOKEEPER_REFUSES, StateAccess, ZooKeeper};
 
 /// Name of the store's file in the state directory.
 pub const STORE_FILE: &str = "scheduler.redb";
@@ -208,7 +210,15 @@ impl Store {
     /// When another scheduler holds the store, when ZooKeeper cannot be reached, and as
     /// [`Store::open`].
     pub fn open_in_zookeeper(place: &ZooKeeperPlace) -> Result<Self, StoreError> {
-        let zookeeper = ZooKeeper::open(place)?;
+        Self::open_when_ready(place, None)
+    }
+
+    /// The same. With its readiness, a standby waits without a time limit.
+    pub(crate) fn open_when_ready(
+        place: &ZooKeeperPlace,
+        standby: Option<tokio::sync::watch::Receiver<Readiness>>,
+    ) -> Result<Self, StoreError> {
+        let zookeeper = ZooKeeper::open(place, standby)?;
         Self::read_whole(place.shown(), Backend::ZooKeeper(zookeeper))
     }
 
@@ -238,9 +248,24 @@ impl Store {
 
     /// The schedulers that wait for the lock. It does not block.
     pub(crate) fn standbys(&self) -> Vec<StandbyStatus> {
+        self.standby_reports()
+            .into_iter()
+            .flatten()
+            .map(|report| report.status)
+            .collect()
+    }
+
+    /// `None` until they have been listed.
+    pub(crate) fn standby_reports(&self) -> Option<Vec<StandbyReport>> {
         self.zookeeper()
-            .map(ZooKeeper::standbys)
-            .unwrap_or_default()
+            .map_or(Some(Vec::new()), ZooKeeper::standby_reports)
+    }
+
+    /// Gives up the lock in ZooKeeper. Nothing can be written afterwards.
+    pub(crate) fn release(&self) {
+        if let Some(zookeeper) = self.zookeeper() {
+            zookeeper.release();
+        }
     }
 
     /// A store that cannot be read must be known before Mesos is told that the framework

@@ -13,23 +13,28 @@
 //! they do not know.
 
 mod acl;
-mod election;
+mod credentials;
+pub(super) mod election;
 pub(super) mod servers;
-mod standbys;
+pub(super) mod standbys;
+mod uptime;
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use etcd_config::text_file;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use zookeeper_client::{Acls, Client, CreateMode, Error};
+use zookeeper_client::{Acls, Client, CreateMode, Error, OwnedLockClient};
 
 use super::{Fence, StoreError, Table};
-use election::{Lock, keep, lock_of, take};
+pub(crate) use credentials::StateAccess;
+use credentials::{Credentials, Line};
+use election::{Lock, Readiness, keep, lock_of, take};
+use uptime::Uptime;
 
 /// ZooKeeper forgets a scheduler that it has not heard of for so long. The servers may
 /// choose another time, within their limits.
@@ -41,13 +46,23 @@ const OLDEST: (u32, u32, u32) = (3, 4, 0);
 /// For one question to ZooKeeper.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
+/// The client leaves a server that is silent for so long. It may try the same one again first, and the lock has to
+/// be confirmed by another before half of the session is over.
+const SILENCE_LIMIT: Duration = Duration::from_millis(1500);
+
+/// Without an answer, the lock ends with the session.
+const RELEASE_WITHIN: Duration = Duration::from_secs(1);
+
+/// Why ZooKeeper answers `NoAuth`.
+pub(crate) const REFUSES: &str = "not authorized: scheduler.zookeeper_credentials has no password of this state. Copy \
+    the file from a scheduler that works, or put the earlier password back on a line above the new one";
+
 /// Where in ZooKeeper, and as whom. It holds a secret, so it cannot be printed.
 #[derive(Clone)]
 pub struct ZooKeeperPlace {
     servers: String,
     path: String,
-    /// `user:password`.
-    credentials: Option<Vec<u8>>,
+    credentials: Option<Arc<Credentials>>,
     /// Whether opening the store waits for the lock without a time limit.
     pub(crate) is_standby: bool,
 }
@@ -75,7 +90,10 @@ impl ZooKeeperPlace {
                 (place, format!("/dcos-service-{name}"))
             }
         };
-        let credentials = credentials.map(user_and_password).transpose()?;
+        let credentials = credentials
+            .map(Credentials::open)
+            .transpose()?
+            .map(Arc::new);
         Ok(ZooKeeperPlace {
             servers: servers.to_owned(),
             path,
@@ -88,22 +106,6 @@ impl ZooKeeperPlace {
     pub(super) fn shown(&self) -> PathBuf {
         PathBuf::from(format!("zk://{}{}", self.servers, self.path))
     }
-}
-
-fn user_and_password(file: &Path) -> Result<Vec<u8>, StoreError> {
-    let action = "read ZooKeeper's credentials in";
-    let text = text_file::read(file).map_err(StoreError::system(action, file))?;
-    let text = text.trim();
-    let why = match text.split_once(':') {
-        _ if text.contains('\n') => "it has several lines",
-        None | Some((_, "")) => "the password is missing",
-        Some(("", _)) => "the user is missing",
-        Some(_) => return Ok(text.as_bytes().to_vec()),
-    };
-    Err(StoreError::Credentials {
-        path: file.to_owned(),
-        why,
-    })
 }
 
 /// The version of a node that nobody has changed yet.
@@ -155,11 +157,15 @@ pub(crate) struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    pub(super) fn open(place: &ZooKeeperPlace) -> Result<Self, StoreError> {
+    pub(super) fn open(
+        place: &ZooKeeperPlace,
+        standby: Option<watch::Receiver<Readiness>>,
+    ) -> Result<Self, StoreError> {
         let at = place.clone();
         Self::with_session(place, async move {
-            let lock = Arc::new(Lock(Mutex::new(take(&at, at.is_standby).await?)));
+            let lock = Arc::new(Lock(Mutex::new(take(&at, standby).await?)));
             tokio::spawn(standbys::watch(at.clone(), Arc::clone(&lock)));
+            tokio::spawn(credentials::follow(at.clone(), Arc::clone(&lock)));
             let keeping = tokio::spawn(keep(at, Arc::clone(&lock))).abort_handle();
             Ok(Session::Holder { lock, keeping })
         })
@@ -191,6 +197,25 @@ impl ZooKeeper {
 
     pub(super) fn fence(&self) -> Fence {
         Fence(self.lock().ok().map(|lock| Arc::clone(lock) as _))
+    }
+
+    /// Ends this scheduler's term now, so that a standby need not wait for the session to expire.
+    pub(super) fn release(&self) {
+        let Session::Holder { lock, keeping } = &self.session else {
+            return;
+        };
+        keeping.abort();
+        self.note_loss(true);
+        let lock = Arc::clone(&lock_of(&lock.0).lock);
+        let deleted = self.ask(async move {
+            let delete = lock.client().delete(lock.lock_path(), None);
+            tokio::time::timeout(RELEASE_WITHIN, delete)
+                .await
+                .unwrap_or(Err(Error::Timeout))
+        });
+        if deleted.is_ok() {
+            tracing::info!("released the lock of the state store");
+        }
     }
 
     /// Fails once a standby may have taken over. Only with `scheduler.standby`.
@@ -245,21 +270,24 @@ impl ZooKeeper {
     ) -> Result<(), StoreError> {
         let found = self.find(table, key)?;
         check(found.value.as_deref())?;
-        let (held, asked) = (Arc::clone(self.lock()?), Instant::now());
+        let (held, asked) = (Arc::clone(self.lock()?), Uptime::now());
         let (lock, path) = (Arc::clone(&lock_of(&held.0).lock), self.path(table, key));
-        let (value, acls) = (value.to_vec(), acls(&self.place));
+        let (value, parent) = (value.to_vec(), self.table(table));
         let written = self.ask(async move {
             let version = match found.version {
                 Some(version) => version,
                 // Version 3.4 knows no request by which the library makes a node only if the lock
                 // is held. An empty node says nothing, so anybody may make it.
                 None => {
-                    let options = CreateMode::Persistent.with_acls(acls);
-                    lock.client().create(&path, &[], &options).await?;
-                    NEW
+                    let acl = repeat(|| acl::of(lock.client(), &parent)).await?;
+                    let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
+                    match repeat(|| lock.client().create(&path, &[], &options)).await {
+                        Ok(_) | Err(Error::NodeExists) => NEW,
+                        Err(error) => return Err(error),
+                    }
                 }
             };
-            lock.set_data(&path, &value, Some(version)).await?;
+            set_data(&lock, &path, &value, version).await?;
             lock_of(&held.0).confirm(&lock, asked);
             Ok(())
         });
@@ -268,7 +296,7 @@ impl ZooKeeper {
 
     pub(super) fn names(&self, table: Table) -> Result<Vec<String>, StoreError> {
         let (client, path) = (self.client(), self.table(table));
-        let names = self.ask(async move { client.list_children(&path).await });
+        let names = self.ask(async move { repeat(|| client.list_children(&path)).await });
         let mut names = match names {
             Ok(names) => names,
             // Everything was deleted.
@@ -301,7 +329,7 @@ impl ZooKeeper {
 
     fn find(&self, table: Table, key: &str) -> Result<Found, StoreError> {
         let (client, path) = (self.client(), self.path(table, key));
-        match self.ask(async move { client.get_data(&path).await }) {
+        match self.ask(async move { repeat(|| client.get_data(&path)).await }) {
             Ok((value, stat)) => {
                 let is_new = value.is_empty() && stat.version == NEW;
                 Ok(Found {
@@ -395,7 +423,10 @@ fn ask<T: Send + 'static, E: From<Error> + Send + 'static>(
 
 impl From<Error> for Trouble {
     fn from(error: Error) -> Self {
-        Trouble::of(error)
+        match error {
+            Error::NoAuth => Trouble::of(REFUSES),
+            error => Trouble::of(error),
+        }
     }
 }
 
@@ -404,12 +435,54 @@ async fn within<T>(question: impl Future<Output = Result<T, Error>>) -> Result<T
     answer.unwrap_or(Err(Error::Timeout))
 }
 
+/// Repeats a request whose connection was lost. The client holds it back until it has another server, and the caller
+/// bounds the time.
+async fn repeat<T, Request: Future<Output = Result<T, Error>>>(
+    request: impl Fn() -> Request,
+) -> Result<T, Error> {
+    loop {
+        match request().await {
+            Err(Error::ConnectionLoss | Error::Custom(_)) => {
+                tokio::time::sleep(Duration::from_millis(20)).await
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// An attempt whose answer was lost may have been applied, which the next one finds by the version.
+async fn set_data(
+    lock: &OwnedLockClient,
+    path: &str,
+    value: &[u8],
+    version: i32,
+) -> Result<(), Error> {
+    match repeat(|| lock.set_data(path, value, Some(version))).await {
+        Err(Error::BadVersion) => {
+            let (stored, stat) = repeat(|| lock.client().get_data(path)).await?;
+            let is_applied = stored == value && stat.version == version + 1;
+            is_applied.then_some(()).ok_or(Error::BadVersion)
+        }
+        written => written.map(drop),
+    }
+}
+
+/// With every password that this process has read, so that a wrong file does not lock it out.
 async fn connect(place: &ZooKeeperPlace) -> Result<Client, Error> {
+    let lines = place
+        .credentials
+        .as_ref()
+        .map(|credentials| credentials.all_seen());
+    connect_as(place, &lines.unwrap_or_default()).await
+}
+
+async fn connect_as(place: &ZooKeeperPlace, lines: &[Line]) -> Result<Client, Error> {
     let mut connector = Client::connector()
         .with_session_timeout(SESSION)
+        .with_connection_timeout(SILENCE_LIMIT)
         .with_server_version(OLDEST.0, OLDEST.1, OLDEST.2);
-    if let Some(credentials) = &place.credentials {
-        connector = connector.with_auth("digest", credentials);
+    for line in lines {
+        connector = connector.with_auth("digest", line.as_bytes());
     }
     within(async {
         connector
@@ -464,7 +537,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "etcd:secret\n").unwrap();
         let place = ZooKeeperPlace::new("zk://a:1", Some(file.path()), "etcd").unwrap();
-        assert_eq!(place.credentials.as_deref(), Some(&b"etcd:secret"[..]));
+        assert_eq!(place.credentials.unwrap().all_seen(), ["etcd:secret"]);
         let missing = ZooKeeperPlace::new("zk://a:1", Some(Path::new("/none")), "etcd");
         assert!(matches!(missing, Err(StoreError::System { .. })));
         for (text, expected) in [
@@ -472,14 +545,15 @@ mod tests {
             ("etcd", "the password is missing. Write USER:PASSWORD"),
             ("hunter2:\n", "the password is missing"),
             (":hunter2", "the user is missing"),
-            ("etcd:hunter2\nother:hunter2", "several lines"),
+            ("etcd:hunter2\nhunter2", "the password is missing"),
+            ("etcd:old\n\netcd:se:cret\n", "good"),
         ] {
             std::fs::write(file.path(), text).unwrap();
-            let read = user_and_password(file.path());
+            let read = credentials::read(file.path());
             let said = read.map_or_else(
                 |why| why.to_string(),
                 |read| {
-                    assert_eq!(read, b"etcd:se:cret");
+                    assert_eq!(read.last().unwrap(), "etcd:se:cret");
                     "good".to_owned()
                 },
             );

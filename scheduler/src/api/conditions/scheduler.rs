@@ -3,6 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
 
 use super::{Facts, risk};
+use crate::adapters::store::this_scheduler;
 
 pub(super) fn authorities(facts: &Facts<'_>) -> Vec<Condition> {
     let failures = facts.scheduler.ca_failure.iter();
@@ -62,19 +63,61 @@ pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
     conditions
 }
 
+fn on_its_host(code: Code, cause: String, step: &str) -> Condition {
+    let restart = Action::Shell {
+        command: "systemctl restart etcd-mesos".to_owned(),
+    };
+    Condition::of_service(code, cause)
+        .with([Remedy::manual(step), Remedy::command("There, run", restart)])
+}
+
+/// The standbys come first, since the one that takes over applies the files that it has read.
+pub(super) fn restarts(facts: &Facts<'_>) -> Vec<Condition> {
+    let scheduler = &facts.scheduler;
+    let standbys = scheduler.changed_on_standbys.iter().map(|(label, files)| {
+        (
+            format!("the standby ({label})"),
+            files,
+            "Restart it before the active scheduler",
+        )
+    });
+    let step = if scheduler.standbys.is_empty() {
+        "Restart it to apply the change"
+    } else {
+        "Make the same change on the standbys and restart them. When they are ready, restart this one"
+    };
+    let all = standbys.chain([(
+        format!("{}, which is active,", this_scheduler()),
+        &scheduler.changed_here,
+        step,
+    )]);
+    all.filter(|(_, files, _)| !files.is_empty() && !scheduler.is_on_dcos)
+        .map(|(name, files, step)| {
+            on_its_host(
+                Code::RestartNeeded,
+                format!("Changed since {name} started: {}", files.join(", ")),
+                step,
+            )
+        })
+        .collect()
+}
+
+fn is_newer(version: &str, than: &str) -> bool {
+    let numbers = |version: &str| -> Vec<u64> {
+        version
+            .split('.')
+            .map_while(|part| part.parse().ok())
+            .collect()
+    };
+    numbers(version) > numbers(than)
+}
+
 pub(super) fn standbys(facts: &Facts<'_>) -> Vec<Condition> {
     const VERSION: &str = env!("CARGO_PKG_VERSION");
     let standbys = &facts.scheduler.standbys;
     let mut conditions = Vec::new();
-    let mut add = |code, cause: String, step: &str| {
-        let restart = Action::Shell {
-            command: "systemctl restart etcd-mesos".to_owned(),
-        };
-        conditions.push(
-            Condition::of_service(code, cause)
-                .with([Remedy::manual(step), Remedy::command("There, run", restart)]),
-        );
-    };
+    let mut add =
+        |code, cause: String, step: &str| conditions.push(on_its_host(code, cause, step));
     if facts.options.scheduler.standby && standbys.is_empty() {
         let cause = "scheduler.standby is set, but no other scheduler stands by";
         add(
@@ -110,11 +153,18 @@ pub(super) fn standbys(facts: &Facts<'_>) -> Vec<Condition> {
                 "A takeover by the standby ({label}) would change {}",
                 differences.join("; ")
             );
-            add(
-                Code::StandbyDiffers,
-                cause,
-                "Give it the same options and binaries",
-            );
+            let step = if standby
+                .version
+                .as_deref()
+                .is_some_and(|other| is_newer(other, VERSION))
+            {
+                format!("Upgrade {} too", this_scheduler())
+            } else if facts.scheduler.changed_here.is_empty() {
+                "Give it the same options and binaries".to_owned()
+            } else {
+                format!("To apply that, restart {}", this_scheduler())
+            };
+            add(Code::StandbyDiffers, cause, &step);
         }
     }
     conditions

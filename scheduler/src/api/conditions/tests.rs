@@ -271,6 +271,9 @@ const TRIGGERED_BY: &[(Code, &str)] = &[
     (Code::CaExpires, "scheduler/src/controllers/certificates/tests.rs an_expiring_authority_is_a_condition"),
     (Code::ApiCertificateExpires, "scheduler/src/controllers/certificates/api_tls.rs an_expired_certificate_is_a_condition"),
     (Code::CredentialsUnusable, "scheduler/src/api/access.rs changes_of_the_token_file_apply_at_once"),
+    (Code::RotationWaits, "scheduler/src/controllers/certificates/tests.rs the_encryption_key_changes_once_every_standby_has_the_new_one"),
+    (Code::SharedClientCa, "scheduler/src/controllers/certificates/tests.rs the_api_must_not_trust_the_ca_of_clients"),
+    (Code::MemberNamesUser, "tests/tests/system/secrets.rs a_user_with_the_name_of_a_members_certificate_is_reported"),
     (Code::TokensUnchecked, "scheduler/src/api/admin_router.rs a_cluster_without_logins_is_noticed"),
     (Code::DatabaseFillsUp, "scheduler/src/controllers/keyspace/usage.rs from_80_percent_on_a_prefix_is_named_but_never_a_key"),
     (Code::ComparisonFailed, "scheduler/src/controllers/keyspace/comparing.rs a_failed_round_is_reported"),
@@ -381,6 +384,9 @@ fn every_code_has_a_trigger() {
             facts.ca_failure = Some("no key".into())
         }),
         (Code::OpenApi, |_, facts| facts.is_api_open = true),
+        (Code::RestartNeeded, |_, facts| {
+            facts.changed_here.push("options.json".into())
+        }),
         (Code::OpenState, |_, facts| {
             facts.is_state_world_writable = true
         }),

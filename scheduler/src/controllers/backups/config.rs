@@ -1,10 +1,13 @@
 //! The `backup.*` options in effect. They change without a restart.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use etcd_backup::Keep;
 use etcd_backup::catalog::Policy;
 use etcd_config::{BackupOptions, Schedule};
+
+use crate::adapters::credential_file::LastGood;
 
 /// The backups on the scheduler's own disk, in the state directory.
 pub(crate) const OWN_DIRECTORY: &str = "backups";
@@ -18,6 +21,8 @@ pub(crate) struct Config {
     pub(crate) url: String,
     pub(crate) is_own_disk: bool,
     pub(crate) credentials: Option<String>,
+    /// What was last read from there.
+    pub(crate) settings: Arc<LastGood<Vec<(String, String)>>>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) keep: Keep,
     /// Other clusters whose backups the retention applies to.
@@ -67,6 +72,7 @@ impl Config {
             url: backup.store.clone().unwrap_or_else(|| own_url(state_dir)),
             is_own_disk: backup.store.is_none(),
             credentials: backup.credentials.clone(),
+            settings: Arc::default(),
             schedule: Schedule::new(&backup.schedule).ok(),
             keep,
             taken_over: backup.take_over.clone(),

@@ -22,7 +22,7 @@ pub(crate) mod repository;
 pub(crate) mod restoring;
 pub(crate) mod retention;
 pub(crate) mod schedule;
-mod settings;
+pub(crate) mod settings;
 pub(crate) mod snapshots;
 pub(crate) mod stores;
 pub(crate) mod verification;

@@ -28,6 +28,7 @@ use tracing::warn;
 use super::config::{Config, OWN_DIRECTORY, own_url};
 use super::settings;
 use super::stores::{Found, Stores};
+use crate::adapters::credential_file::{self, Version};
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::state::clock;
@@ -268,12 +269,7 @@ impl Repository {
 
     /// Opened for each use, so that changed credentials need no restart.
     pub(crate) async fn store(&self) -> Result<Store, NoBackup> {
-        let wrong = |why| NoBackup::Settings {
-            from: self.source_of_settings(),
-            why,
-        };
-        let settings = settings::read(self.config().credentials.as_deref()).await;
-        let settings = settings.map_err(wrong)?;
+        let settings = self.settings().await?;
         let open = |url: &str| {
             let fence = self.context.fence.clone();
             let store = Store::open(url, settings.clone(), &self.context.service)?;
@@ -283,11 +279,7 @@ impl Repository {
                     .map_err(|error| BackupError::Store(error.to_string()))
             }))
         };
-        let mut store = open(&self.config().url).map_err(|why| match why {
-            BackupError::Setting(why) => wrong(why),
-            why => why.into(),
-        })?;
-        store = store.knowing(&self.manifests);
+        let mut store = open(&self.config().url)?.knowing(&self.manifests);
         self.state().keys = store.key_ids();
         let (has_backups, earlier) = {
             let stores = self.stores();
@@ -316,6 +308,50 @@ impl Repository {
                 .into_iter()
                 .fold(store, Store::with_cache),
         )
+    }
+
+    /// The settings in `backup.credentials`, or the last ones with which the store could be opened.
+    async fn settings(&self) -> Result<Vec<(String, String)>, NoBackup> {
+        let (config, from) = (self.config(), self.source_of_settings());
+        let opened = match settings::read(config.credentials.as_deref()).await {
+            Ok(settings) => {
+                Store::open(&config.url, settings.clone(), &self.context.service)
+                    .map(|_| settings)
+            }
+            Err(why) => Err(BackupError::Setting(why)),
+        };
+        let (read, failure) = match opened {
+            Ok(settings) => (Ok(settings), None),
+            Err(error) => (Err(format!("{from}: {error}")), Some(error)),
+        };
+        match (config.settings.update(read), failure) {
+            (Ok(settings), _) => Ok(Vec::clone(&settings)),
+            (Err(_), Some(BackupError::Setting(why))) | (Err(why), None) => {
+                Err(NoBackup::Settings { from, why })
+            }
+            (Err(_), Some(error)) => Err(error.into()),
+        }
+    }
+
+    /// Notices an unusable file before the next backup is due.
+    pub(crate) async fn watch_settings(self: Arc<Self>) {
+        let mut version = None;
+        loop {
+            let config = self.config();
+            if let Some(file) = config
+                .credentials
+                .as_ref()
+                .filter(|place| place.starts_with('/'))
+            {
+                let current = Some((config.options.clone(), Version::of(&[file.into()])));
+                if current != version || config.settings.failure().is_some() {
+                    version = current;
+                    // The result is kept in `config.settings`.
+                    let _ = self.settings().await;
+                }
+            }
+            credential_file::next_check().await;
+        }
     }
 
     /// A URL may have a password, so it is not repeated.

@@ -13,7 +13,7 @@ const DEFAULT: &str = "default";
 const OUTPUT: &str = "output";
 
 /// Settings from the file or URL of `backup.credentials`. Without one, those of the environment.
-pub(super) async fn read(place: Option<&str>) -> Result<Vec<(String, String)>, String> {
+pub(crate) async fn read(place: Option<&str>) -> Result<Vec<(String, String)>, String> {
     if let Some(place) = place {
         return understood(&secrets::read_text(place).await?);
     }

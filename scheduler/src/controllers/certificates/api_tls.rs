@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use etcd_conditions::{Action, Code, Condition, Remedy};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::parse_x509_certificate;
 
-use crate::adapters::credential_file::CredentialFile;
+use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::secrets::Unusable;
 use crate::controllers::certificates::expiry;
 use crate::controllers::certificates::reading::{self, Pair};
@@ -32,6 +33,8 @@ pub struct Tls {
 struct Loaded {
     certificates: Vec<String>,
     acceptor: TlsAcceptor,
+    client_cas: Vec<String>,
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl fmt::Debug for Tls {
@@ -68,8 +71,8 @@ impl Tls {
         })
     }
 
-    pub(crate) fn reload_failure(&self) -> Option<Condition> {
-        self.files.condition()
+    pub(crate) fn reload_failure(&self) -> Option<String> {
+        self.files.failure()
     }
 
     /// What operators have to renew soon.
@@ -87,6 +90,29 @@ impl Tls {
             Condition::of_service(Code::ApiCertificateExpires, format!("The {what}"))
                 .with([remedy]),
         )
+    }
+
+    /// The certificates in `scheduler.client_ca`, as PEM.
+    pub(crate) fn client_cas(&self) -> Vec<String> {
+        self.files.current().client_cas.clone()
+    }
+
+    /// Returns when a client's chain is no longer accepted. A handshake is not repeated on an open connection.
+    pub(crate) async fn revoked(&self, chain: &[CertificateDer<'_>]) {
+        let Some((leaf, intermediates)) = chain.split_first() else {
+            return std::future::pending().await;
+        };
+        loop {
+            credential_file::next_check().await;
+            let loaded = self.files.current();
+            if loaded
+                .verifier
+                .verify_client_cert(leaf, intermediates, UnixTime::now())
+                .is_err()
+            {
+                return;
+            }
+        }
     }
 
     /// With the newest certificate that can be used.
@@ -148,27 +174,29 @@ fn load(
     let pair = read(certificate, key)?;
     let own_key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes())
         .map_err(|why| Unusable::new(KEY, key.display(), why))?;
-    let config = ServerConfig::builder();
-    let config = match clients {
-        None => config.with_no_client_auth(),
+    let mut client_cas = Vec::new();
+    let verifier = match clients {
+        None => WebPkiClientVerifier::no_client_auth(),
         Some(path) => {
             let mut authorities = RootCertStore::empty();
-            let found = reading::certificates_in(&reading::file(CLIENT_CA, path)?);
-            authorities.add_parsable_certificates(ders(&found));
+            client_cas = reading::certificates_in(&reading::file(CLIENT_CA, path)?);
+            authorities.add_parsable_certificates(ders(&client_cas));
             // Clients with a token need no certificate.
-            let verifier = WebPkiClientVerifier::builder(Arc::new(authorities))
+            WebPkiClientVerifier::builder(Arc::new(authorities))
                 .allow_unauthenticated()
                 .build()
-                .map_err(|why| Unusable::new(CLIENT_CA, path.display(), why))?;
-            config.with_client_cert_verifier(verifier)
+                .map_err(|why| Unusable::new(CLIENT_CA, path.display(), why))?
         }
     };
-    let config = config
+    let config = ServerConfig::builder()
+        .with_client_cert_verifier(Arc::clone(&verifier))
         .with_single_cert(ders(&pair.certificates), own_key)
         .map_err(|why| Unusable::new(CERTIFICATE, certificate.display(), why))?;
     Ok(Loaded {
         certificates: pair.certificates,
         acceptor: TlsAcceptor::from(Arc::new(config)),
+        client_cas,
+        verifier,
     })
 }
 

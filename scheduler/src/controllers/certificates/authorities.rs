@@ -86,6 +86,15 @@ impl Leaf {
         }
     }
 
+    /// For the scheduler's API.
+    pub(super) fn api(reached_at: Vec<String>) -> Self {
+        Leaf {
+            reached_at,
+            usages: vec![ExtendedKeyUsagePurpose::ServerAuth],
+            ..Leaf::client("etcd-mesos")
+        }
+    }
+
     /// For a client of etcd.
     pub(super) fn client(name: &str) -> Self {
         Leaf {

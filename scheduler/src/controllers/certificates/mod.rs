@@ -9,20 +9,25 @@
 //! |---|---|
 //! | how is a certificate made? | `authorities.rs` |
 //! | how are the authorities' keys stored? | `sealing.rs` |
+//! | how does their encryption key change? | `key_rotation.rs` |
 //! | where is an operator's own authority? | `given.rs` |
 //! | is it right, and can it sign? | `reading.rs` |
 //! | would members and clients accept what it signs? | `trying.rs` |
 //! | which ones expire soon? | `expiry.rs` |
+//! | does one grant more than it should? | `exposure.rs` |
 //! | how does DC/OS sign, if it has the authority? | `dcos.rs` |
 //! | which executor gets certificates? | `requests.rs` |
 //! | which certificates do members use? | `watching.rs` |
 //! | how are self-signed certificates trusted? | `self_signed.rs` |
 
+pub(crate) mod api_ca;
 pub mod api_tls;
 mod authorities;
 mod dcos;
 pub(crate) mod expiry;
+mod exposure;
 mod given;
+mod key_rotation;
 pub(crate) mod reading;
 mod requests;
 mod sealing;
@@ -181,6 +186,12 @@ struct Opened {
     handshakes: Option<[Arc<ClientConfig>; 2]>,
     /// Why the authorities cannot be used.
     failure: Option<String>,
+    /// Why the key's file is unusable, or its new key not in use yet.
+    key_condition: Option<Condition>,
+    /// The common names in the certificates of client ports.
+    server_names: BTreeMap<PodIndex, String>,
+    /// Those of them that are users of etcd.
+    server_users: BTreeSet<String>,
 }
 
 impl Certificates {
@@ -496,10 +507,12 @@ impl Certificates {
                 false => client_authority = all,
             }
         }
-        let server = Leaf::member(
+        let mut server = Leaf::member(
             &wanted.request.pod.task_name(),
             [names, optional_names, &wanted.extra_names].concat(),
         );
+        // etcd's JSON gateway presents it on behalf of its clients.
+        server.names_user = false;
         // Members let in only peers with the name of the service.
         let peer = Leaf::member(&self.service, names.clone());
         let of_clients = self.pair(numbers.signs_for_client_port())?;

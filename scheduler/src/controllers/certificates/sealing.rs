@@ -10,6 +10,7 @@ use etcd_config::{Options, Signer};
 use rcgen::KeyPair;
 
 use super::{CertificateError, write};
+use crate::adapters::credential_file::Fingerprint;
 use crate::adapters::secrets;
 
 /// As `openssl rand -hex 16` prints.
@@ -20,8 +21,17 @@ const KEY_FILE: &str = "certificate-authorities.key";
 /// Where the DC/OS package has the secret of `etcd.tls_ca_key_secret` put.
 const SECRET_FILE: &str = "secrets/authorities.key";
 
+/// The encryption key of the CAs.
+pub(super) struct Sealing {
+    source: Source,
+    /// The key that has decrypted or encrypted them last. It outlives a file that becomes unusable.
+    in_use: Mutex<Option<Vec<u8>>>,
+    /// The key that was last seen below that one. The rotation continues if the old line is removed too early.
+    added: Mutex<Option<Vec<u8>>>,
+}
+
 /// Where the encryption key comes from.
-pub(super) enum Sealing {
+enum Source {
     /// A URL of the operator, and the key from there or why it could not be fetched.
     Url(String, Mutex<Result<Vec<u8>, String>>),
     /// A file of the operator.
@@ -30,41 +40,57 @@ pub(super) enum Sealing {
     OwnFile(PathBuf),
 }
 
-/// Checks that the key decrypts the stored CAs, or could encrypt the first ones. Writes nothing.
+/// Checks that the key decrypts the stored CAs, or could encrypt the first ones. Writes nothing. Returns the
+/// fingerprints of the keys in its file.
 pub(crate) async fn validate_key(
     options: &Options,
     sealed: Option<&str>,
-) -> Result<(), CertificateError> {
-    if !options.etcd.tls_enabled || options.signer() != Signer::Scheduler {
-        return Ok(());
+) -> Result<Vec<Fingerprint>, CertificateError> {
+    if options.signer() != Signer::Scheduler {
+        return Ok(Vec::new());
     }
     let sealing = Sealing::new(options);
     sealing.fetch().await;
-    match sealed {
-        Some(sealed) => sealing.open(sealed).map(drop),
-        None => sealing.key().map(drop),
+    let validated = sealing.read().and_then(|file| {
+        if let Some(sealed) = sealed {
+            sealing.open(sealed)?;
+        }
+        Ok(sealed::candidate_keys(&file)
+            .into_iter()
+            .map(Fingerprint::of)
+            .collect())
+    });
+    if options.etcd.tls_enabled {
+        validated
+    } else {
+        Ok(validated.unwrap_or_default())
     }
 }
 
 impl Sealing {
     pub(super) fn new(options: &Options) -> Self {
         let scheduler = &options.scheduler;
-        match (&options.etcd.tls_ca_key_uri, &scheduler.ca_key_file) {
+        let source = match (&options.etcd.tls_ca_key_uri, &scheduler.ca_key_file) {
             (Some(url), _) => {
                 let not_yet = "not fetched yet".to_owned();
-                Sealing::Url(url.clone(), Mutex::new(Err(not_yet)))
+                Source::Url(url.clone(), Mutex::new(Err(not_yet)))
             }
-            (None, Some(path)) => Sealing::File(path.clone()),
+            (None, Some(path)) => Source::File(path.clone()),
             (None, None) if !options.etcd.tls_ca_key_secret.is_empty() => {
-                Sealing::File(SECRET_FILE.into())
+                Source::File(SECRET_FILE.into())
             }
-            (None, None) => Sealing::OwnFile(scheduler.state_dir.join(KEY_FILE)),
+            (None, None) => Source::OwnFile(scheduler.state_dir.join(KEY_FILE)),
+        };
+        Sealing {
+            source,
+            in_use: Mutex::default(),
+            added: Mutex::default(),
         }
     }
 
     /// Fetches the key. The one that is known stays until there is another.
     pub(super) async fn fetch(&self) {
-        let Sealing::Url(url, key) = self else {
+        let Source::Url(url, key) = &self.source else {
             return;
         };
         let fetched = secrets::read(url).await;
@@ -78,25 +104,71 @@ impl Sealing {
         &self,
         kept: &KeptAuthorities,
     ) -> Result<String, CertificateError> {
-        if let Sealing::OwnFile(path) = self
-            && !path.exists()
-        {
-            make_key(path)?;
-        }
-        Ok(sealed::seal(kept, &self.key()?)?)
+        let mut in_use = lock(&self.in_use);
+        let key = match &mut *in_use {
+            Some(key) => key,
+            none => {
+                if let Source::OwnFile(path) = &self.source
+                    && !path.exists()
+                {
+                    make_key(path)?;
+                }
+                none.insert(self.read()?.trim_ascii().to_vec())
+            }
+        };
+        Ok(sealed::seal(kept, key)?)
     }
 
     pub(super) fn open(&self, text: &str) -> Result<KeptAuthorities, CertificateError> {
-        sealed::open(text, &self.key()?).ok_or(CertificateError::OtherKey)
+        let mut in_use = lock(&self.in_use);
+        if let Some(kept) = in_use.as_ref().and_then(|key| sealed::open(text, key)) {
+            return Ok(kept);
+        }
+        let file = self.read()?;
+        let opened = sealed::candidate_keys(&file)
+            .into_iter()
+            .find_map(|key| Some((key, sealed::open(text, key)?)));
+        let (key, kept) = opened.ok_or(CertificateError::OtherKey)?;
+        *in_use = Some(key.to_vec());
+        Ok(kept)
     }
 
-    fn key(&self) -> Result<Vec<u8>, CertificateError> {
-        let (text, name) = match self {
-            Sealing::Url(_, key) => {
+    /// The key that an operator has added below the one in use.
+    pub(super) fn new_key(&self) -> Result<Option<Vec<u8>>, CertificateError> {
+        let Some(in_use) = lock(&self.in_use).clone() else {
+            return Ok(None);
+        };
+        let file = self.read()?;
+        let keys = sealed::candidate_keys(&file);
+        let (whole, last) = (file.trim_ascii(), keys.last().copied().unwrap_or_default());
+        let mut added = lock(&self.added);
+        if whole == in_use || last == in_use {
+            *added = None;
+        } else if !keys.contains(&in_use.as_slice()) && added.as_deref() != Some(last) {
+            return Err(CertificateError::OtherKey);
+        } else if last.len() < SHORTEST_KEY {
+            return Err(CertificateError::ShortKey("its last line".to_owned()));
+        } else {
+            *added = Some(last.to_vec());
+        }
+        Ok(added.clone())
+    }
+
+    /// The option that names the key.
+    pub(super) fn option(&self) -> &'static str {
+        match self.source {
+            Source::Url(..) => "etcd.tls_ca_key_uri",
+            Source::File(_) | Source::OwnFile(_) => "scheduler.ca_key_file",
+        }
+    }
+
+    fn read(&self) -> Result<Vec<u8>, CertificateError> {
+        let (text, name) = match &self.source {
+            Source::Url(_, key) => {
                 let key = lock(key).clone().map_err(CertificateError::NoKey)?;
                 (key, "the key at etcd.tls_ca_key_uri".to_owned())
             }
-            Sealing::File(path) | Sealing::OwnFile(path) => {
+            Source::File(path) | Source::OwnFile(path) => {
                 let read = fs::read(path).map_err(|source| CertificateError::File {
                     path: path.clone(),
                     source,

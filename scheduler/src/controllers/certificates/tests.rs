@@ -16,6 +16,8 @@ use rcgen::{CertificateSigningRequestParams, DnType, DnValue};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::adapters::credential_file::Fingerprint;
+use crate::adapters::store::StandbyReport;
 use crate::samples;
 use crate::state::clock;
 
@@ -623,4 +625,113 @@ fn an_expiring_authority_is_a_condition() {
         condition.remedies[1].actions,
         [Action::plan(PlanCommand::Start, "rotate-ca")]
     );
+}
+
+#[test]
+fn the_api_must_not_trust_the_ca_of_clients() {
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = open(directory.path(), |_| {}).unwrap();
+    let [certificate, key, client_ca] =
+        ["api.crt", "api.key", "clients.crt"].map(|name| directory.path().join(name));
+    let api = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    fs::write(&certificate, api.cert.pem()).unwrap();
+    fs::write(&key, api.signing_key.serialize_pem()).unwrap();
+    let operators = authorities::create("operators").unwrap().certificate;
+    let numbers = Numbers::default();
+    fs::write(
+        &client_ca,
+        operators.clone() + &certificates.for_clients(&numbers).unwrap(),
+    )
+    .unwrap();
+    let tls = api_tls::Tls::new(&certificate, &key, Some(&client_ca)).unwrap();
+    assert_eq!(
+        certificates.shared_client_ca(&numbers, &tls).unwrap().code,
+        Code::SharedClientCa
+    );
+    fs::write(&client_ca, operators).unwrap();
+    assert_eq!(certificates.shared_client_ca(&numbers, &tls), None);
+}
+
+#[tokio::test]
+async fn only_the_peer_certificate_of_a_member_has_a_common_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let wanted = Wanted {
+        numbers: Numbers::default(),
+        reached_at: vec!["localhost".to_owned()],
+        extra_names: Vec::new(),
+        executor: String::new(),
+        request: CertificateRequest {
+            format: FORMAT,
+            pod: PodIndex(0),
+            generation: PodGeneration(0),
+            now_ms: 0,
+            signing_request: key_request(),
+            reads_server_authority: true,
+        },
+    };
+    let certificates = open(directory.path(), |_| {}).unwrap();
+    let signed = certificates.certificates_for(&wanted).await.unwrap();
+    let names = |pem| {
+        reading::read(pem, |certificate| {
+            certificate.subject().iter_common_name().count()
+        })
+    };
+    assert_eq!(
+        (names(&signed.server), names(&signed.peer)),
+        (Some(0), Some(1))
+    );
+}
+
+const OLD_KEY: &str = "0123456789abcdef0123456789abcdef";
+const NEW_KEY: &str = "fedcba9876543210fedcba9876543210";
+
+#[test]
+fn the_encryption_key_changes_once_every_standby_has_the_new_one() {
+    let generated = KeyPair::generate().unwrap().serialize_pem();
+    for old in [OLD_KEY, generated.trim()] {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("key");
+        let with_key =
+            |options: &mut Options| options.scheduler.ca_key_file = Some(file.clone());
+        fs::write(&file, old).unwrap();
+        let certificates = open(directory.path(), with_key).unwrap();
+        let trusted = certificates.for_clients(&Numbers::default()).unwrap();
+        let follow = |text: &str, standby: &str| {
+            fs::write(&file, text).unwrap();
+            let secrets = etcd_api::sealed::candidate_keys(standby.as_bytes());
+            let report = StandbyReport {
+                secrets: secrets.into_iter().map(Fingerprint::of).collect(),
+                ..StandbyReport::default()
+            };
+            certificates.follow_key(&[report]);
+            certificates.key_condition().map(|condition| condition.code)
+        };
+        let opens = |key: &str| {
+            let sealed = certificates.store.authorities().unwrap().unwrap();
+            etcd_api::sealed::open(&sealed, key.as_bytes()).is_some()
+        };
+        let both = format!("{old}\r\n{NEW_KEY}\n");
+        for unusable in [NEW_KEY, "", &format!("{old}\nshort")] {
+            assert_eq!(
+                follow(unusable, NEW_KEY),
+                Some(Code::CredentialsUnusable),
+                "{unusable}"
+            );
+            certificates.open(&Numbers::default()).unwrap();
+        }
+        assert_eq!(follow(&both, old), Some(Code::RotationWaits));
+        assert_eq!(
+            follow(NEW_KEY, old),
+            Some(Code::RotationWaits),
+            "removed too early"
+        );
+        assert!(opens(old));
+        assert_eq!(follow(&both, &both), None);
+        assert!(opens(NEW_KEY) && !opens(old));
+        assert_eq!(follow(NEW_KEY, &both), None);
+        drop(certificates);
+        let restarted = open(directory.path(), with_key).unwrap();
+        assert_eq!(restarted.for_clients(&Numbers::default()).unwrap(), trusted);
+    }
 }

@@ -130,6 +130,7 @@ pub async fn watch(
         if is_time || has_new || has_expired {
             looked = Some(Instant::now());
             let answered = look(&certificates, &now, &results).await;
+            certificates.check_server_names(&now).await;
             seen = members(&now)
                 .filter(|it| answered.contains(&it.pod))
                 .map(|it| it.executor)
@@ -186,6 +187,9 @@ async fn ask(
         return (ports.pod, CertificatesSeen { clients, peers });
     };
     let clients = certificate_of(as_client, ports.clients).await;
+    if let Some(certificate) = &clients {
+        certificates.note_server_name(ports.pod, certificate);
+    }
     let peers = match ports.peers {
         Some(port) => certificate_of(as_peer, port).await,
         None => None,

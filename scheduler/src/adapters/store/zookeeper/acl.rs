@@ -1,14 +1,19 @@
 //! Who else can write the state. A node does not inherit the ACL of its parent.
 
-use zookeeper_client::{Acls, Client, Error, Permission};
+use zookeeper_client::{Acl, Acls, Client, Error, Permission};
 
 use super::{ZooKeeperPlace, own_nodes, within};
 
-/// With credentials, restricts the nodes that were created without. Returns whether anyone can write the state.
-pub(super) async fn restrict(
+/// New nodes get the ACL of their parent. That of the session may still have a retired password.
+pub(super) async fn of(client: &Client, path: &str) -> Result<Vec<Acl>, Error> {
+    Ok(client.get_acl(path).await?.0)
+}
+
+/// The nodes that belong to the store alone.
+pub(super) async fn own_paths(
     client: &Client,
     place: &ZooKeeperPlace,
-) -> Result<bool, Error> {
+) -> Result<Vec<String>, Error> {
     let mut paths = Vec::new();
     let mut is_root_shared = false;
     for name in within(client.list_children(&place.path)).await? {
@@ -24,8 +29,16 @@ pub(super) async fn restrict(
     if !is_root_shared {
         paths.push(place.path.clone());
     }
+    Ok(paths)
+}
+
+/// With credentials, restricts the nodes that were created without. Returns whether anyone can write the state.
+pub(super) async fn restrict(
+    client: &Client,
+    place: &ZooKeeperPlace,
+) -> Result<bool, Error> {
     let mut is_open = false;
-    for path in paths {
+    for path in own_paths(client, place).await? {
         if !is_world_writable(client, &path).await? {
             continue;
         }

@@ -5,36 +5,73 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_api::status::StandbyStatus;
-use zookeeper_client::{Client, CreateMode, Error};
+use etcd_conditions::{Code, Condition, Remedy};
+use serde::{Deserialize, Serialize};
+use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use super::election::{Lock, first_holder, holder, lock_of};
-use super::{Session, StoreError, Trouble, ZooKeeper, ZooKeeperPlace, acls, within};
+use super::{StoreError, Trouble, ZooKeeper, ZooKeeperPlace, acl, within};
+use crate::adapters::credential_file::Fingerprint;
 
 pub(super) const NODE: &str = "standbys";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The content of a standby's node. Releases before 1.3.0 read and write only `status`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StandbyReport {
+    #[serde(flatten)]
+    pub(crate) status: StandbyStatus,
+    /// Its ZooKeeper passwords and CA encryption keys.
+    #[serde(default)]
+    pub(crate) secrets: Vec<Fingerprint>,
+    /// Its options file and its binary, if they have changed since its start.
+    #[serde(default)]
+    pub(crate) changed_files: Vec<String>,
+}
+
+impl StandbyReport {
+    /// Holds while one of these standbys lacks the new secret in the file of `option`.
+    pub(crate) fn lacking(
+        standbys: &[Self],
+        secret: &Fingerprint,
+        option: &str,
+    ) -> Option<Condition> {
+        let standby = standbys
+            .iter()
+            .find(|standby| !standby.secrets.contains(secret))?;
+        let cause = format!(
+            "The standby ({}) lacks the last line of {option}, so the old secret is still needed",
+            standby.status.label()
+        );
+        let remedy = Remedy::manual(
+            "Copy the file to its host. A standby before 1.3.0 needs the upgrade first",
+        );
+        Some(Condition::of_service(Code::RotationWaits, cause).with([remedy]))
+    }
+}
+
 impl ZooKeeper {
-    pub(crate) fn standbys(&self) -> Vec<StandbyStatus> {
-        match &self.session {
-            Session::Holder { lock, .. } => lock_of(&lock.0).standbys.clone(),
-            Session::Observer(_) => Vec::new(),
-        }
+    /// `None` until they have been listed.
+    pub(crate) fn standby_reports(&self) -> Option<Vec<StandbyReport>> {
+        lock_of(&self.lock().ok()?.0).standbys.clone()
     }
 
     /// Publishes the report of this process for as long as the session lasts.
     pub(crate) fn report_standby(
         &self,
-        mut report: StandbyStatus,
+        mut report: StandbyReport,
     ) -> Result<(), StoreError> {
-        report.name = holder();
+        report.status.name = holder();
         let json = serde_json::to_vec(&report).unwrap_or_default();
         let client = self.client();
-        let acls = acls(&self.place);
+        let locks = format!("{}/lock", self.place.path);
         let parent = format!("{}/{NODE}", self.place.path);
         let path = format!("{parent}/{}", client.session_id());
         let written = self.ask(async move {
             match client.set_data(&path, &json, None).await {
                 Err(Error::NoNode) => {
+                    let acl = acl::of(&client, &locks).await?;
+                    let acls = Acls::new(&acl);
                     client
                         .mkdir(&parent, &CreateMode::Persistent.with_acls(acls))
                         .await?;
@@ -46,7 +83,7 @@ impl ZooKeeper {
                 result => result.map(drop),
             }
         });
-        written.map_err(|error| Trouble::of(error).at(&self.place))
+        written.map_err(|error| Trouble::from(error).at(&self.place))
     }
 
     /// The name of the scheduler that holds the lock, if that is another process.
@@ -57,7 +94,7 @@ impl ZooKeeper {
         match first {
             Ok(name) => Ok((name != holder()).then_some(name)),
             Err(Error::NoNode) => Ok(None),
-            Err(error) => Err(Trouble::of(error).at(&self.place)),
+            Err(error) => Err(Trouble::from(error).at(&self.place)),
         }
     }
 }
@@ -67,27 +104,34 @@ pub(super) async fn watch(place: ZooKeeperPlace, lock: Arc<Lock>) {
     loop {
         let client = lock.client();
         if let Ok(standbys) = within(list(&client, &place.path)).await {
-            lock_of(&lock.0).standbys = standbys;
+            lock_of(&lock.0).standbys = Some(standbys);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn list(client: &Client, root: &str) -> Result<Vec<StandbyStatus>, Error> {
+pub(super) async fn list(
+    client: &Client,
+    root: &str,
+) -> Result<Vec<StandbyReport>, Error> {
     // An earlier session of the same process may still have its nodes.
     let mut waiting =
         BTreeSet::from_iter(children(client, &format!("{root}/lock")).await?);
     waiting.remove(&holder());
     let reports = children(client, &format!("{root}/{NODE}")).await?;
-    let reports: Vec<StandbyStatus> = reports
+    let reports: Vec<StandbyReport> = reports
         .iter()
         .filter_map(|json| serde_json::from_str(json).ok())
         .collect();
     let standbys = waiting.into_iter().map(|name| {
-        let report = reports.iter().rfind(|report| report.name == name);
-        report.cloned().unwrap_or(StandbyStatus {
+        let report = reports.iter().rfind(|report| report.status.name == name);
+        let status = StandbyStatus {
             name,
             ..StandbyStatus::default()
+        };
+        report.cloned().unwrap_or(StandbyReport {
+            status,
+            ..StandbyReport::default()
         })
     });
     Ok(standbys.collect())

@@ -700,3 +700,27 @@ fn a_protection_that_a_request_has_set_needs_no_line_in_the_file() {
     check(&beginning, (3, 120), &[]);
     assert!(beginning.options.etcd.tls_enabled);
 }
+
+#[test]
+fn a_takeover_is_no_change_of_options() {
+    let host = |name: &str, address: &str| {
+        json!({"scheduler": {
+            "programs_listen": address, "token_file": format!("/{name}/tokens"), "etcd_dir": format!("/{name}/etcd"),
+        }})
+    };
+    let (first, second) = (host("a", "10.0.0.1:8081"), host("b", "10.0.0.2:8081"));
+    let service = Service::new();
+    let before = service.start(&first).model.target_id;
+    service
+        .put(&first, &json!({"backup": {"keep_last": 9}}), false)
+        .unwrap();
+    let changed = service.store.load().unwrap().unwrap().record.target;
+    service.store.note_change(&before, &changed).unwrap();
+    let after = service.start(&second).model.target_id;
+    assert_eq!(service.store.changes(&changed, &after).unwrap(), []);
+    let previous = service.store.options_before(&after).unwrap().unwrap();
+    assert_eq!(
+        service.put(&second, &previous, true).unwrap(),
+        "backup.keep_last"
+    );
+}

@@ -1,0 +1,84 @@
+//! The file of `scheduler.mesos_credential`.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use etcd_conditions::Condition;
+use etcd_config::load::json_text;
+use etcd_config::text_file;
+use mesos_v1::Credential;
+
+use crate::adapters::credential_file::{self, CredentialFile};
+use crate::adapters::secrets::Unusable;
+
+static FILE: OnceLock<CredentialFile<Vec<Credential>>> = OnceLock::new();
+
+/// A credential that follows the file for as long as the runtime runs.
+pub(crate) fn follow(path: &Path, principal: String) -> Result<Credential, Unusable> {
+    let initial = read(path, &principal)?;
+    let credential = Credential::new(String::new());
+    credential.replace_with(&initial);
+    let owned = path.to_owned();
+    let reload = move || read(&owned, &principal).map_err(|error| error.to_string());
+    let file =
+        FILE.get_or_init(|| CredentialFile::new(vec![path.to_owned()], initial, reload));
+    let shared = credential.clone();
+    tokio::spawn(async move {
+        loop {
+            credential_file::next_check().await;
+            shared.replace_with(&file.current());
+        }
+    });
+    Ok(credential)
+}
+
+pub(crate) fn failure() -> Option<String> {
+    FILE.get()?.failure()
+}
+
+pub(crate) fn condition() -> Option<Condition> {
+    FILE.get()?.condition()
+}
+
+/// The whole file is one credential, or else each line is one.
+pub(crate) fn read(path: &Path, principal: &str) -> Result<Vec<Credential>, Unusable> {
+    let unusable = |why| Unusable::new("scheduler.mesos_credential", path.display(), why);
+    let text = text_file::read(path).map_err(|why| unusable(why.to_string()))?;
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    let pairs = parse(&text)
+        .map(|pair| vec![pair])
+        .or_else(|why| {
+            lines
+                .map(parse)
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(|_| why)
+        })
+        .map_err(|why| {
+            unusable(format!(
+                "{why}. Write {{\"principal\": \"...\", \"secret\": \"...\"}}"
+            ))
+        })?;
+    // Mesos refuses a framework with another principal than its credential's.
+    if let Some([found, _]) = pairs.iter().find(|[found, _]| found != principal) {
+        return Err(unusable(format!(
+            "it is for {found}. Set service.principal = {found}"
+        )));
+    }
+    Ok(pairs
+        .iter()
+        .map(|[principal, secret]| Credential::basic(principal, secret))
+        .collect())
+}
+
+/// Principal and secret: as JSON, or with a space between them. Mesos itself reads both forms.
+fn parse(text: &str) -> Result<[String; 2], String> {
+    if text.trim_start().starts_with(['{', '[']) {
+        return json_text::texts(text, ["principal", "secret"]);
+    }
+    let words: Vec<&str> = text.split_whitespace().collect();
+    match words[..] {
+        [principal, secret] => Ok([principal.to_owned(), secret.to_owned()]),
+        [_] => Err("the secret is missing".to_owned()),
+        _ => Err("it is no JSON".to_owned()),
+    }
+}

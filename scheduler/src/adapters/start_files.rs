@@ -1,0 +1,76 @@
+//! The files that only a start reads: the options file, and the scheduler's binary.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+static AT_START: OnceLock<StartFiles> = OnceLock::new();
+
+struct StartFiles {
+    /// With its content, since a new owner or timestamp is no change.
+    options: Option<(PathBuf, Vec<u8>)>,
+    /// With its inode. A running binary can only be replaced.
+    binary: Option<(PathBuf, u64)>,
+}
+
+impl StartFiles {
+    fn read(options: Option<&Path>, binary: Option<PathBuf>) -> Self {
+        // A pipe can be read only once.
+        let options = options.filter(|path| path.is_file());
+        StartFiles {
+            options: options
+                .and_then(|path| Some((path.to_owned(), fs::read(path).ok()?))),
+            binary: binary
+                .and_then(|path| Some((path.clone(), fs::metadata(path).ok()?.ino()))),
+        }
+    }
+
+    fn changed(&self) -> Vec<String> {
+        let options = self
+            .options
+            .iter()
+            .filter(|(path, content)| fs::read(path).is_ok_and(|now| now != *content));
+        let binary = self.binary.iter().filter(|(path, inode)| {
+            fs::metadata(path).is_ok_and(|now| now.ino() != *inode)
+        });
+        let paths = options
+            .map(|(path, _)| path)
+            .chain(binary.map(|(path, _)| path));
+        paths.map(|path| path.display().to_string()).collect()
+    }
+}
+
+/// Notes the options file and the binary, so that `status` can say when they have changed. To be called before the
+/// options are loaded.
+pub fn note_start_files(options: Option<&Path>) {
+    AT_START.get_or_init(|| StartFiles::read(options, std::env::current_exe().ok()));
+}
+
+pub(crate) fn changed() -> Vec<String> {
+    AT_START.get().map(StartFiles::changed).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_content_and_another_binary_are_changes() {
+        let directory = tempfile::tempdir().unwrap();
+        let [options, binary, new] =
+            ["options", "binary", "new"].map(|name| directory.path().join(name));
+        for path in [&options, &binary, &new] {
+            fs::write(path, "a").unwrap();
+        }
+        let files = StartFiles::read(Some(&options), Some(binary.clone()));
+        fs::write(&options, "a").unwrap();
+        assert_eq!(files.changed(), [""; 0]);
+        fs::write(&options, "b").unwrap();
+        fs::rename(new, &binary).unwrap();
+        assert_eq!(
+            files.changed(),
+            [options, binary].map(|path| path.display().to_string())
+        );
+    }
+}

@@ -1,0 +1,271 @@
+//! The file of `scheduler.zookeeper_credentials`, and the ACLs that follow it.
+//!
+//! The holder of the lock admits each line of its file. It retires any other password once every standby has one of
+//! those lines.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use etcd_conditions::Condition;
+use etcd_config::text_file;
+use mesos_v1::Election;
+use tracing::{info, warn};
+use zookeeper_client::{Acl, AuthId, Client, Error, Permission};
+
+use super::election::Lock;
+use super::standbys::{self, StandbyReport};
+use super::{
+    REFUSES, StoreError, Table, Trouble, ZooKeeper, ZooKeeperPlace, acl, connect_as,
+    within,
+};
+use crate::adapters::credential_file::{self, CredentialFile, Fingerprint};
+
+const OPTION: &str = "scheduler.zookeeper_credentials";
+
+/// `user:password`
+pub(super) type Line = String;
+
+pub(super) struct Credentials {
+    file: CredentialFile<Vec<Line>>,
+    seen: Mutex<BTreeSet<Line>>,
+}
+
+impl Credentials {
+    pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
+        let owned = path.to_owned();
+        let reload = move || {
+            read(&owned).map_err(|error| match &error {
+                StoreError::System { source, .. } => {
+                    format!("{error} ({OPTION}): {source}")
+                }
+                _ => error.to_string(),
+            })
+        };
+        let lines = read(path)?;
+        Ok(Credentials {
+            seen: Mutex::new(lines.iter().cloned().collect()),
+            file: CredentialFile::new(vec![path.to_owned()], lines, reload),
+        })
+    }
+
+    pub(super) fn all_seen(&self) -> Vec<Line> {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.extend(self.file.current().iter().cloned());
+        seen.iter().cloned().collect()
+    }
+}
+
+pub(super) fn read(path: &Path) -> Result<Vec<Line>, StoreError> {
+    let text = text_file::read(path)
+        .map_err(StoreError::system("read ZooKeeper's credentials in", path))?;
+    let parse = |line: &str| {
+        let why = match line.split_once(':') {
+            None | Some((_, "")) => "the password is missing",
+            Some(("", _)) => "the user is missing",
+            Some(_) => return Ok(line.to_owned()),
+        };
+        Err(StoreError::Credentials {
+            path: path.to_owned(),
+            why,
+        })
+    };
+    text.lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .map(parse)
+        .collect()
+}
+
+impl ZooKeeperPlace {
+    fn lines(&self) -> Arc<Vec<Line>> {
+        self.credentials
+            .as_ref()
+            .map(|credentials| credentials.file.current())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn fingerprints(&self) -> Vec<Fingerprint> {
+        self.lines()
+            .iter()
+            .map(|line| Fingerprint::of(line.as_bytes()))
+            .collect()
+    }
+
+    pub(crate) fn credentials_failure(&self) -> Option<String> {
+        self.credentials.as_ref()?.file.failure()
+    }
+}
+
+/// What a scheduler finds that starts with the file as it is now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StateAccess {
+    NoState,
+    Granted,
+    Refused,
+}
+
+/// Adds the file's lines to a session, unless it has had them. A session cannot drop any.
+pub(super) async fn authenticate(
+    client: &Client,
+    place: &ZooKeeperPlace,
+    added: &mut BTreeSet<Line>,
+) -> Result<(), Error> {
+    for line in place.lines().iter() {
+        if !added.contains(line) {
+            within(client.auth("digest", line.as_bytes())).await?;
+            added.insert(line.clone());
+        }
+    }
+    Ok(())
+}
+
+impl ZooKeeper {
+    /// Also brings this session up to date with the file.
+    pub(crate) fn state_access(&self) -> Result<StateAccess, StoreError> {
+        let (client, place, records) = (
+            self.client(),
+            self.place.clone(),
+            self.table(Table::Records),
+        );
+        let access = self.ask(async move {
+            authenticate(&client, &place, &mut BTreeSet::new()).await?;
+            match connect_as(&place, &place.lines())
+                .await?
+                .list_children(&records)
+                .await
+            {
+                Ok(names) if !names.is_empty() => Ok(StateAccess::Granted),
+                Ok(_) | Err(Error::NoNode) => Ok(StateAccess::NoState),
+                Err(Error::NoAuth) => Ok(StateAccess::Refused),
+                Err(error) => Err(error),
+            }
+        });
+        access.map_err(|error| Trouble::from(error).at(&self.place))
+    }
+
+    pub(crate) fn credentials_condition(&self) -> Option<Condition> {
+        self.place
+            .credentials
+            .as_ref()?
+            .file
+            .condition()
+            .or_else(|| {
+                let fingerprints = self.place.fingerprints();
+                let mut standbys = self.standby_reports()?;
+                // One that is starting, or older than 1.3.0, names no secrets.
+                standbys.retain(|standby| {
+                    fingerprints.len() > 1 || !standby.secrets.is_empty()
+                });
+                StandbyReport::lacking(&standbys, fingerprints.last()?, OPTION)
+            })
+    }
+}
+
+/// Runs while the store is open.
+pub(super) async fn follow(place: ZooKeeperPlace, lock: Arc<Lock>) {
+    let mut settled = Arc::default();
+    loop {
+        let lines = place.lines();
+        if lines != settled && lock.is_leader() {
+            match update_acls(&lock.client(), &place, &lines).await {
+                Ok(true) => settled = lines,
+                Ok(false) => {}
+                Err(Error::NoAuth) => {
+                    warn!("cannot update the ACLs in ZooKeeper: {REFUSES}")
+                }
+                Err(error) => warn!(%error, "cannot update the ACLs in ZooKeeper"),
+            }
+        }
+        credential_file::next_check().await;
+    }
+}
+
+/// Returns whether there was nothing to do. A node that is created during one pass is seen by the next.
+async fn update_acls(
+    client: &Client,
+    place: &ZooKeeperPlace,
+    lines: &[Line],
+) -> Result<bool, Error> {
+    authenticate(client, place, &mut BTreeSet::new()).await?;
+    let wanted: Vec<Acl> = lines.iter().map(|line| full_access(line)).collect();
+    let is_password =
+        |entry: &Acl| entry.scheme() == "digest" && entry.permission() == Permission::ALL;
+    let (mut is_settled, mut outdated) = (true, Vec::new());
+    for path in acl::own_paths(client, place).await? {
+        let mut entries = match within(acl::of(client, &path)).await {
+            Err(Error::NoNode) => continue,
+            entries => entries?,
+        };
+        // `acl::restrict` could not close it, and `doctor` says so.
+        if !entries.iter().any(is_password) {
+            continue;
+        }
+        let missing: Vec<Acl> = wanted
+            .iter()
+            .filter(|entry| !entries.contains(entry))
+            .cloned()
+            .collect();
+        if !missing.is_empty() {
+            entries.extend(missing);
+            set_acl(client, &path, &entries).await?;
+            is_settled = false;
+        }
+        if entries
+            .iter()
+            .any(|entry| is_password(entry) && !wanted.contains(entry))
+        {
+            outdated.push((path, entries));
+        }
+    }
+    if outdated.is_empty() {
+        return Ok(is_settled);
+    }
+    let fingerprints = place.fingerprints();
+    let has_a_line = |standby: &StandbyReport| {
+        standby
+            .secrets
+            .iter()
+            .any(|secret| fingerprints.contains(secret))
+    };
+    if !within(standbys::list(client, &place.path))
+        .await?
+        .iter()
+        .all(has_a_line)
+    {
+        return Ok(false);
+    }
+    // The server derives the entries from this session. So a server with another digest algorithm locks nobody out.
+    let session = connect_as(place, lines).await?;
+    let mut is_other_digest = false;
+    for (path, mut entries) in outdated {
+        entries.retain(|entry| !is_password(entry));
+        entries.push(Acl::new(Permission::ALL, AuthId::authed()));
+        set_acl(&session, &path, &entries).await?;
+        is_other_digest |= within(acl::of(&session, &path))
+            .await
+            .is_ok_and(|entries| !entries.contains(&wanted[0]));
+    }
+    info!("only the lines of {OPTION} open the state in ZooKeeper now");
+    Ok(is_other_digest)
+}
+
+async fn set_acl(client: &Client, path: &str, entries: &[Acl]) -> Result<(), Error> {
+    match within(client.set_acl(path, entries, None)).await {
+        Ok(_) | Err(Error::NoNode) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// As `DigestAuthenticationProvider` of ZooKeeper derives it by default.
+fn full_access(line: &str) -> Acl {
+    let user = line.split_once(':').map_or(line, |(user, _)| user);
+    let hash = BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, line.as_bytes()));
+    Acl::new(
+        Permission::ALL,
+        AuthId::new("digest", &format!("{user}:{hash}")),
+    )
+}

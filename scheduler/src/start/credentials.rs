@@ -1,0 +1,87 @@
+//! The credential files that a process opens once. A standby takes over with the last usable content of each.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use etcd_config::Options;
+use mesos_v1::Credential;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::{StartError, access, doors};
+use crate::adapters::credential_file::{self, CredentialFile};
+use crate::adapters::mesos;
+use crate::controllers::certificates::api_tls::Tls;
+use crate::controllers::options::options_in_use::Started;
+use crate::http::access::Access;
+
+#[derive(Clone)]
+pub(super) struct Credentials {
+    pub(super) access: Arc<Access>,
+    pub(super) tls: Option<Arc<Tls>>,
+    pub(super) mesos: Option<Credential>,
+}
+
+impl Credentials {
+    pub(super) fn open(started: &Started) -> Result<Self, StartError> {
+        let options = &started.options;
+        let follow = |file| mesos::credential::follow(file, options.service.principal());
+        Ok(Credentials {
+            access: Arc::new(access(options, &started.marathon)?),
+            tls: doors::tls(options)?.map(Arc::new),
+            mesos: options
+                .scheduler
+                .mesos_credential
+                .as_deref()
+                .map(follow)
+                .transpose()?,
+        })
+    }
+
+    /// Why files cannot be used as they are now.
+    pub(super) fn failures(&self) -> impl Iterator<Item = String> {
+        [
+            self.access.token_file().and_then(CredentialFile::failure),
+            self.tls.as_ref().and_then(|tls| tls.reload_failure()),
+            mesos::credential::failure(),
+        ]
+        .into_iter()
+        .flatten()
+    }
+}
+
+/// Every credential file that these options name.
+pub(super) fn paths(options: &Options) -> Vec<PathBuf> {
+    let scheduler = &options.scheduler;
+    let store = options.backup.credentials.as_ref().map(PathBuf::from);
+    [
+        &scheduler.token_file,
+        &scheduler.tls_certificate,
+        &scheduler.tls_key,
+        &scheduler.client_ca,
+        &scheduler.mesos_credential,
+        &scheduler.zookeeper_credentials,
+        &scheduler.ca_key_file,
+        &store,
+    ]
+    .into_iter()
+    .flatten()
+    .cloned()
+    .collect()
+}
+
+/// From now on, SIGHUP has all credential files read again.
+pub(super) fn reload_on_hangup() {
+    match signal(SignalKind::hangup()) {
+        Ok(mut hangups) => {
+            tokio::spawn(async move {
+                while hangups.recv().await.is_some() {
+                    tracing::info!(
+                        "reloading the credential files; other options need a restart"
+                    );
+                    credential_file::reload();
+                }
+            });
+        }
+        Err(error) => tracing::warn!(%error, "cannot handle SIGHUP"),
+    }
+}

@@ -1,0 +1,209 @@
+//! `etcd-scheduler init`: writes production options and all secrets, after checking what it can reach.
+
+mod checks;
+mod files;
+mod options;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Parser;
+use etcd_config::Options;
+use etcd_config::load::LoadErrors;
+
+use super::{EXIT_OPTIONS, EXIT_SYSTEM};
+use crate::controllers::certificates::CertificateError;
+use files::Files;
+
+const DEFAULT_OPTIONS_FILE: &str = "/etc/etcd-mesos/options.json";
+
+/// Writes production options and all secrets. Never overwrites a secret.
+///
+/// The files go beside --options, by default /etc/etcd-mesos/options.json. Nothing is written unless the checks of
+/// Mesos, ZooKeeper, the backup store and etcd pass. On a standby's host, copy that directory first, and give only
+/// --schedulers.
+#[derive(Debug, Parser)]
+#[command(name = "init")]
+pub struct Init {
+    /// The IP addresses of all schedulers' hosts, this one included.
+    #[arg(long, value_name = "IP,...", value_delimiter = ',', required = true)]
+    schedulers: Vec<IpAddr>,
+    /// The Mesos masters, or where they are registered: zk://HOST:PORT,.../mesos.
+    #[arg(long, value_name = "HOST:PORT,...")]
+    masters: Option<String>,
+    /// Where the state is kept. By default, in the ZooKeeper of the masters.
+    #[arg(long, value_name = "zk://HOST:PORT,...")]
+    zookeeper: Option<String>,
+    /// Where backups are stored, such as s3://BUCKET/FOLDER.
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
+    /// A file with the store's credentials. By default, variables such as AWS_ACCESS_KEY_ID are read.
+    #[arg(long, value_name = "FILE")]
+    store_credentials: Option<String>,
+    /// Further DNS names and addresses for the API's certificate.
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    api_names: Vec<String>,
+    /// This host's address, if it has several of those in --schedulers.
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Sets any other option, for example `--set node.mem=8192`.
+    #[arg(long, value_name = "OPTION=VALUE")]
+    set: Vec<String>,
+    /// Writes the files although a check fails.
+    #[arg(long)]
+    ignore_checks: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum InitError {
+    #[error("{0}")]
+    Usage(String),
+    #[error("{0}")]
+    Options(LoadErrors),
+    #[error(
+        "a check has failed. Nothing was written. Correct it, or add --ignore-checks"
+    )]
+    Checks,
+    #[error("cannot write {}: {source}", .path.display())]
+    File { path: PathBuf, source: io::Error },
+    #[error("cannot create the API's certificate: {0}")]
+    Certificate(#[from] CertificateError),
+}
+
+impl Init {
+    /// Prints what it checks and writes. Exits with 1 after a failed check.
+    #[must_use]
+    pub fn run(&self, options_file: Option<&Path>) -> ExitCode {
+        // One TLS provider for the whole process; a second call would only say so.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let file = options_file.unwrap_or(Path::new(DEFAULT_OPTIONS_FILE));
+        let failed = |source| InitError::File {
+            path: file.to_owned(),
+            source,
+        };
+        let result = std::path::absolute(file).map_err(failed).and_then(|file| {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .map_err(failed)?;
+            runtime.block_on(Box::pin(self.initialize(&file)))
+        });
+        let Err(error) = result else {
+            return ExitCode::SUCCESS;
+        };
+        eprintln!("error: {error}");
+        ExitCode::from(match error {
+            InitError::Checks => 1,
+            InitError::File { .. } => EXIT_SYSTEM,
+            InitError::Usage(_) | InitError::Options(_) | InitError::Certificate(_) => {
+                EXIT_OPTIONS
+            }
+        })
+    }
+
+    async fn initialize(&self, file: &Path) -> Result<(), InitError> {
+        let directory = file.parent().unwrap_or(file);
+        let (options, text) = options::resolve(self, file)?;
+        let mut files = Files::generate(self, &options, directory).await?;
+        let checked = checks::run(&options, &files).await?;
+        if !checked.have_passed && !self.ignore_checks {
+            return Err(InitError::Checks);
+        }
+        files.replace(directory.join("env"), self.environment(&options, &files));
+        if let Some(text) = text {
+            files.replace(file.to_owned(), text);
+        }
+        println!();
+        files.write(&options.scheduler.state_dir)?;
+        println!(
+            "\n{}",
+            self.next_steps(&options, &files, file, checked.is_installed)
+        );
+        Ok(())
+    }
+
+    /// A script for the shell. It reads the newest token each time, so that it holds no secret.
+    fn environment(&self, options: &Options, files: &Files) -> String {
+        let scheduler = &options.scheduler;
+        let scheme = if scheduler.tls_certificate.is_some() {
+            "https"
+        } else {
+            "http"
+        };
+        let url = |ip: &IpAddr| {
+            format!(
+                "{scheme}://{}",
+                SocketAddr::new(*ip, scheduler.listen.port())
+            )
+        };
+        let urls: Vec<String> = self.schedulers.iter().map(url).collect();
+        let mut lines = vec![format!("export ETCDFW_URL='{}'", urls.join(","))];
+        lines.extend(
+            files
+                .api_ca()
+                .map(|path| format!("export ETCDFW_CA_FILE={}", quoted(path))),
+        );
+        lines.extend(scheduler.token_file.iter().map(|path| {
+            let newest =
+                r#"awk -F '[: \r]' '$1 == "write" { token = $2 } END { print token }'"#;
+            format!("export ETCDFW_TOKEN=\"$({newest} {})\"", quoted(path))
+        }));
+        lines.extend(
+            scheduler
+                .etcd_dir
+                .iter()
+                .map(|path| format!("export PATH={}:\"$PATH\"", quoted(path))),
+        );
+        lines.join("\n") + "\n"
+    }
+
+    fn next_steps(
+        &self,
+        options: &Options,
+        files: &Files,
+        file: &Path,
+        is_installed: bool,
+    ) -> String {
+        let directory = file.parent().unwrap_or(file).display();
+        let mut steps = files.precautions();
+        if is_installed {
+            steps.push("Start the scheduler, or have it read the new files:\n  systemctl enable etcd-mesos && systemctl reload-or-restart etcd-mesos".to_owned());
+        } else {
+            steps.push(format!(
+                "Start the scheduler, and check the installation:\n  systemctl enable --now etcd-mesos\n  . {directory}/env\n  \
+                 dcos-etcd plan watch deploy\n  dcos-etcd backup create\n  dcos-etcd doctor"
+            ));
+        }
+        let own = options.scheduler.listen.ip();
+        let others: Vec<String> = self
+            .schedulers
+            .iter()
+            .filter(|ip| **ip != own)
+            .map(IpAddr::to_string)
+            .collect();
+        if !others.is_empty() && files.has_new_secrets() {
+            let all: Vec<String> =
+                self.schedulers.iter().map(IpAddr::to_string).collect();
+            let host = if own.is_ipv6() {
+                format!("[{own}]")
+            } else {
+                own.to_string()
+            };
+            steps.push(format!(
+                "For a standby, install the packages and etcd on {}, and run there:\n  scp -p '{host}:{directory}/*' {directory}/\n  \
+                 etcd-scheduler init --schedulers {}\n  systemctl enable --now etcd-mesos",
+                others.join(" and "),
+                all.join(",")
+            ));
+        }
+        steps.join("\n\n")
+    }
+}
+
+fn quoted(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+}

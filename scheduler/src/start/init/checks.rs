@@ -1,0 +1,304 @@
+//! What `init` checks before it writes anything.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use etcd_backup::store::SILENT_FOR;
+use etcd_config::Options;
+use mesos_v1::master::response::get_agents::Agent;
+use mesos_v1::{Access, OperatorClient, Scheme, v1};
+
+use super::InitError;
+use super::files::Files;
+use crate::adapters::artifacts::Artifacts;
+use crate::adapters::store::{
+    StateAccess, Store, ZOOKEEPER_REFUSES, ZooKeeper, ZooKeeperPlace,
+};
+use crate::controllers::options::etcd_choice::{self, Served};
+use crate::start::{masters, sources};
+
+const MASTERS_WITHIN: Duration = Duration::from_secs(10);
+
+/// What was found, or what is wrong.
+type Outcome = Result<String, String>;
+
+pub(super) struct Checked {
+    pub(super) have_passed: bool,
+    /// Whether ZooKeeper already has the service.
+    pub(super) is_installed: bool,
+}
+
+/// Prints the outcome of each check.
+pub(super) async fn run(options: &Options, files: &Files) -> Result<Checked, InitError> {
+    let state = state(options).await;
+    let is_installed =
+        matches!(state, Ok(Some(StateAccess::Granted | StateAccess::Refused)));
+    if is_installed && files.has_new_secrets() {
+        return Err(InitError::Usage(format!(
+            "ZooKeeper already has the service {}, so new secrets would be of no use. Copy {} from its scheduler, or \
+             from where you keep them. For a second service, add --set service.name=NAME",
+            options.service.name,
+            files.new_irreplaceable().join(", ")
+        )));
+    }
+    let zookeeper = state.and_then(|state| match state {
+        None => Ok("it is not used".to_owned()),
+        Some(StateAccess::NoState) => {
+            Ok("it answers, and has no service of this name yet".to_owned())
+        }
+        Some(StateAccess::Granted) => {
+            Ok("the credentials open the service's state".to_owned())
+        }
+        Some(StateAccess::Refused) => Err(ZOOKEEPER_REFUSES.to_owned()),
+    });
+    let have_passed = [
+        report("ZooKeeper", zookeeper),
+        report("Mesos", mesos(options, is_installed).await),
+        report("backup store", store(options, files).await),
+        report("etcd", binaries(options).await),
+    ];
+    Ok(Checked {
+        have_passed: !have_passed.contains(&false),
+        is_installed,
+    })
+}
+
+fn report(name: &str, outcome: Outcome) -> bool {
+    match &outcome {
+        Ok(found) => println!("ok       {name}: {found}"),
+        Err(why) => println!("FAILED   {name}: {why}"),
+    }
+    outcome.is_ok()
+}
+
+async fn state(options: &Options) -> Result<Option<StateAccess>, String> {
+    let Some(url) = &options.scheduler.zookeeper else {
+        return Ok(None);
+    };
+    let credentials = options
+        .scheduler
+        .zookeeper_credentials
+        .as_deref()
+        .filter(|file| file.exists());
+    let place = ZooKeeperPlace::new(url, credentials, options.service.name.as_str())
+        .map_err(|error| error.to_string())?;
+    let access = tokio::task::spawn_blocking(move || {
+        Store::observe(&place)?
+            .zookeeper()
+            .map(ZooKeeper::state_access)
+            .transpose()
+    });
+    access
+        .await
+        .map_err(|error| error.to_string())?
+        .map_err(|error| error.to_string())
+}
+
+async fn mesos(options: &Options, is_installed: bool) -> Outcome {
+    let scheduler = &options.scheduler;
+    let credential = scheduler
+        .mesos_credential
+        .as_ref()
+        .map(|file| masters::credential(file, &options.service.principal()));
+    let access = Access {
+        credential: credential.transpose().map_err(|error| error.to_string())?,
+        certificate_authorities: masters::authorities(options)
+            .map_err(|error| error.to_string())?,
+    };
+    let scheme = if access.certificate_authorities.is_some() {
+        Scheme::Https
+    } else {
+        Scheme::Http
+    };
+    let found =
+        masters::find(&scheduler.masters, scheme).map_err(|error| error.to_string())?;
+    let registered = async {
+        while found.get().is_empty() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let registered = tokio::time::timeout(MASTERS_WITHIN, registered).await;
+    registered
+        .map_err(|_| format!("found no master at {}", scheduler.masters.join(",")))?;
+    let master =
+        OperatorClient::new(found, &access).map_err(|error| error.to_string())?;
+    match master.get_agents().await {
+        // Its own members take what is counted.
+        Ok(answer) if is_installed => {
+            Ok(format!("the master lists {} agents", answer.agents.len()))
+        }
+        Ok(answer) => capacity(options, &answer.agents),
+        Err(error) if error.is_forbidden() => Err(format!(
+            "{error}. Add --set scheduler.mesos_credential=FILE"
+        )),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Placement constraints and disk profiles are left to the scheduler.
+fn capacity(options: &Options, agents: &[Agent]) -> Outcome {
+    let agents: Vec<&Agent> = agents.iter().filter(|agent| agent.active).collect();
+    let lacking = agents.iter().filter_map(|agent| {
+        Some(format!(
+            "{} lacks {}",
+            agent.agent_info.hostname,
+            shortage(options, agent)?
+        ))
+    });
+    let lacking: Vec<String> = lacking.collect();
+    let (suitable, needed) = (
+        agents.len() - lacking.len(),
+        options.node.count.get() as usize,
+    );
+    let summary = format!(
+        "{suitable} of {} agents have the ports and the free capacity for a member",
+        agents.len()
+    );
+    if suitable >= needed {
+        return Ok(summary);
+    }
+    let examples: String = lacking
+        .iter()
+        .take(5)
+        .map(|line| format!("\n           {line}"))
+        .collect();
+    Err(format!(
+        "{summary}, and {needed} are needed. Change the agents' --resources, or use --set for node.cpus, node.mem, \
+         node.disk, etcd.client_port and etcd.peer_port{examples}"
+    ))
+}
+
+fn shortage(options: &Options, agent: &Agent) -> Option<String> {
+    let Options {
+        node,
+        etcd,
+        scheduler,
+        service,
+        ..
+    } = options;
+    let roles = [Some(service.role()), service.pre_reserved_role.clone()];
+    let is_usable = |resource: &&v1::Resource| {
+        resource
+            .reservations
+            .last()
+            .is_none_or(|top| roles.contains(&top.role))
+    };
+    let sum = |resources: &[v1::Resource], name: &str| -> f64 {
+        let named = resources
+            .iter()
+            .filter(is_usable)
+            .filter(|resource| resource.name == name);
+        named
+            .filter_map(|resource| resource.scalar.as_ref())
+            .map(|scalar| scalar.value)
+            .sum()
+    };
+    let has_port = |resources: &[v1::Resource], port: u64| {
+        let ports = resources
+            .iter()
+            .filter(is_usable)
+            .filter(|resource| resource.name == "ports");
+        ports
+            .flat_map(|resource| &resource.ranges)
+            .flat_map(|ranges| &ranges.range)
+            .any(|range| (range.begin..=range.end).contains(&port))
+    };
+    let (total, allocated) = (&agent.total_resources, &agent.allocated_resources);
+    let amounts = [
+        (
+            "cpus",
+            "CPUs",
+            node.cpus.cpus() + scheduler.executor_cpus.cpus(),
+        ),
+        (
+            "mem",
+            "MB of memory",
+            (node.mem.0 + scheduler.executor_mem.0) as f64,
+        ),
+        (
+            "disk",
+            "MB of disk",
+            (node.disk.0 + scheduler.executor_disk.0) as f64,
+        ),
+    ];
+    let amounts = amounts.into_iter().filter_map(|(name, unit, needed)| {
+        let missing = ((needed - sum(total, name) + sum(allocated, name)) * 1000.0)
+            .round()
+            / 1000.0;
+        (missing > 0.0).then(|| format!("{missing} {unit}"))
+    });
+    let uses_host_ports =
+        !service.virtual_network_enabled || service.virtual_network_maps_ports();
+    let ports = [
+        etcd.client_port.0.into(),
+        etcd.peer_port.0.into(),
+        etcd.metrics_port,
+    ]
+    .into_iter();
+    let ports = ports.filter(|port| {
+        uses_host_ports
+            && *port != 0
+            && (!has_port(total, *port) || has_port(allocated, *port))
+    });
+    let missing: Vec<String> = ports
+        .map(|port| format!("port {port}"))
+        .chain(amounts)
+        .collect();
+    (!missing.is_empty()).then(|| missing.join(", "))
+}
+
+async fn store(options: &Options, files: &Files) -> Outcome {
+    let Some(url) = &options.backup.store else {
+        return Ok("it is not used".to_owned());
+    };
+    let listed = async {
+        let store = etcd_backup::Store::open(
+            url,
+            files.store_settings.clone(),
+            options.service.name.as_str(),
+        )?;
+        store.look_for_directory(false, SILENT_FOR).await?;
+        store.probe().await.map(|()| store)
+    };
+    let store = listed.await.map_err(|error| error.to_string())?;
+    match store.directory().and_then(Path::parent) {
+        Some(directory) if is_closed_to(directory, &options.scheduler.state_dir) => {
+            Err(format!(
+                "the scheduler's user cannot write to {0}. Run `chown --reference={1} {0}`",
+                directory.display(),
+                options.scheduler.state_dir.display()
+            ))
+        }
+        _ => Ok(
+            "it can be listed; `backup create` shows whether it can be written"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Whether the owner of the state directory surely lacks the permission to write.
+fn is_closed_to(directory: &Path, state_dir: &Path) -> bool {
+    let (Ok(directory), Ok(owner)) = (directory.metadata(), state_dir.metadata()) else {
+        return false;
+    };
+    owner.uid() != 0 && directory.uid() != owner.uid() && directory.mode() & 0o022 == 0
+}
+
+async fn binaries(options: &Options) -> Outcome {
+    let (executor, etcd) = sources(options).map_err(|error| error.to_string())?;
+    let served = Served::preview(
+        options,
+        Artifacts::preview(&executor, &etcd).map_err(|error| error.to_string())?,
+    )
+    .await;
+    match etcd_choice::judge_first(&served, options).first() {
+        Some(refusal) => Err(format!("{}: {}", refusal.option, refusal.reason)),
+        None => Ok(served
+            .programs
+            .version
+            .map_or("its version is unknown".to_owned(), |version| {
+                format!("version {version}")
+            })),
+    }
+}

@@ -1,0 +1,295 @@
+//! The files that the options name. Those that are missing are generated in memory, and written after the checks.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use etcd_api::sealed::KeptAuthority;
+use etcd_config::Options;
+use etcd_launch::write_private;
+
+use super::{Init, InitError};
+use crate::controllers::certificates::api_ca;
+use crate::controllers::workers::read_store_settings;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Public,
+    /// The scheduler reads it, and another can take its place.
+    Secret,
+    /// The scheduler reads it, and the state or the backups are of no use without it.
+    Irreplaceable,
+    /// Only renewals need it.
+    CaKey,
+}
+
+enum Content {
+    Existing,
+    New(String),
+    /// It is no secret, and takes the place of an existing file.
+    Replacement(String),
+}
+
+pub(super) struct Files {
+    directory: PathBuf,
+    all: Vec<(PathBuf, Kind, Content)>,
+    /// What `backup.credentials` has, or will have.
+    pub(super) store_settings: Vec<(String, String)>,
+}
+
+impl Files {
+    pub(super) async fn generate(
+        init: &Init,
+        options: &Options,
+        directory: &Path,
+    ) -> Result<Self, InitError> {
+        let scheduler = &options.scheduler;
+        let mut files = Files {
+            directory: directory.to_owned(),
+            all: Vec::new(),
+            store_settings: Vec::new(),
+        };
+        for (path, kind, prefix) in [
+            (&scheduler.token_file, Kind::Secret, "write:"),
+            (&scheduler.ca_key_file, Kind::Irreplaceable, ""),
+            (
+                &scheduler.zookeeper_credentials,
+                Kind::Irreplaceable,
+                "etcd:",
+            ),
+        ] {
+            if let Some(path) = path {
+                files.add(path, kind, format!("{prefix}{}\n", random_hex()?));
+            }
+        }
+        let root_password = options.etcd.root_password.as_ref().map(PathBuf::from);
+        for path in scheduler
+            .mesos_credential
+            .iter()
+            .chain(&root_password)
+            .filter(|path| path.is_file())
+        {
+            files.add(path, Kind::Secret, String::new());
+        }
+        files
+            .add_store_credentials(init, options.backup.credentials.as_deref())
+            .await?;
+        if let (Some(certificate), Some(key)) =
+            (&scheduler.tls_certificate, &scheduler.tls_key)
+        {
+            files.add_api_certificate(init, certificate, key).await?;
+        }
+        Ok(files)
+    }
+
+    fn add(&mut self, path: &Path, kind: Kind, text: String) {
+        let content = if path.exists() {
+            Content::Existing
+        } else {
+            Content::New(text)
+        };
+        self.all.push((path.to_owned(), kind, content));
+    }
+
+    pub(super) fn replace(&mut self, path: PathBuf, text: String) {
+        if fs::read_to_string(&path).is_ok_and(|current| current == text) {
+            return self.add(&path, Kind::Public, text);
+        }
+        self.all
+            .push((path, Kind::Public, Content::Replacement(text)));
+    }
+
+    async fn add_store_credentials(
+        &mut self,
+        init: &Init,
+        place: Option<&str>,
+    ) -> Result<(), InitError> {
+        let file = place.map(Path::new).filter(|path| path.is_absolute());
+        let is_new = file.is_some_and(|path| !path.exists());
+        let source = if is_new {
+            init.store_credentials.as_deref()
+        } else {
+            place
+        };
+        if !is_new && init.store_credentials.is_some() {
+            println!(
+                "note     --store-credentials is not read, because backup.credentials is not a missing file"
+            );
+        }
+        let settings = read_store_settings(source).await;
+        self.store_settings = settings.map_err(|why| {
+            InitError::Usage(format!("cannot use the store's credentials: {why}"))
+        })?;
+        let key = etcd_backup::generate_key();
+        if is_new && !self.store_settings.iter().any(|(name, _)| *name == key.0) {
+            self.store_settings.push(key);
+        }
+        if let Some((name, _)) = self
+            .store_settings
+            .iter()
+            .find(|(_, value)| value.contains('\n'))
+        {
+            return Err(InitError::Usage(format!("{name} must be on one line")));
+        }
+        if let Some(file) = file {
+            let text = self
+                .store_settings
+                .iter()
+                .map(|(name, value)| format!("{name}={value}\n"))
+                .collect();
+            self.add(file, Kind::Irreplaceable, text);
+        }
+        Ok(())
+    }
+
+    async fn add_api_certificate(
+        &mut self,
+        init: &Init,
+        certificate: &Path,
+        key: &Path,
+    ) -> Result<(), InitError> {
+        let [ca_certificate, ca_key] =
+            ["api-ca.crt", "api-ca.key"].map(|name| self.directory.join(name));
+        let half = |present: &Path, missing: &Path| {
+            InitError::Usage(format!(
+                "{} exists, and {} does not. Put it back, or remove both",
+                present.display(),
+                missing.display()
+            ))
+        };
+        match (certificate.exists(), key.exists()) {
+            (true, false) => return Err(half(certificate, key)),
+            (false, true) => return Err(half(key, certificate)),
+            (true, true) => {
+                let all = [
+                    (certificate, Kind::Public),
+                    (key, Kind::Secret),
+                    (&ca_certificate, Kind::Public),
+                    (&ca_key, Kind::CaKey),
+                ];
+                for (path, kind) in all.into_iter().filter(|(path, _)| path.exists()) {
+                    self.add(path, kind, String::new());
+                }
+                return Ok(());
+            }
+            (false, false) => {}
+        }
+        let ca = match (
+            fs::read_to_string(&ca_certificate),
+            fs::read_to_string(&ca_key),
+        ) {
+            (Ok(certificate), Ok(key)) => KeptAuthority { certificate, key },
+            _ if ca_certificate.exists() => return Err(half(&ca_certificate, &ca_key)),
+            _ if ca_key.exists() => return Err(half(&ca_key, &ca_certificate)),
+            _ => api_ca::create()?,
+        };
+        let names = init
+            .schedulers
+            .iter()
+            .map(ToString::to_string)
+            .chain(init.api_names.iter().cloned());
+        let issued = api_ca::issue(&ca, names.collect()).await?;
+        self.add(&ca_key, Kind::CaKey, ca.key);
+        self.add(&ca_certificate, Kind::Public, ca.certificate);
+        self.add(key, Kind::Secret, issued.1);
+        self.add(certificate, Kind::Public, issued.0);
+        Ok(())
+    }
+
+    pub(super) fn api_ca(&self) -> Option<&Path> {
+        self.all
+            .iter()
+            .map(|(path, _, _)| path.as_path())
+            .find(|path| path.ends_with("api-ca.crt"))
+    }
+
+    /// The secrets that an existing service has already, and that `init` would generate anew.
+    pub(super) fn new_irreplaceable(&self) -> Vec<String> {
+        let new = self.all.iter().filter(|(_, kind, content)| {
+            *kind == Kind::Irreplaceable && matches!(content, Content::New(_))
+        });
+        new.map(|(path, _, _)| path.display().to_string()).collect()
+    }
+
+    pub(super) fn has_new_secrets(&self) -> bool {
+        !self.new_irreplaceable().is_empty()
+    }
+
+    pub(super) fn precautions(&self) -> Vec<String> {
+        let mut steps = Vec::new();
+        if self.has_new_secrets() {
+            steps.push(format!(
+                "Keep a copy of these off this host. Without them, no member can restart and no backup can be read:\n  {}",
+                self.new_irreplaceable().join("\n  ")
+            ));
+        }
+        let ca_key = self.all.iter().filter(|(_, kind, _)| *kind == Kind::CaKey);
+        steps.extend(ca_key.map(|(path, _, _)| {
+            format!("Move this off the host. You need it only to renew the API's certificate, which lasts a year:\n  {}", path.display())
+        }));
+        steps
+    }
+
+    /// The scheduler's user is known by the group of its state directory. It reads the secrets, and cannot change them.
+    pub(super) fn write(&self, state_dir: &Path) -> Result<(), InitError> {
+        let owner = fs::metadata(state_dir)
+            .ok()
+            .filter(|owner| owner.uid() != 0);
+        let group = owner
+            .filter(|_| rustix::process::geteuid().is_root())
+            .map(|owner| owner.gid());
+        for (path, kind, content) in &self.all {
+            let failed = |source| InitError::File {
+                path: path.clone(),
+                source,
+            };
+            let verb = match content {
+                Content::Existing => Ok("kept"),
+                Content::New(text) => create(path, text).map(|()| "created"),
+                Content::Replacement(text) => {
+                    write_private(path, text.as_bytes()).map(|()| "wrote")
+                }
+            };
+            println!("{:9}{}", verb.map_err(failed)?, path.display());
+            // Files that the operator keeps elsewhere may serve other programs too.
+            if matches!(content, Content::Existing)
+                && (group.is_none() || !path.starts_with(&self.directory))
+            {
+                continue;
+            }
+            let mode = match kind {
+                Kind::Public => 0o644,
+                Kind::Secret | Kind::Irreplaceable if group.is_some() => {
+                    chown(path, Some(0), group).map_err(failed)?;
+                    0o640
+                }
+                _ => 0o600,
+            };
+            fs::set_permissions(path, Permissions::from_mode(mode)).map_err(failed)?;
+        }
+        Ok(())
+    }
+}
+
+fn create(path: &Path, text: &str) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    let mut file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    file.write_all(text.as_bytes())
+        .and_then(|()| file.sync_all())
+        .inspect_err(|_| {
+            // The next run would keep the fragment.
+            let _ = fs::remove_file(path);
+        })
+}
+
+fn random_hex() -> Result<String, InitError> {
+    let mut bytes = [0; 32];
+    aws_lc_rs::rand::fill(&mut bytes)
+        .map_err(|error| InitError::Certificate(error.into()))?;
+    Ok(hex::encode(bytes))
+}

@@ -1,0 +1,176 @@
+//! The options that `init` writes: the production example, or those that the file already has.
+
+use std::fs;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::path::Path;
+
+use etcd_config::load::{self, Loaded, Override, Sources};
+use etcd_config::{Change, GivenOptions, Options, changes};
+use serde_json::{Value, json};
+
+use super::{Init, InitError};
+use crate::start::command_line::parse_set;
+
+const EXAMPLE: &str = include_str!("../../../../config/examples/production-mesos.json");
+const EXAMPLE_DIRECTORY: &str = "/etc/etcd-mesos/";
+/// The file that the Debian package installs. It is the only one that `init` replaces.
+const PACKAGED: &str = include_str!("../../../../packages/etcd-mesos/options.json");
+
+/// Returns the options, and the text of their file if it has to be written.
+pub(super) fn resolve(
+    init: &Init,
+    file: &Path,
+) -> Result<(Options, Option<String>), InitError> {
+    let address = own_address(init)?;
+    let mut flags = flags(init);
+    if !file.exists() || fs::read_to_string(file).is_ok_and(|text| text == PACKAGED) {
+        let mut all = defaults(init, address, file.parent().unwrap_or(file))?;
+        all.append(&mut flags);
+        let loaded = load(None, all)?;
+        return Ok((loaded.options.clone(), Some(text(&loaded))));
+    }
+    let current = load(Some(file), Vec::new())?.options;
+    let scheduler = &current.scheduler;
+    // The file was copied from another scheduler's host.
+    if init.schedulers.contains(&scheduler.listen.ip()) {
+        let programs = scheduler
+            .programs_listen
+            .as_ref()
+            .and_then(|text| text.parse::<SocketAddr>().ok());
+        flags.splice(
+            ..0,
+            addresses(
+                address,
+                scheduler.listen.port(),
+                programs.map(|programs| programs.port()),
+            ),
+        );
+    }
+    let loaded = load(Some(file), flags)?;
+    let changes = changes(&current, &loaded.options);
+    if let Some(Change { option, from, .. }) =
+        changes.iter().find(|change| !change.is_host_specific())
+    {
+        return Err(InitError::Usage(format!(
+            "{} exists, and has {option} = {from}. Leave out that flag, or remove the file to begin again. For a \
+             running service, use `dcos-etcd update start`",
+            file.display()
+        )));
+    }
+    Ok((
+        loaded.options.clone(),
+        (!changes.is_empty()).then(|| text(&loaded)),
+    ))
+}
+
+fn own_address(init: &Init) -> Result<IpAddr, InitError> {
+    let is_own = |ip: &IpAddr| !ip.is_unspecified() && UdpSocket::bind((*ip, 0)).is_ok();
+    let is_chosen = |ip: &IpAddr| init.address.is_none_or(|address| address == *ip);
+    let own = init
+        .schedulers
+        .iter()
+        .copied()
+        .filter(is_chosen)
+        .find(is_own);
+    own.ok_or_else(|| {
+        InitError::Usage(
+            "--schedulers must include an address of this host, and that of --address"
+                .to_owned(),
+        )
+    })
+}
+
+fn flags(init: &Init) -> Vec<Override> {
+    let named = [
+        ("scheduler.masters", "--masters", &init.masters),
+        ("scheduler.zookeeper", "--zookeeper", &init.zookeeper),
+        ("backup.store", "--store", &init.store),
+    ];
+    let named = named.into_iter().filter_map(|(option, flag, value)| {
+        Some(set(option, flag, json!(value.as_ref()?)))
+    });
+    named
+        .chain(init.set.iter().map(|text| parse_set(text)))
+        .collect()
+}
+
+/// The example, without what depends on the site.
+fn defaults(
+    init: &Init,
+    address: IpAddr,
+    directory: &Path,
+) -> Result<Vec<Override>, InitError> {
+    let missing = |flag: &str| {
+        InitError::Usage(format!(
+            "{flag} is missing. For a standby, first copy the files of the other scheduler"
+        ))
+    };
+    let masters = init.masters.as_ref().ok_or_else(|| missing("--masters"))?;
+    init.store.as_ref().ok_or_else(|| missing("--store"))?;
+    let servers = masters
+        .strip_prefix("zk://")
+        .and_then(|place| place.split('/').next());
+    let zookeeper = init
+        .zookeeper
+        .clone()
+        .or(servers.map(|servers| format!("zk://{servers}")));
+    let zookeeper = zookeeper.ok_or_else(|| {
+        InitError::Usage(
+            "--zookeeper is needed, unless --masters is a zk:// URL".to_owned(),
+        )
+    })?;
+
+    let example: Value = serde_json::from_str(EXAMPLE).unwrap_or_default();
+    let mut all = Vec::new();
+    for (section, options) in example.as_object().into_iter().flatten() {
+        for (key, value) in options.as_object().into_iter().flatten() {
+            let name = value
+                .as_str()
+                .and_then(|path| path.strip_prefix(EXAMPLE_DIRECTORY));
+            let value =
+                name.map_or_else(|| value.clone(), |name| json!(directory.join(name)));
+            all.push(set(&format!("{section}.{key}"), "init", value));
+        }
+    }
+    all.push(set("scheduler.zookeeper", "--masters", json!(zookeeper)));
+    all.push(set(
+        "scheduler.standby",
+        "--schedulers",
+        json!(init.schedulers.len() > 1),
+    ));
+    all.extend(addresses(address, 8080, Some(8081)));
+    Ok(all)
+}
+
+fn addresses(ip: IpAddr, api_port: u16, programs_port: Option<u16>) -> Vec<Override> {
+    let ports = [
+        ("scheduler.listen", Some(api_port)),
+        ("scheduler.programs_listen", programs_port),
+    ];
+    let address = |port| json!(SocketAddr::new(ip, port));
+    ports
+        .into_iter()
+        .filter_map(|(option, port)| Some(set(option, "--schedulers", address(port?))))
+        .collect()
+}
+
+fn set(option: &str, flag: &str, value: Value) -> Override {
+    Override {
+        option: option.to_owned(),
+        flag: flag.to_owned(),
+        value,
+    }
+}
+
+fn load(file: Option<&Path>, overrides: Vec<Override>) -> Result<Loaded, InitError> {
+    let sources = Sources {
+        file: file.map(Path::to_owned),
+        environment: Vec::new(),
+        overrides,
+    };
+    load::load(&sources).map_err(InitError::Options)
+}
+
+fn text(loaded: &Loaded) -> String {
+    format!("{:#}\n", GivenOptions::of(loaded).to_json())
+}
