@@ -151,6 +151,18 @@ impl ZooKeeper {
         servers.find(leads).context("no server leads")?.kill()
     }
 
+    /// The processes of the servers that follow.
+    pub fn followers(&self) -> Vec<rustix::process::Pid> {
+        let followers = self
+            .servers
+            .iter()
+            .filter(|server| server.mode().as_deref() == Some("follower"));
+        followers
+            .filter_map(|server| server.process.as_ref())
+            .map(rustix::process::Pid::from_child)
+            .collect()
+    }
+
     /// Whether something is at a path, as Python's client sees it.
     pub fn has(&self, path: &str) -> Result<bool> {
         let cache = etcd_local::cache_directory()?;

@@ -56,6 +56,13 @@ async fn validate_standby(schedulers: &mut [Scheduler; 2], shell: &Shell) {
     );
     assert!(shell.run("dcos-etcd status").contains(", not ready\n"));
 
+    // It is first in the queue, and leaves the lock to the scheduler that comes back.
+    let active = &mut schedulers[0];
+    rustix::process::kill_process(active.scheduler_pid().unwrap(), Signal::TERM).unwrap();
+    assert!(active.wait_until_scheduler_ends().await.unwrap().success());
+    active.start_scheduler(None).unwrap();
+    assert_eq!(active_of(schedulers, PATIENCE).await, 0);
+
     let standby = &mut schedulers[1];
     standby.set_option(
         "scheduler",
@@ -152,4 +159,60 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
         &format!("dcos-etcd status --url {} 2>&1", stranger.address()),
         |text| text.contains("not authorized"),
     );
+}
+
+/// Each follower is silent in turn, so the one that the scheduler is connected to is among them.
+#[tokio::test]
+async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
+    let mut service = Service::on_agents(1).await.unwrap();
+    let zookeeper = ZooKeeper::ensemble(Release::Dcos, service.root())
+        .await
+        .unwrap();
+    service.set_option("node", "count", json!(1));
+    service.set_option("scheduler", "zookeeper", json!(zookeeper.place()));
+    service.set_option("scheduler", "standby", json!(true));
+    let mut silences = 0;
+    // The client picks its server at random, and stays with the leader.
+    for start in 0..20 {
+        let _ = fs::remove_file(service.scheduler_log());
+        service.start_scheduler(None).unwrap();
+        service.wait_until_healthy().await.unwrap();
+        for follower in zookeeper.followers() {
+            service.signal(follower, Signal::STOP).unwrap();
+            let since = std::time::Instant::now();
+            let mut count = 10;
+            while since.elapsed().as_secs() < 7 {
+                count += 1;
+                let change = json!({"backup": {"keep_last": count}}).to_string();
+                let answer = service
+                    .put("/v1/configurations/target", None, &change)
+                    .await
+                    .unwrap();
+                assert!(answer.0.is_success(), "start {start}: {answer:?}");
+                tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+            }
+            service.signal(follower, Signal::CONT).unwrap();
+            while zookeeper.followers().len() < 2 {
+                assert!(since.elapsed() < PATIENCE, "the follower does not return");
+                tokio::time::sleep(etcd_tests::scheduler::LOOK_AGAIN).await;
+            }
+        }
+        let log = fs::read_to_string(service.scheduler_log()).unwrap();
+        assert!(
+            !log.contains("waiting for the state store")
+                && !log.contains("standing by again"),
+            "{log}"
+        );
+        silences += log
+            .matches("enter state Disconnected due to no response")
+            .count();
+        if silences >= 3 {
+            return;
+        }
+        service
+            .signal(service.scheduler_pid().unwrap(), Signal::TERM)
+            .unwrap();
+        service.wait_until_scheduler_ends().await.unwrap();
+    }
+    panic!("the scheduler met only {silences} silent servers");
 }

@@ -91,7 +91,8 @@ pub(crate) async fn serve(
         address
     };
     let at = format!("--addr={backend}");
-    let arguments = ["serve", protocol, &directory, &at, more];
+    let mut arguments = vec!["serve", protocol, &directory, &at];
+    arguments.extend(more.split(' '));
     let server = Server::start(rclone(), &arguments, backend).await;
     if protocol == "s3" {
         server.with_strict_s3(address, backend).await

@@ -21,6 +21,7 @@
 //! | `usage` and `backup diff` of one million keys | `keys.rs` |
 //! | what TLS costs, and the exchange of the authorities | `secure.rs` |
 //! | the scheduler at rest, at its start and on a slow disk | `scheduler.rs` |
+//! | a clean stop with a standby | `handover.rs` |
 //! | speed of the simulation | `simulation.rs` |
 //! | `make up` and `make test` in a fresh clone | `fresh_clone.rs` |
 //! | seconds of CPU | `spent.rs` |
@@ -34,6 +35,7 @@ mod footprint;
 mod fresh_clone;
 mod gaps;
 mod growth;
+mod handover;
 mod keys;
 mod migration;
 mod package;
@@ -69,8 +71,9 @@ pub(crate) struct Build {
 }
 
 /// The groups of a whole run, in its order.
-const GROUPS: [&str; 18] = [
+const GROUPS: [&str; 19] = [
     "start",
+    "handover",
     "memory",
     "scheduler",
     "sizes",
@@ -91,8 +94,9 @@ const GROUPS: [&str; 18] = [
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 9] = [
+const DOCUMENTED: [&str; 10] = [
     "start",
+    "handover",
     "memory",
     "sizes",
     "replacement-large",
@@ -126,6 +130,7 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
     let quickest = builds.last().context("there is no build")?;
     match group {
         "start" => birth::rows(builds).await,
+        "handover" => handover::rows(quickest).await,
         "memory" => of_each(builds, footprint::memory_at_rest).await,
         "scheduler" => of_each(builds, scheduler::rows).await,
         "sizes" => footprint::sizes(quickest),
