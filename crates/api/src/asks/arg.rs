@@ -152,6 +152,7 @@ args! {
     USER: Text = "user",
     V2_PREFIX: Text = "v2-prefix",
     VALUES: Switch = "values",
+    VERIFY: Switch = "verify",
     WAIT: Switch = "wait",
     WATCH: Switch = "watch",
     WITHOUT_SAVING_PRESENT_DATA: Switch = "without-saving-present-data",

@@ -212,6 +212,7 @@ pub static ASKS: &[Ask] = {
     ask("backup", "Take, show and download backups in the service's store, and inspect them.").alias("backups"),
     ask("backup create", "A backup of all data is written into the store.\n\nThe command line waits until it is complete.")
         .at(Post, "/v1/backups", Operators).button("back-up", "Back up")
+        .with(&[flag("verify", "Then verify it by a test restore, and wait for the result.").local()])
         .answers(&[gives::<Backup>("202", "The backup that was started."),
             refuses("409", "Another backup is in progress.")]),
     ask("backup list", "List all backups, and the time ranges of the continuous backup.")

@@ -26,6 +26,8 @@ const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often a broken download is resumed.
 const TRIES: u32 = 5;
+/// Another verification is waited for, for two minutes.
+const VERIFIER_ATTEMPTS: u32 = 240;
 
 /// `backup create`, `import` and `verify`: each waits for its end, and shows the backup.
 pub(crate) async fn run(
@@ -43,6 +45,11 @@ pub(crate) async fn run(
             .await?
         }
         Some(CommandId::BackupVerify) => verify(client, given).await?,
+        _ if given.is_set(arg::VERIFY) => {
+            let created = create(client).await?;
+            let command = Given::to(CommandId::BackupVerify.ask());
+            verify(client, &command.with_value(arg::ID, &created.id)).await?
+        }
         _ => create(client).await?,
     };
     output.data(&backup, drawn)
@@ -249,7 +256,18 @@ pub(crate) async fn upload(
 
 /// Begins a verification, and waits for its end.
 async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
-    let begun: Backup = client.read(&Request::of(given)).await?;
+    let mut attempts = 1..VERIFIER_ATTEMPTS;
+    let begun: Backup = loop {
+        match client.read(&Request::of(given)).await {
+            Err(Failure::Refused(busy))
+                if busy.status == 409 && attempts.next().is_some() =>
+            {
+                progress(&busy.text);
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            begun => break begun?,
+        }
+    };
     let mut backup = poll(client, &begun.id).await?;
     while backup.is_being_verified {
         progress("a task restores the backup");

@@ -111,6 +111,7 @@ impl Verifier {
     pub(crate) fn verify(self: &Arc<Self>, manifest: &Manifest) -> Result<(), NoBackup> {
         let (asked, told) = self.enter_verification(manifest)?;
         let (this, manifest) = (Arc::clone(self), manifest.clone());
+        let started_ms = clock::now().0;
         tokio::spawn(async move {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let followed = async {
@@ -133,11 +134,10 @@ impl Verifier {
                 .results
                 .send(Event::VerificationEnded(task_id))
                 .await;
-            // A gap fails the comparison, and causes a full backup that had to wait for its own.
-            let moment = this.verified_moment(&manifest.id);
-            if moment.is_some_and(|moment| moment.error.is_some())
-                && let Some(newest) = this.repository.catalog().newest_backup()
+            // A backup that was taken meanwhile has had to wait for its own.
+            if let Some(newest) = this.repository.catalog().newest_backup()
                 && newest.id != manifest.id
+                && newest.ended_at_ms >= started_ms
             {
                 this.resume_verification(newest);
             }
