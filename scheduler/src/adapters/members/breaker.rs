@@ -4,8 +4,9 @@
 //! A request is persisted before it is sent. Unless it succeeds, it counts as fatal until the same etcd
 //! process answers again.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_admin::counters;
 use etcd_launch::PodIndex;
@@ -52,7 +53,7 @@ struct Sent {
     request: Request,
     pod: PodIndex,
     url: String,
-    /// Identifies the etcd process.
+    /// A process that has started later is another one.
     started_ms: u64,
     at_ms: u64,
     #[serde(skip)]
@@ -71,6 +72,8 @@ enum Stage {
 
 struct Shared {
     sent: Mutex<Vec<Sent>>,
+    /// By the member's URL.
+    last_started_ms: Mutex<BTreeMap<String, u64>>,
     entry: Entry<Vec<Sent>>,
     published: PublishedReceiver,
 }
@@ -94,6 +97,7 @@ impl Breaker {
         let sent = Mutex::new(sent);
         Ok(Breaker(Some(Arc::new(Shared {
             sent,
+            last_started_ms: Mutex::default(),
             entry,
             published,
         }))))
@@ -128,8 +132,8 @@ impl Breaker {
             .seats
             .get(pod)
             .and_then(|seat| seat.running());
-        // A member that is down already does not die of this request.
-        let (Some(launch), Some(started_ms)) = (launch, started_ms(url).await) else {
+        let (Some(launch), Some(started_ms)) = (launch, shared.started_by_ms(url).await)
+        else {
             return Ok(Permit::default());
         };
         shared.sent().push(Sent {
@@ -197,12 +201,28 @@ impl Shared {
         self.entry.save(|| self.sent().clone()).await;
     }
 
+    /// When the process has started at the latest. `None` for a member that is down already, and so does
+    /// not die of a request. One that is only slow is the likeliest to.
+    async fn started_by_ms(&self, url: &str) -> Option<u64> {
+        let (asked, asked_ms) = (Instant::now(), clock::now().0);
+        let answer = started_ms(url).await;
+        let mut known = self
+            .last_started_ms
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        known.extend(answer.map(|started_ms| (url.to_owned(), started_ms)));
+        let is_slow = asked.elapsed() >= METRICS_TIMEOUT;
+        answer.or(is_slow.then(|| known.get(url).copied().unwrap_or(asked_ms)))
+    }
+
     async fn check_members(&self) {
         let mut ended = self.sent().clone();
         ended.retain(|sent| !sent.is_running());
         for checked in ended {
             let is_over = checked.remaining_ms() == 0
-                || started_ms(&checked.url).await == Some(checked.started_ms);
+                || started_ms(&checked.url)
+                    .await
+                    .is_some_and(|started_ms| started_ms <= checked.started_ms);
             let mut all = self.sent();
             match all.iter().position(|sent| *sent == checked) {
                 Some(position) if is_over => drop(all.remove(position)),

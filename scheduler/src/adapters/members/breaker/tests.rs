@@ -1,4 +1,4 @@
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use axum::Router;
 use etcd_planner::record::StopCause;
@@ -18,6 +18,7 @@ struct Site {
     published: watch::Sender<Arc<Published>>,
     url: String,
     starts: Arc<AtomicU64>,
+    delays_next_page: Arc<AtomicBool>,
     _directory: TempDir,
 }
 
@@ -33,10 +34,16 @@ impl Site {
             ))),
             url: format!("http://{}", listener.local_addr().unwrap()),
             starts: Arc::clone(&starts),
+            delays_next_page: Arc::default(),
             _directory: directory,
         };
-        let page =
-            move || async move { format!("process_start_time_seconds {starts:?}\n") };
+        let delays = Arc::clone(&site.delays_next_page);
+        let page = move || async move {
+            if delays.swap(false, Ordering::Relaxed) {
+                std::future::pending::<()>().await;
+            }
+            format!("process_start_time_seconds {starts:?}\n")
+        };
         tokio::spawn(axum::serve(listener, Router::new().fallback(page)).into_future());
         site
     }
@@ -102,6 +109,21 @@ async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing(
     site.restart_member();
     drop(permit);
     assert!(site.snapshot(&breaker, 2).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_request_to_a_slow_member_is_tracked() {
+    let site = Site::new().await;
+    let breaker = site.scheduler();
+    site.delays_next_page.store(true, Ordering::Relaxed);
+    drop(site.snapshot(&breaker, 1).await.unwrap());
+    site.snapshot(&breaker, 1).await.unwrap().succeeded().await;
+
+    site.delays_next_page.store(true, Ordering::Relaxed);
+    let permit = site.snapshot(&breaker, 1).await.unwrap();
+    site.restart_member();
+    drop(permit);
+    assert!(site.snapshot(&breaker, 2).await.is_err());
 }
 
 #[tokio::test]
