@@ -305,6 +305,11 @@ fn why_not(
         "service.service_account" | "service.principal" => {
             why_not_this_principal(old, new)
         }
+        #[cfg(feature = "load")]
+        "etcd.extra_flags" => {
+            crate::extra_flags::hazards(&new.etcd.extra_flags, &old.etcd.extra_flags)
+                .pop()
+        }
         "node.count" => why_not_so_many(old.node.count, new),
         "service.user"
         | "service.virtual_network_name"

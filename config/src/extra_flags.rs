@@ -35,19 +35,31 @@ impl fmt::Display for Flag {
     }
 }
 
-/// Accepts `--name=value`, `--name value`, `name=value` and `ETCD_NAME=value`.
+/// Accepts `--name=value`, `--name value` as one item or two, `name=value` and `ETCD_NAME=value`.
 #[must_use]
 pub fn parse(items: &[String]) -> Vec<Flag> {
     let mut flags = Vec::<Flag>::new();
     let lines = items.join("\n").replace(" --", "\n--");
-    for item in lines.lines().map(str::trim).filter(|item| !item.is_empty()) {
+    let mut items = lines
+        .lines()
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+        .peekable();
+    while let Some(item) = items.next() {
         if let Some(last) = flags.last_mut()
             && last.continues_with(item)
         {
             last.value = format!("{},{item}", last.value);
             continue;
         }
-        let (name, value) = item.split_once(['=', ' ']).unwrap_or((item, "true"));
+        let (name, value) = item.split_once(['=', ' ']).unwrap_or_else(|| {
+            (
+                item,
+                items
+                    .next_if(|next| is_value_of(item, next))
+                    .unwrap_or("true"),
+            )
+        });
         let name = name.trim_start_matches('-').trim_start_matches("ETCD_");
         flags.push(Flag {
             name: name.to_ascii_lowercase().replace('_', "-"),
@@ -57,7 +69,59 @@ pub fn parse(items: &[String]) -> Vec<Flag> {
     flags
 }
 
+/// Whether an item is the value of the bare flag before it, as in argv, and not a flag without dashes.
+fn is_value_of(flag: &str, item: &str) -> bool {
+    let name = item.split(['=', ' ']).next().unwrap_or(item);
+    let is_name = name
+        .chars()
+        .all(|letter| letter.is_ascii_lowercase() || letter == '-')
+        && (name.contains('-') || name != item);
+    flag.starts_with('-')
+        && !item.starts_with('-')
+        && !item.starts_with("ETCD_")
+        && (!is_name || LIST_VALUED.contains(&flag.trim_start_matches('-')))
+}
+
+/// Why flags that release 1.2.0 accepted are unsafe. Only their new use is refused: those that are also in
+/// `running` are left out.
+#[must_use]
+pub fn hazards(items: &[String], running: &[String]) -> Vec<String> {
+    let running = parse(running);
+    let new = parse(items)
+        .into_iter()
+        .filter(|flag| !running.contains(flag));
+    new.filter_map(|flag| Some(format!("{flag} {}", flag.hazard()?)))
+        .collect()
+}
+
 impl Flag {
+    fn hazard(&self) -> Option<&'static str> {
+        match self.name.trim_start_matches("experimental-") {
+            "memory-mlock"
+                if !["false", "f", "0"].contains(&&*self.value.to_ascii_lowercase()) =>
+            {
+                Some(
+                    "locks the whole database in memory, so all members die together when it grows",
+                )
+            }
+            // 0 keeps all files. The check of node.disk counts on etcd's default.
+            "max-wals" | "max-snapshots"
+                if !matches!(self.value.parse(), Ok(1..=5_u64)) =>
+            {
+                Some(
+                    "keeps more than the 5 files that node.disk allows for, so all volumes fill up together",
+                )
+            }
+            "snapshot-catchup-entries" => {
+                Some("is overridden by the executor, which derives it from node.mem")
+            }
+            "enable-v2v3" if !self.value.is_empty() => {
+                Some("hides the keys of the v2 API")
+            }
+            _ => None,
+        }
+    }
+
     fn continues_with(&self, item: &str) -> bool {
         if !LIST_VALUED.contains(&self.name.as_str())
             || item.starts_with('-')
@@ -142,6 +206,70 @@ mod tests {
             );
             assert_eq!(flags.iter().try_for_each(Flag::validate), Ok(()));
         }
+    }
+
+    fn items(text: &str) -> Vec<String> {
+        text.split('|').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_list_may_have_the_form_of_argv() {
+        for (list, expected) in [
+            (
+                "--log-level|debug|--enable-pprof",
+                "--log-level=debug|--enable-pprof=true",
+            ),
+            ("--cors|http://a|http://b", "--cors=http://a,http://b"),
+            ("--host-whitelist|my-host", "--host-whitelist=my-host"),
+            (
+                "--feature-gates|X=true|--auth-token-ttl|300",
+                "--feature-gates=X=true|--auth-token-ttl=300",
+            ),
+            (
+                "--enable-pprof|metrics=basic",
+                "--enable-pprof=true|--metrics=basic",
+            ),
+            (
+                "--enable-pprof|socket-reuse-port",
+                "--enable-pprof=true|--socket-reuse-port=true",
+            ),
+        ] {
+            let flags: Vec<_> = parse(&items(list)).iter().map(Flag::to_string).collect();
+            assert_eq!(flags, items(expected));
+        }
+    }
+
+    #[test]
+    fn only_the_new_use_of_an_unsafe_flag_is_refused() {
+        use crate::{Asked, Options, judge_change};
+        let with = |list: &str| {
+            let mut options = Options::default();
+            options.etcd.extra_flags = items(list);
+            options
+        };
+        let is_refused = |old: &str, new: &str| {
+            let refusals =
+                judge_change(&with(old), &with(new), Asked::WhileRunning).err();
+            refusals
+                .iter()
+                .flatten()
+                .any(|refusal| refusal.option == "etcd.extra_flags")
+        };
+        for flag in [
+            "--memory-mlock",
+            "--experimental-memory-mlock=true",
+            "--max-wals=0",
+            "ETCD_MAX_SNAPSHOTS=500",
+            "--snapshot-catchup-entries=777",
+            "--experimental-enable-v2v3=/v2",
+        ] {
+            assert!(is_refused("", flag), "{flag}");
+            assert!(
+                !is_refused(flag, &format!("{flag}|--enable-pprof")),
+                "{flag}"
+            );
+        }
+        assert!(!is_refused("", "--max-wals=3|--memory-mlock=false"));
     }
 
     #[test]

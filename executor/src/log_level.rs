@@ -5,9 +5,11 @@ const LEVELS: [&str; 6] = ["info", "warn", "error", "dpanic", "panic", "fatal"];
 
 /// The levels from `info` on that an argument of etcd would hide.
 fn hidden_by(argument: &str) -> &'static [&'static str] {
-    let position = LEVELS.iter().position(|level| {
-        argument.to_ascii_lowercase().strip_prefix(FLAG) == Some(level)
-    });
+    // The logger of etcd 3.7 accepts both.
+    let argument = argument.to_ascii_lowercase().replace("=warning", "=warn");
+    let position = LEVELS
+        .iter()
+        .position(|level| argument.strip_prefix(FLAG) == Some(level));
     &LEVELS[..position.unwrap_or_default()]
 }
 
@@ -47,6 +49,7 @@ mod tests {
             ("debug", true, 0),
             ("info", true, 0),
             ("warn", false, 1),
+            ("warning", false, 1),
             ("error", false, 2),
             ("wrong", true, 0),
         ] {

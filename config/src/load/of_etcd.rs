@@ -20,6 +20,9 @@ pub struct OfEtcd {
 const VARIABLE: &str = "ETCD_";
 /// For flags that the scheduler leaves to the operator.
 const PASSED_ON: &str = "set etcd.extra_flags";
+/// For flags of which `extra_flags::hazards` refuses the unsafe values.
+const LEFT_ALONE: &str =
+    "leave it out: node.mem and node.disk count on the settings that members get";
 
 const QUOTA: &str = "quota-backend-bytes";
 const RETENTION: &str = "auto-compaction-retention";
@@ -167,7 +170,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "snapshot-catchup-entries",
             "memory-mlock",
         ],
-        here: PASSED_ON,
+        here: LEFT_ALONE,
     },
     OfEtcd {
         flags: &[
@@ -246,7 +249,8 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
 
 /// What to do instead of a flag that `etcd.extra_flags` must not have.
 pub(crate) fn instead_of_flag(flag: &str, value: &str) -> Option<String> {
-    without_prefix(&flag.replace('-', "_"), value).filter(|instead| instead != PASSED_ON)
+    without_prefix(&flag.replace('-', "_"), value)
+        .filter(|instead| ![PASSED_ON, LEFT_ALONE].contains(&instead.as_str()))
 }
 
 fn without_prefix(name: &str, value: &str) -> Option<String> {

@@ -265,6 +265,7 @@ codes! {
     DatabaseFillsUp = "database_fills_up", Some(Warning), Healthy, Notice, "The database nears its quota";
     ComparisonFailed = "comparison_failed", Some(Warning), Healthy, Notice, "The members' data could not be compared";
     PartialRestore = "partial_restore", Some(Info), Healthy, Notice, "A prefix restore runs or has failed";
+    UnsafeFlag = "unsafe_flag", Some(Serious), Healthy, Notice, "`etcd.extra_flags` has a flag that can stop all members, or has no effect";
     EtcdBugs = "etcd_bugs", None, Healthy, Notice, "This etcd has known data bugs. Serious if a patch release fixes them";
     // The production check, in the order in which its commands work.
     LocalBackups = "local_backups", None, Healthy, Setup, "Backups are on the scheduler's host. Serious without `backup.store`";

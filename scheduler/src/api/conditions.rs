@@ -146,6 +146,7 @@ fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
         members::certificates,
         members::etcd_bugs,
         members::slow_disks,
+        members::unsafe_flags,
         scheduler::access,
         scheduler::authorities,
         scheduler::restarts,

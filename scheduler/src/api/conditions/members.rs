@@ -6,6 +6,7 @@ use etcd_admin::{known_data_bugs, update_against_bugs};
 use etcd_api::next_step::slow_disk;
 use etcd_api::tls::LATE_DAYS;
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Severity};
+use etcd_config::extra_flags::hazards;
 use etcd_launch::EtcdVersion;
 
 use super::{Facts, risk};
@@ -131,4 +132,17 @@ fn bugs_of(version: EtcdVersion) -> Option<Condition> {
     };
     condition.details = details;
     Some(condition)
+}
+
+pub(super) fn unsafe_flags(facts: &Facts<'_>) -> Vec<Condition> {
+    let flags = &facts.published.target.tuning.extra_flags;
+    let mut safe = flags.clone();
+    safe.retain(|flag| hazards(std::slice::from_ref(flag), &[]).is_empty());
+    let fix = Action::set(&[("etcd.extra_flags", &safe.join(","))]);
+    let hazards = hazards(flags, &[]).into_iter();
+    hazards
+        .map(|cause| {
+            super::risk(Code::UnsafeFlag, format!("The flag {cause}"), fix.clone())
+        })
+        .collect()
 }

@@ -423,6 +423,10 @@ fn every_code_has_a_trigger() {
     ];
     let of_options = [
         (Code::OneMember, r#"{"node": {"count": 1}}"#),
+        (
+            Code::UnsafeFlag,
+            r#"{"etcd": {"extra_flags": ["--max-wals=0"]}}"#,
+        ),
         (Code::NoStandby, r#"{"scheduler": {"standby": true}}"#),
         (
             Code::PlaintextAccepted,

@@ -95,6 +95,17 @@ pub fn judge_first(served: &Served, options: &Options) -> Vec<Refusal> {
     reasons.extend(dangers(programs, options));
     let mut refusals = refusals(None, programs, reasons, options);
     refusals.extend(served.unusable.iter().cloned());
+    let flags = &options.etcd.extra_flags;
+    refusals.extend(
+        etcd_config::extra_flags::hazards(flags, &[])
+            .into_iter()
+            .map(|reason| Refusal {
+                option: "etcd.extra_flags",
+                from: None,
+                to: etcd_config::Value::List(flags.clone()),
+                reason,
+            }),
+    );
     refusals
 }
 
