@@ -197,6 +197,7 @@ pub(crate) async fn carry_out(
         | Id::DebugStateFrameworkId
         | Id::DebugStateProperties
         | Id::DebugStateProperty
+        | Id::DebugDismissMigration
         | Id::DebugOffers
         | Id::DebugPlans
         | Id::DebugTaskStatuses => plain::run(&client()?, given, &waiting, output).await,

@@ -237,6 +237,7 @@ codes! {
     OptionsRefused = "options_refused", Some(Warning), Healthy, Notice, "The scheduler has refused the options that it was started with";
     OptionsOverridden = "options_overridden", Some(Info), Healthy, Notice, "`update start` has changed an option that the options file also sets";
     UnsavedData = "unsaved_data", Some(Warning), Healthy, Notice, "The data from before a restore is in no backup, and saving it has failed";
+    MigrationIncomplete = "migration_incomplete", Some(Warning), Healthy, Notice, "`migrate` has begun to replace the data, and has not ended with an equal copy";
     MemberNote = "member_note", Some(Info), Healthy, Notice, "A member has borrowed memory, has moved or is not managed, or its former data is being saved";
     ZoneLost = "zone_lost", Some(Warning), Healthy, Notice, "Mesos lists no agent in a pod's zone";
     AuthNotApplied = "auth_not_applied", Some(Warning), Healthy, Notice, "etcd's authentication does not match the options yet";

@@ -14,6 +14,7 @@ use crate::trust::{self, Verification};
 use crate::{CallLimits, EtcdError, MemberClient};
 
 /// Which server certificates are accepted.
+#[derive(Clone)]
 pub enum Trust {
     /// Those of the host's CAs.
     System,
@@ -24,6 +25,7 @@ pub enum Trust {
 }
 
 /// How to reach one member.
+#[derive(Clone)]
 pub struct Access {
     /// Its client URL.
     pub url: String,
@@ -58,16 +60,28 @@ impl Access {
         verifier.map(Some).map_err(|error| self.error(error))
     }
 
-    /// Connects, and logs in if there is a user. Its token expires after some minutes.
+    /// Connects, and logs in if there is a user and v3 authentication is enabled. Its token expires after some
+    /// minutes.
     ///
     /// # Errors
     ///
     /// If a file cannot be used, or the login fails.
     pub async fn connect(&self) -> Result<MemberClient, EtcdError> {
-        let mut options = ConnectOptions::new();
         if let Some((name, password)) = &self.user {
-            options = options.with_user(name, password);
+            match self
+                .open(ConnectOptions::new().with_user(name, password))
+                .await
+            {
+                // As with etcdctl. The user may be one of the v2 API.
+                Err(error)
+                    if error.to_string().contains("authentication is not enabled") => {}
+                opened => return opened,
+            }
         }
+        self.open(ConnectOptions::new()).await
+    }
+
+    async fn open(&self, options: ConnectOptions) -> Result<MemberClient, EtcdError> {
         let tls = self
             .verifier()
             .await?
@@ -123,6 +137,40 @@ impl MemberClient {
             Ok(grants)
         };
         self.bounded("user list", self.limits.hash, all).await
+    }
+
+    /// The IDs of all leases.
+    ///
+    /// # Errors
+    ///
+    /// Any refusal of etcd.
+    pub async fn lease_ids(&self) -> Result<BTreeSet<i64>, EtcdError> {
+        let mut leases = self.client.lease_client();
+        let list = self
+            .bounded("lease list", self.limits.hash, leases.leases())
+            .await?;
+        Ok(list
+            .leases()
+            .iter()
+            .map(etcd_client::LeaseStatus::id)
+            .collect())
+    }
+
+    /// The granted and the remaining seconds of a lease. The latter are negative if it has ended.
+    ///
+    /// # Errors
+    ///
+    /// Any refusal of etcd.
+    pub async fn lease_seconds(&self, lease: i64) -> Result<(i64, i64), EtcdError> {
+        let mut leases = self.client.lease_client();
+        let answer = self
+            .bounded(
+                "lease timetolive",
+                self.limits.quorum,
+                leases.time_to_live(lease, None),
+            )
+            .await?;
+        Ok((answer.granted_ttl(), answer.ttl()))
     }
 
     /// Whether any key starts with a prefix.

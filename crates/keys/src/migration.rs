@@ -1,9 +1,15 @@
 //! Compares a cluster with the source of its snapshot, while leases expire in both.
 
+mod members;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
 use std::io;
 
 use serde::Serialize;
 
+pub use self::members::{MemberReading, MemberReport};
 use crate::{Database, Version, text};
 
 const NAMED: usize = 100;
@@ -32,12 +38,20 @@ impl Findings {
 pub struct Comparison {
     /// Keys with the same value, revisions, version and lease.
     pub equal: u64,
-    /// Keys whose lease has ended in one of the clusters.
+    /// Keys whose lease has ended in the source.
     pub expired: u64,
-    /// What the source has changed since the snapshot.
+    /// What the source has changed or renewed since the snapshot.
     pub late: Findings,
     /// What differs for another or an unknown reason.
     pub different: Findings,
+}
+
+impl Comparison {
+    /// Whether everything in all members of the source is accounted for.
+    #[must_use]
+    pub fn is_equal(&self, members: &MemberReport) -> bool {
+        self.late.count + self.different.count == 0 && members.problems.is_empty()
+    }
 }
 
 /// `copy` was restored from a snapshot that `source` gave at `revision`.
@@ -76,7 +90,8 @@ pub fn compare(
             {
                 result.expired += 1
             }
-            (None, Some(key), _) if has_expired(key, copy) => result.expired += 1,
+            // Leases restart in the copy with their full TTL, so a client has renewed this one.
+            (None, Some(key), _) if has_expired(key, copy) => result.late.add(name),
             _ if original.changed > revision => result.late.add(name),
             (None, None, _) => {}
             _ => result.different.add(name),
@@ -84,17 +99,23 @@ pub fn compare(
         Ok(())
     })?;
     for (id, ttl) in &source.leases {
-        if copy.lease(*id).is_some_and(|copied| copied < *ttl) {
-            result.different.add(format!("lease {id:x}"));
+        match copy.lease(*id) {
+            None => result.late.add(format!("lease {id:x}")),
+            Some(copied) if copied < *ttl => {
+                result.different.add(format!("lease {id:x}"))
+            }
+            Some(_) => {}
         }
     }
     // The scheduler manages root.
-    for user in source
-        .users
-        .iter()
-        .filter(|user| user.name != "root" && !copy.users.contains(user))
-    {
-        result.different.add(format!("user {}", user.name));
+    let users = source.users.iter().chain(&copy.users);
+    let differing: BTreeSet<_> = users
+        .filter(|user| !source.users.contains(user) || !copy.users.contains(user))
+        .map(|user| &user.name)
+        .filter(|name| *name != "root")
+        .collect();
+    for name in differing {
+        result.different.add(format!("user {name}"));
     }
     Ok(result)
 }

@@ -88,6 +88,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             .zookeeper()
             .and_then(ZooKeeper::credentials_condition),
         mesos::credential::condition(),
+        super::migration::condition(state),
         backups.repository.config().settings.condition(),
         notice(Code::TokensUnchecked, state.access.warning()),
         notice(Code::DatabaseFillsUp, backups.usage_warning()),

@@ -37,6 +37,7 @@ mod health;
 mod keys;
 pub(crate) mod logs;
 pub(crate) mod metrics;
+mod migration;
 mod openapi;
 pub(crate) mod orders;
 mod plan_commands;
@@ -144,6 +145,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .merge(reservations::routes())
         .merge(backups::routes())
         .merge(v2_keys::routes())
+        .merge(migration::routes())
         .merge(keys::routes())
         .merge(web_ui)
         .get("/v1/endpoints", endpoints::list)

@@ -117,6 +117,7 @@ pub(crate) fn command(given: &Given) -> Result<Command, String> {
         | Id::BackupDelete
         | Id::RestorePrefix
         | Id::Migrate
+        | Id::DebugDismissMigration
         | Id::PartialRestoreStatus
         | Id::PartialRestoreStop
         | Id::SnapshotSave

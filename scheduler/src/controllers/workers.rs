@@ -63,6 +63,7 @@ pub struct Backups {
     pub(crate) comparison: MemberComparison,
     prefix_restore: Arc<PrefixRestore>,
     usage: Arc<UsageMeter>,
+    pub(crate) is_migration_incomplete: std::sync::atomic::AtomicBool,
     persisted: Option<Entry<persisted::Persisted>>,
 }
 
@@ -134,6 +135,7 @@ impl Backups {
                 full.clone(),
             )),
             usage: Arc::new(UsageMeter::new(keys.clone())),
+            is_migration_incomplete: false.into(),
             persisted: None,
             context,
             keys,

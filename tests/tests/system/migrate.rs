@@ -107,7 +107,8 @@ async fn from_etcd_3_3_with_v2_keys() {
         shell.run(&put_v2(key, form));
     }
 
-    let migrate = format!("dcos-etcd migrate --yes --from {old}");
+    // A v2 client's URL has a path.
+    let migrate = format!("dcos-etcd migrate --yes --from {old}/v2/keys");
     let preview = shell.run(&format!("! {migrate} --dry-run"));
     for fact in [
         "etcd 3.3.12",
@@ -125,6 +126,14 @@ async fn from_etcd_3_3_with_v2_keys() {
             .contains("--skip-v2")
     );
 
+    shell.run(&format!("head -c 2000000 /dev/zero | tr '\\0' x | curl -fsS -X PUT {old}/v2/keys/large --data-urlencode value@- >/dev/null"));
+    let refusal = shell.run(&format!("! {migrate} --v2-prefix /v2 2>&1"));
+    assert!(
+        refusal.contains("which the v2 key /large needs"),
+        "{refusal}"
+    );
+    shell.run(&format!("curl -fsS -X DELETE {old}/v2/keys/large >/dev/null; [ -z \"$(new get --prefix /)\" ]"));
+
     let lease = shell.run("lease=$(old lease grant 3600 | cut -d ' ' -f 2); old put /session x --lease $lease >&2; echo -n $lease");
     let writes = format!(
         "old put /late x; old lease revoke {lease}; old role add late; {}",
@@ -140,12 +149,125 @@ async fn from_etcd_3_3_with_v2_keys() {
     shell.run("new get '/v2/dir/a b' -w json | jq -e '.kvs[0] | .lease > 0 and (.value | @base64d) == \"x&y\"'");
 
     shell.run("dcos-etcd update start --set etcd.enable_v2=true --wait");
-    assert!(shell.run(&migrate).contains(&format!("Endpoints: {new}")));
+    // Only the v2 API gets authentication.
+    let v2_etcdctl = format!("env -i {}/etcdctl --endpoints {old}", original.display());
+    shell.run(&format!("{v2_etcdctl} user add root:secret; {v2_etcdctl} auth enable; {v2_etcdctl} -u root:secret role remove guest"));
+    assert!(
+        shell
+            .run(&format!("! {migrate} 2>&1"))
+            .contains("with --user")
+    );
+    let report = shell.run(&format!("{migrate} --user root:secret 2>&1"));
+    shell.run(&format!("{v2_etcdctl} -u root:secret auth disable"));
+    for fact in [
+        &format!("Endpoints: {new}"),
+        "KEYS WILL BE REPLACED",
+        "former data: 20",
+    ] {
+        assert!(report.contains(fact), "{report}");
+    }
     assert_equal(&shell);
     let tree = |url| {
         shell.run(&format!("curl -fsS '{url}/v2/keys?recursive=true' | jq -c '[.. | objects | [.key, .value, .dir, .ttl > 3000]] | sort'"))
     };
     assert_eq!(tree(&new), tree(&old));
+}
+
+/// At its restart, etcd 3.3.12 applies the last change of a role again, and then drops the others' writes
+/// (etcd issue 11651).
+#[tokio::test]
+async fn from_diverged_members_of_etcd_3_3() {
+    let (service, new) = start(Service::on_agents(1).await.unwrap()).await;
+    let cache = etcd_local::cache_directory().unwrap();
+    let original =
+        etcd_local::setup::original_etcd::ensure(&cache, &|step| eprintln!("{step}"))
+            .unwrap();
+    let hosts = [101, 102, 103].map(|number| service.cluster.lease().ip(number));
+    let [first, second, third] = hosts;
+    let start_member = async |index: usize| {
+        let host = hosts[index];
+        let flags = format!(
+            "--name=s{index} --data-dir={}/s{index} --listen-client-urls=http://{host}:2379 --advertise-client-urls=http://{host}:2379 \
+             --listen-peer-urls=http://{host}:2380 --initial-advertise-peer-urls=http://{host}:2380 \
+             --initial-cluster=s0=http://{first}:2380,s1=http://{second}:2380,s2=http://{third}:2380",
+            service.root().display()
+        );
+        Server::start(
+            original.join("etcd"),
+            &flags.split(' ').collect::<Vec<_>>(),
+            (host, 2379).into(),
+        )
+        .await
+    };
+    let (restarted, _stays, stopped) =
+        tokio::join!(start_member(0), start_member(1), start_member(2));
+    let shell = Shell::for_service(
+        &service,
+        &format!(
+            r#"at() {{ env -i ETCDCTL_API=3 {}/etcdctl --endpoints http://$1:2379 "${{@:2}}"; }}; new() {{ etcdctl --endpoints {new} "$@"; }}"#,
+            original.display()
+        ),
+    );
+    let is_ok = |output: &str| output.contains("OK");
+    shell.wait_for(&format!("at {first} put /first v"), is_ok);
+    let migrate = format!("dcos-etcd migrate --yes --from {first}:2379");
+    assert!(
+        shell
+            .run(&format!("{migrate} --dry-run"))
+            .contains("3 equal (s0, s1, s2)")
+    );
+
+    let as_root = format!("at {first} --user root:test");
+    shell.run(&format!(
+        "at {first} user add root:test; at {first} user grant-role root root; at {first} role add app; at {first} auth enable
+        {as_root} put /first w; {as_root} role grant-permission app readwrite /app/ --prefix; sleep 1"
+    ));
+    drop(restarted);
+    shell.wait_for(
+        &format!("(: </dev/tcp/{first}/2379) 2>/dev/null || echo closed"),
+        |state| state.contains("closed"),
+    );
+    let _restarted = start_member(0).await;
+    shell.wait_for(&format!("{as_root} get /first"), |output| {
+        output.contains("/first")
+    });
+    shell.run(&format!(
+        "for i in $(seq 20); do at {second} --user root:test put /app/$i v; done"
+    ));
+    shell.wait_for(&format!("{as_root} auth disable"), |output| {
+        output.contains("Disabled")
+    });
+    shell.run(&format!("at {second} --user root:test auth disable || true; [ -z \"$(at {first} get --prefix /app/)\" ]"));
+
+    for flags in ["", "--dry-run"] {
+        let refusal = shell.run(&format!("! {migrate} {flags} 2>&1"));
+        assert!(
+            refusal.contains("Member s1 differs from s0: revision 23 instead of 3"),
+            "{refusal}"
+        );
+    }
+    drop(stopped);
+    let migrate = format!("{migrate},{second}:2379 --skip-members s0");
+    let is_down = |refusal: &str| refusal.contains("Member s2 was not compared");
+    shell.wait_for(&format!("! {migrate} --dry-run 2>&1"), is_down);
+
+    let migrate = format!("{migrate},s2");
+    let interrupted = shell.run(&format!(
+        "env --default-signal=INT {migrate} >said 2>&1 &
+        for _ in $(seq 1000); do dcos-etcd status --json | grep -q migration_incomplete && break; sleep 0.02; done
+        kill -INT $!; wait $! || [ $? = 75 ]; cat said"
+    ));
+    assert!(interrupted.contains("repeat the command"), "{interrupted}");
+    shell.run(
+        "dcos-etcd plan watch restore || true; dcos-etcd status | grep 'A migration is'",
+    );
+    shell.run(&format!(
+        "{migrate}; ! dcos-etcd status | grep 'A migration is'"
+    ));
+    assert_eq!(
+        shell.run("new get --prefix /app/ --keys-only | grep -c ."),
+        "20\n"
+    );
 }
 
 #[tokio::test]
@@ -200,8 +322,26 @@ async fn from_the_current_etcd_with_mtls_and_users() {
         "! {migrate} --dry-run && {migrate} --dry-run --insecure-skip-tls-verify"
     ));
     let migrate = format!("{migrate} --cacert {ca}");
-    let report = migrate_with_late_write(&shell, &migrate, "old del /lock");
-    assert_eq!(report["late"]["names"], json!(["/lock"]));
+    shell.run("dcos-etcd update start --set etcd.auth_enabled=false --wait");
+    assert!(
+        shell
+            .run(&format!("! {migrate} 2>&1"))
+            .contains("Set etcd.auth_enabled")
+    );
+    shell.run("dcos-etcd update start --set etcd.auth_enabled=true --wait");
+    let lease = shell.run("old lease list | tail -n 1");
+    let writes = format!(
+        "old del /lock; while [ ! -s code ]; do old lease keep-alive --once {}; sleep 0.3; done",
+        lease.trim()
+    );
+    let report = migrate_with_late_write(&shell, &migrate, &writes);
+    assert_eq!(
+        report["late"]["names"],
+        json!([
+            "/lock",
+            format!("lease {}", lease.trim().trim_start_matches('0'))
+        ])
+    );
     shell.run(&migrate);
     assert_equal(&shell);
     shell.run(

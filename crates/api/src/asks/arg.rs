@@ -147,6 +147,7 @@ args! {
     SINCE_MS: Count = "since-ms",
     SKIP_LEASED: Switch = "skip-leased",
     SKIP_LOST_AGENTS: Switch = "skip-lost-agents",
+    SKIP_MEMBERS: Text = "skip-members",
     SKIP_V2: Switch = "skip-v2",
     UNCHANGED_SINCE: Count = "unchanged-since",
     USER: Text = "user",

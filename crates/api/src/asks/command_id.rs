@@ -124,6 +124,7 @@ commands! {
     DebugStateProperties = "debug state properties",
     DebugStateProperty = "debug state property",
     DebugStateRefreshCache = "debug state refresh_cache",
+    DebugDismissMigration = "debug dismiss-migration",
     DebugOffers = "debug offers",
     DebugPlans = "debug plans",
     DebugReservations = "debug reservations",

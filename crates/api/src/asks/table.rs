@@ -319,8 +319,11 @@ pub static ASKS: &[Ask] = {
             NO_STORE]),
     ask("migrate", "Replace this service's data with a copy of another etcd cluster's.\n\n\
             Keys, revisions, leases, users and roles of etcd 3.3 and later are copied, and compared afterwards. The \
-            source is not changed. Exit code 1 if it took a write meanwhile: stop its clients, and repeat the command.")
-        .with(&[option("from", "URL", "The client URL of one of the source's members.").required(true),
+            source is not changed. Exit code 1 if its members differ or cannot be read, or if it took a write \
+            meanwhile: stop its clients, and repeat the command.")
+        .with(&[option("from", "URL", "The client URL of a member of the source, or several with commas. The others are \
+                found at their advertised URLs.").required(true),
+            option("skip-members", "NAMES", "Members of the source not to compare, by name or ID, with commas."),
             option("cacert", "FILE", "The CA of the source's certificate.").of(File),
             option("cert", "FILE", "A client certificate for the source.").of(File).needs("key"),
             option("key", "FILE", "Its private key.").of(File).needs("cert"),
@@ -331,6 +334,8 @@ pub static ASKS: &[Ask] = {
             option("v2-prefix", "PREFIX", "Copy keys of the v2 API to v3 keys below this prefix."),
             flag("skip-v2", "Leave out the keys of the v2 API.").excludes("v2-prefix"),
             DRY_RUN, YES]),
+    api("Report that a migration begins. `status` warns until it is dismissed.").at(Post, "/v1/migration", Writers)
+        .answers(&[gives::<Message>("200", "It is recorded.")]),
     api("Create keys that were read from a v2 API. Existing keys are not overwritten.").at(Post, "/v1/v2-keys", Writers)
         .takes(json::<Vec<V2Node>>())
         .with(&[parameter("prefix", Text, "Create v3 keys below it, and no directories. Without it, the v2 API is used.")])
@@ -460,6 +465,8 @@ pub static ASKS: &[Ask] = {
             cache.").alias("refresh-cache"),
     api("For tools of the DC/OS SDK. There is no cache to refresh.").at(Put, "/v1/state/refresh", Operators)
         .answers(&[gives::<Message>("200", "Nothing was done.")]),
+    ask("debug dismiss-migration", "End the warning about a migration that will not be completed.")
+        .at(Delete, "/v1/migration", Writers).answers(&[gives::<Message>("200", "There is no such warning now.")]),
     ask("debug offers", "Show which offers were accepted or refused, and why.").reads("/v2/debug/offers", OFFERS),
     api("The same as `/v2/debug/offers`.").reads("/v1/debug/offers", OFFERS),
     ask("debug plans", "Show the plans and steps that the scheduler is working on.").with(PART)

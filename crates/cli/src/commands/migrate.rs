@@ -1,25 +1,39 @@
 //! `migrate`: an import of another cluster's snapshot, its restore, and a comparison of both clusters.
 
+mod members;
 mod preview;
 mod source;
 mod v2;
 
+use std::collections::BTreeSet;
+use std::time::Instant;
+
 use etcd_api::asks::{CommandId, Given, arg};
-use etcd_api::backups::RESTORE_IMPACT;
+use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT};
+use etcd_api::diagnostic::Diagnostic;
+use etcd_api::keys::NOW;
 use etcd_api::status::ServiceStatus;
-use etcd_keys::Wanted;
-use etcd_keys::migration::{self, Comparison, Findings};
+use etcd_conditions::Code;
+use etcd_keys::migration::{self, Comparison, Findings, MemberReport};
+use etcd_keys::{Database, Wanted, looks};
 use serde::Serialize;
 use serde_json::Value;
 
-use self::source::Source;
+use self::members::Members;
+use self::preview::{Contents, Destination};
 use super::wait::{self, Waiting};
-use super::{backup, keys, restore};
+use super::{keys, restore};
 use crate::client::Client;
 use crate::client::request::{Request, status_request};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::output::terminal::confirm;
+
+/// Counting keys takes a snapshot, for which clients of the source would have to wait.
+const COUNTED_BYTES: u64 = 64 << 20;
+
+const INTERRUPTED: &str = "interrupted. The restore continues and replaces this service's data, unless `plan stop restore` \
+    is in time. v2 keys are not copied and nothing is compared, so repeat the command before clients move";
 
 #[derive(Serialize)]
 struct Migrated {
@@ -29,17 +43,39 @@ struct Migrated {
     #[serde(flatten)]
     comparison: Comparison,
     v2: String,
+    members: MemberReport,
+    /// The ID of the backup with this service's former data.
+    safety_backup: Option<String>,
     endpoints: Vec<String>,
+}
+
+/// The source as it was imported.
+struct Snapshot {
+    import: Backup,
+    database: Database,
+    v2: v2::Keys,
+    grants: BTreeSet<(String, String)>,
+    /// The revision at which its members were equal.
+    equal_at: i64,
+    begun: Instant,
 }
 
 pub(crate) async fn run(
     client: &Client,
     given: &Given,
-    mut waiting: Waiting,
+    waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    let source = Source::new(given)?;
+    let members = Members::find(given).await?;
     let service: ServiceStatus = client.read(&status_request()).await?;
+    let cluster_id = service.cluster.cluster_id.as_deref();
+    if cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok())
+        == Some(members.cluster_id)
+    {
+        return Err(Failure::Usage(
+            "--from names a member of this service".to_owned(),
+        ));
+    }
     let options: Value = client
         .read(&Request::get(&[
             "v1",
@@ -48,107 +84,270 @@ pub(crate) async fn run(
             "options",
         ]))
         .await?;
-    let options = &options["options"]["etcd"];
-    let member = source.connect().await?;
-    let status = member.status().await?;
-    if service
-        .cluster
-        .cluster_id
-        .as_deref()
-        .and_then(|id| u64::from_str_radix(id, 16).ok())
-        == Some(status.cluster_id)
-    {
-        return Err(Failure::Usage(
-            "--from names a member of this service".to_owned(),
-        ));
+    let destination = Destination {
+        service,
+        options: options["options"]["etcd"].clone(),
+        contents: contents(client).await,
+    };
+    if given.is_set(arg::YES) && !given.is_set(arg::DRY_RUN) {
+        eprintln!(
+            "{}",
+            preview::describe_replaced(destination.contents.as_ref())
+        );
+    } else if !Box::pin(show_preview(&members, &destination, given, output)).await? {
+        return Ok(());
     }
-    let v2 = v2::Keys::read(&source, given).await?;
-    let obstacle = v2.obstacle(&member, options["enable_v2"] == true).await?;
-    if given.is_set(arg::DRY_RUN) || !given.is_set(arg::YES) {
-        let mut preview = preview::of(
-            &source.read().await?,
-            status.version,
-            &v2,
-            &service,
-            options,
-        )?;
-        preview.required.extend(obstacle.clone());
-        if given.is_set(arg::DRY_RUN) || !preview.required.is_empty() {
-            output.data(&preview, |preview| {
-                format!("{preview}\nNothing was changed.")
-            })?;
-            return if preview.required.is_empty() {
-                Ok(())
-            } else {
-                Err(Failure::NotDone(
-                    "the migration would be refused".to_owned(),
-                ))
-            };
-        }
-        confirm(
-            &format!(
-                "{preview}\nThis service's data is replaced, and its v3 data is saved as a backup.\n{RESTORE_IMPACT}"
-            ),
-            "Migrate?",
-        )?;
+    let snapshot = import(client, &members, &destination, given).await?;
+    let migrated = tokio::select! {
+        biased;
+        _ = tokio::signal::ctrl_c() => return Err(Failure::GaveUp(INTERRUPTED.to_owned())),
+        migrated = async {
+            restore(client, &snapshot.import.id, &destination.service, waiting, output).await?;
+            Box::pin(compare(client, &members, snapshot, given)).await
+        } => migrated?,
+    };
+    output.data(&migrated, describe)?;
+    if !migrated.comparison.is_equal(&migrated.members) {
+        return Err(Failure::NotDone(preview::member_obstacle(&migrated.members).unwrap_or_else(|| {
+            "the copy differs from the source. Stop the clients of both, and repeat the command".to_owned()
+        })));
     }
-    if let Some(obstacle) = obstacle {
+    report_progress(
+        client,
+        &Request::of(&Given::to(CommandId::DebugDismissMigration.ask())),
+    )
+    .await
+}
+
+async fn read_service(client: &Client) -> Result<Database, Failure> {
+    keys::read(|| Ok(client.clone()), NOW, &Wanted::default()).await
+}
+
+/// `None` if no member answers.
+async fn contents(client: &Client) -> Option<Contents> {
+    let diagnostic: Diagnostic = client
+        .read(&Request::get(&["v1", "diagnostic"]))
+        .await
+        .ok()?;
+    let members = diagnostic.status.into_iter().map(|member| member.status);
+    let newest = members.max_by_key(|member| member.header.revision)?;
+    let count =
+        async || Some(looks::counts(&read_service(client).await.ok()?).ok()?.keys);
+    Some(Contents {
+        revision: newest.header.revision,
+        database_bytes: newest.db_size,
+        keys: if newest.db_size <= COUNTED_BYTES {
+            count().await
+        } else {
+            None
+        },
+    })
+}
+
+/// Returns whether to go on.
+async fn show_preview(
+    members: &Members,
+    destination: &Destination,
+    given: &Given,
+    output: &Output,
+) -> Result<bool, Failure> {
+    let source = &members.reference;
+    let v2 = v2::Keys::read(source, given).await?;
+    let report = members.compare(given, None).await?;
+    let mut preview = preview::of(
+        &source.read().await?,
+        members.version.clone(),
+        &v2,
+        report,
+        destination,
+    )?;
+    preview.required.extend(
+        v2.obstacle(
+            &source.connect().await?,
+            destination.options["enable_v2"] == true,
+        )
+        .await?,
+    );
+    if given.is_set(arg::DRY_RUN) || !preview.required.is_empty() {
+        output.data(&preview, |preview| {
+            format!("{preview}\nNothing was changed.")
+        })?;
+        return if preview.required.is_empty() {
+            Ok(false)
+        } else {
+            Err(Failure::NotDone(
+                "the migration would be refused".to_owned(),
+            ))
+        };
+    }
+    confirm(
+        &format!(
+            "{preview}\nThis service's data is replaced, and its v3 data is saved as a backup.\n{RESTORE_IMPACT}"
+        ),
+        "Migrate?",
+    )?;
+    Ok(true)
+}
+
+/// Makes the checks of the preview again, since `--yes` has none and a question may wait for long.
+async fn import(
+    client: &Client,
+    members: &Members,
+    destination: &Destination,
+    given: &Given,
+) -> Result<Snapshot, Failure> {
+    let source = &members.reference;
+    let equal_at = source.connect().await?.linearizable_read().await?;
+    let report = members.compare(given, None).await?;
+    let (v2, member) = (
+        v2::Keys::read(source, given).await?,
+        source.connect().await?,
+    );
+    let v2_obstacle = v2
+        .obstacle(&member, destination.options["enable_v2"] == true)
+        .await?;
+    if let Some(obstacle) = preview::member_obstacle(&report).or(v2_obstacle) {
         return Err(Failure::NotDone(obstacle));
     }
-
-    let grants = source.connect().await?.grants().await?;
-    let imported = backup::upload(
-        client,
-        reqwest::Body::wrap_stream(source.snapshot().await?),
-        None,
-        false,
-    )
-    .await?;
-    restore::start(
-        client,
-        &Given::to(CommandId::Restore.ask()).with_value(arg::BACKUP, &imported.id),
-        &mut waiting,
-        output,
-    )
-    .await?;
-    wait::until_complete(client, &waiting).await?;
-
-    let copy = keys::read(|| Ok(client.clone()), "now", &Wanted::default()).await?;
-    v2.copy(client).await?;
-    let revision = imported.content.map_or(0, |content| content.revision);
-    let original = source.read().await?;
-    if original.has_auth() && options["auth_enabled"] != true {
-        eprintln!(
-            "warning: the source has authentication enabled, and this service does not. Set etcd.auth_enabled"
-        );
+    let grants = member.grants().await?;
+    let begun = Instant::now();
+    let (import, database) = source.import(client).await?;
+    let required =
+        preview::of(&database, members.version.clone(), &v2, report, destination)?
+            .required;
+    if !required.is_empty() {
+        let delete =
+            Given::to(CommandId::BackupDelete.ask()).with_value(arg::ID, &import.id);
+        if let Err(error) = client.ask(&Request::of(&delete)).await {
+            eprintln!(
+                "warning: the import {} stays in the store: {error}",
+                import.id
+            );
+        }
+        return Err(Failure::NotDone(format!(
+            "{}. This service's data is unchanged",
+            required.join(". ")
+        )));
     }
-    let mut comparison = migration::compare(&copy, &original, revision)?;
-    v2.add_changes(&v2::Keys::read(&source, given).await?, &mut comparison.late);
-    let mut changed: Vec<_> = (&grants ^ &source.connect().await?.grants().await?)
-        .into_iter()
-        .map(|(name, _)| name)
-        .collect();
-    changed.dedup();
-    changed.iter().for_each(|name| comparison.late.add(name));
+    Ok(Snapshot {
+        import,
+        database,
+        v2,
+        grants,
+        equal_at,
+        begun,
+    })
+}
 
+/// Schedulers before 1.3.0 do not track migrations.
+async fn report_progress(client: &Client, request: &Request) -> Result<(), Failure> {
+    match client.ask(request).await {
+        Err(Failure::Refused(refusal)) if matches!(refusal.status, 404 | 405) => Ok(()),
+        answer => answer.map(drop),
+    }
+}
+
+async fn restore(
+    client: &Client,
+    import: &str,
+    before: &ServiceStatus,
+    mut waiting: Waiting,
+    output: &Output,
+) -> Result<(), Failure> {
+    report_progress(client, &Request::post(&["v1", "migration"])).await?;
+    let command = Given::to(CommandId::Restore.ask()).with_value(arg::BACKUP, import);
+    let started = restore::start(client, &command, &mut waiting, output).await;
+    let was_incomplete = before
+        .all_conditions()
+        .iter()
+        .any(|condition| condition.code == Code::MigrationIncomplete);
+    if !was_incomplete
+        && matches!(started, Err(Failure::Refused(_) | Failure::NoBackup { .. }))
+    {
+        // Nothing has changed.
+        report_progress(
+            client,
+            &Request::of(&Given::to(CommandId::DebugDismissMigration.ask())),
+        )
+        .await?;
+    }
+    started?;
+    wait::until_complete(client, &waiting).await
+}
+
+/// Also copies the v2 keys, once the copy has been read without them.
+async fn compare(
+    client: &Client,
+    members: &Members,
+    snapshot: Snapshot,
+    given: &Given,
+) -> Result<Migrated, Failure> {
+    let Snapshot {
+        import,
+        mut database,
+        v2,
+        grants,
+        equal_at,
+        begun,
+    } = snapshot;
+    let source = &members.reference;
+    let copy = read_service(client).await?;
+    v2.copy(client).await?;
+    let revision = database.revision;
+    let member = source.connect().await?;
+    let changed_grants = &grants ^ &member.grants().await?;
+    let is_unchanged = changed_grants.is_empty()
+        && member
+            .lease_ids()
+            .await?
+            .iter()
+            .eq(database.leases.iter().map(|(id, _)| id))
+        && member.linearizable_read().await? == revision;
+    if !is_unchanged {
+        database = source.read().await?;
+    }
+    let mut comparison = migration::compare(&copy, &database, revision)?;
+    v2.add_changes(&v2::Keys::read(source, given).await?, &mut comparison.late);
+    let changed: BTreeSet<_> = changed_grants.into_iter().map(|(name, _)| name).collect();
+    changed.iter().for_each(|name| comparison.late.add(name));
+    let member = source.connect().await?;
+    for (id, _) in database
+        .leases
+        .iter()
+        .filter(|(id, _)| copy.lease(*id).is_some())
+    {
+        let elapsed = begun.elapsed().as_secs().cast_signed();
+        let (granted, remaining) = member.lease_seconds(*id).await?;
+        if remaining > 0 && remaining + elapsed > granted {
+            comparison.late.add(format!("lease {id:x}"));
+        }
+    }
+    let report = members.compare(given, Some(equal_at)).await?;
+
+    if v2.v3_sizes().next().is_some()
+        && let Err(error) = client.ask(&Request::post(&["v1", "backups"])).await
+    {
+        eprintln!("warning: no backup has the v2 keys yet: {error}. Run `backup create`");
+    }
     let service: ServiceStatus = client.read(&status_request()).await?;
-    let endpoints = service
-        .pods
-        .into_iter()
-        .filter_map(|pod| pod.client_url)
-        .collect();
-    let migrated = Migrated {
-        backup: imported.id,
+    let list: Option<BackupList> =
+        client.read(&Request::get(&["v1", "backups"])).await.ok();
+    let mut backups = list.into_iter().flat_map(|list| list.backups);
+    let safety_backup = backups
+        .find(|backup| backup.content.is_some() && backup.by.ends_with(&import.id));
+    Ok(Migrated {
+        backup: import.id,
         revision,
         comparison,
         v2: v2.to_string(),
-        endpoints,
-    };
-    output.data(&migrated, describe)?;
-    if migrated.comparison.late.count + migrated.comparison.different.count > 0 {
-        return Err(Failure::NotDone("the copy differs from the source. Stop the clients of both, and repeat the command".to_owned()));
-    }
-    Ok(())
+        members: report,
+        safety_backup: safety_backup.map(|backup| backup.id),
+        endpoints: service
+            .pods
+            .into_iter()
+            .filter_map(|pod| pod.client_url)
+            .collect(),
+    })
 }
 
 fn describe(
@@ -157,6 +356,8 @@ fn describe(
         revision,
         comparison,
         v2,
+        members,
+        safety_backup,
         endpoints,
     }: &Migrated,
 ) -> String {
@@ -165,11 +366,18 @@ fn describe(
         _ => format!("{title} ({count}):\n  {}\n", names.join("\n  ")),
     };
     format!(
-        "Restored revision {revision} of the source, from backup {backup}.\nKeys: {} equal, {} expired since\nv2 keys: {v2}\n{}{}Endpoints: {}",
+        "Restored revision {revision} of the source, from backup {backup}.\nKeys: {} equal, {} expired since\nv2 keys: {v2}\n{}\n{}{}Safety backup with this service's former data: {}\nEndpoints: {}",
         comparison.equal,
         comparison.expired,
-        list("Changed in the source after the snapshot", &comparison.late),
+        preview::describe_members(members),
+        list(
+            "Changed or renewed in the source after the snapshot",
+            &comparison.late
+        ),
         list("Different", &comparison.different),
+        safety_backup
+            .as_deref()
+            .unwrap_or("none yet. `status` says why"),
         endpoints.join(",")
     )
 }

@@ -205,6 +205,8 @@ pub(crate) async fn until<Done>(
     // The handler stays installed, so Ctrl-C would do nothing from here on.
     tokio::spawn(async {
         if tokio::signal::ctrl_c().await.is_ok() {
+            // A command with a handler of its own ends first.
+            tokio::time::sleep(LOOK_AGAIN).await;
             std::process::exit(INTERRUPTED);
         }
     });

@@ -274,6 +274,7 @@ const TRIGGERED_BY: &[(Code, &str)] = &[
     (Code::RotationWaits, "scheduler/src/controllers/certificates/tests.rs the_encryption_key_changes_once_every_standby_has_the_new_one"),
     (Code::SharedClientCa, "scheduler/src/controllers/certificates/tests.rs the_api_must_not_trust_the_ca_of_clients"),
     (Code::MemberNamesUser, "tests/tests/system/secrets.rs a_user_with_the_name_of_a_members_certificate_is_reported"),
+    (Code::MigrationIncomplete, "tests/tests/system/migrate.rs from_diverged_members_of_etcd_3_3"),
     (Code::TokensUnchecked, "scheduler/src/api/admin_router.rs a_cluster_without_logins_is_noticed"),
     (Code::DatabaseFillsUp, "scheduler/src/controllers/keyspace/usage.rs from_80_percent_on_a_prefix_is_named_but_never_a_key"),
     (Code::ComparisonFailed, "scheduler/src/controllers/keyspace/comparing.rs a_failed_round_is_reported"),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_api::backups::{Backup, VerifiedMoment};
@@ -38,6 +39,8 @@ pub(crate) struct Persisted {
     continuous: Continuous,
     /// The timelines that this installation has run, the oldest first.
     history: Vec<TimelineInfo>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_migration_incomplete: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -60,6 +63,7 @@ impl Backups {
         context.fence = store.fence();
         let backups = Backups {
             persisted: Some(entry),
+            is_migration_incomplete: saved.is_migration_incomplete.into(),
             ..Backups::with_context(options, context)
         };
         if saved.store != backups.repository.config().url {
@@ -115,6 +119,7 @@ impl Backups {
             stores,
             history,
             not_verified,
+            is_migration_incomplete: self.is_migration_incomplete.load(Ordering::Relaxed),
             attempt: self.full.export(),
             store: self.repository.config().url.clone(),
             continuous: Continuous {

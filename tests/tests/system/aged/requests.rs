@@ -37,9 +37,10 @@ const CHANGES: [&[&str]; 7] = [
 ];
 
 /// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
-const NOT_REPEATED: [&str; 15] = [
+const NOT_REPEATED: [&str; 16] = [
     "agent",
     "migrate",
+    "debug dismiss-migration",
     "backup discard-kept-data",
     "plan force",
     "plan start",

@@ -4,6 +4,7 @@ use std::{fmt, io};
 
 use etcd_api::keys::{KeyCounts, size};
 use etcd_api::status::ServiceStatus;
+use etcd_keys::migration::MemberReport;
 use etcd_keys::{Database, looks};
 use serde::Serialize;
 use serde_json::Value;
@@ -20,19 +21,88 @@ pub(super) struct Preview {
     auth_enabled: bool,
     v2_keys: usize,
     v2: String,
+    members: MemberReport,
+    /// What this service holds now.
+    replaces: Option<Contents>,
     /// Without these changes, the migration is refused.
     pub(super) required: Vec<String>,
     /// Without these, clients of the source would fail.
     advised: Vec<String>,
 }
 
-/// `options` is the service's section `etcd`.
+/// This service before the migration.
+pub(super) struct Destination {
+    pub(super) service: ServiceStatus,
+    /// The section `etcd`.
+    pub(super) options: Value,
+    /// `None` if it cannot be read.
+    pub(super) contents: Option<Contents>,
+}
+
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct Contents {
+    pub(super) revision: i64,
+    pub(super) database_bytes: u64,
+    /// Only of a small database.
+    pub(super) keys: Option<u64>,
+}
+
+pub(super) fn describe_replaced(contents: Option<&Contents>) -> String {
+    let Some(&Contents {
+        revision,
+        database_bytes,
+        keys,
+    }) = contents
+    else {
+        return "This service: no member says what it holds. ITS KEYS WILL BE REPLACED"
+            .to_owned();
+    };
+    let amount = match keys {
+        Some(0) => return format!("This service: no keys, revision {revision}"),
+        Some(keys) => keys.to_string(),
+        None => format!("{} OF", size(database_bytes)),
+    };
+    format!(
+        "This service: {amount} KEYS WILL BE REPLACED, with all that clients have written here (revision {revision})"
+    )
+}
+
+/// What keeps the source's members from being copied.
+pub(super) fn member_obstacle(members: &MemberReport) -> Option<String> {
+    (!members.problems.is_empty()).then(|| {
+        format!(
+            "{}. Repair the source, or add the URLs of unreachable members to --from. To ignore members, name them in \
+             --skip-members, and in --from one that has all writes",
+            members.problems.join(". ")
+        )
+    })
+}
+
+pub(super) fn describe_members(members: &MemberReport) -> String {
+    let mut text = format!(
+        "Members of the source: {} equal ({})",
+        members.equal.len(),
+        members.equal.join(", ")
+    );
+    if !members.skipped.is_empty() {
+        text += &format!(", skipped: {}", members.skipped.join(", "));
+    }
+    if !members.problems.is_empty() {
+        text += &format!(", {} DIFFERENT OR NOT COMPARED", members.problems.len());
+    }
+    text
+}
+
 pub(super) fn of(
     database: &Database,
     version: String,
     v2: &v2::Keys,
-    service: &ServiceStatus,
-    options: &Value,
+    members: MemberReport,
+    Destination {
+        service,
+        options,
+        contents,
+    }: &Destination,
 ) -> io::Result<Preview> {
     let minor = |version: &str| version.split('.').nth(1)?.parse::<u32>().ok();
     let (mut required, mut advised) = (Vec::new(), Vec::new());
@@ -44,10 +114,18 @@ pub(super) fn of(
     if oldest.is_some() && oldest < minor(&version) {
         required.push(format!("Upgrade this service to etcd {version}"));
     }
-    if Some(database.live_bytes() >> 20) >= options["quota"].as_u64() {
+    required.extend(member_obstacle(&members));
+    let bytes =
+        database.live_bytes() + v2.v3_sizes().map(|(_, bytes)| bytes).sum::<u64>();
+    if Some(bytes >> 20) >= options["quota"].as_u64() {
+        required.push(format!("Set etcd.quota above {}", bytes.div_ceil(1 << 20)));
+    }
+    if let Some((key, bytes)) = v2.v3_sizes().max_by_key(|(_, bytes)| *bytes)
+        && Some(bytes) > options["max_request_bytes"].as_u64()
+    {
         required.push(format!(
-            "Set etcd.quota above {}",
-            database.live_bytes().div_ceil(1 << 20)
+            "Set etcd.max_request_bytes above {bytes}, which the v2 key {} needs",
+            one_line(key)
         ));
     }
     required.extend(auth_obstacle(database.has_auth(), options));
@@ -65,8 +143,9 @@ pub(super) fn of(
         ));
     }
     if database.has_auth() && options["auth_enabled"] != true {
-        advised
-            .push("Set etcd.auth_enabled, or authentication will be disabled".to_owned());
+        required.push(
+            "Set etcd.auth_enabled, or authentication would be disabled".to_owned(),
+        );
     }
     Ok(Preview {
         version,
@@ -75,6 +154,8 @@ pub(super) fn of(
         auth_enabled: database.has_auth(),
         v2_keys: v2.count(),
         v2: v2.to_string(),
+        members,
+        replaces: *contents,
         required,
         advised,
     })
@@ -111,6 +192,8 @@ impl fmt::Display for Preview {
             users.len(),
             self.v2
         )?;
+        writeln!(formatter, "{}", describe_members(&self.members))?;
+        writeln!(formatter, "{}", describe_replaced(self.replaces.as_ref()))?;
         self.required
             .iter()
             .try_for_each(|line| writeln!(formatter, "Required: {line}."))?;

@@ -6,18 +6,23 @@ use etcd_admin::external::{Access, Trust};
 use etcd_admin::member::ClientIdentity;
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_api::asks::{Given, arg};
+use etcd_api::backups::Backup;
 use etcd_keys::{Database, Wanted};
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use reqwest::StatusCode;
+use tokio::sync::mpsc;
 
-use crate::client::chain;
+use crate::client::{Client, chain};
 use crate::commands::keys::{self, Downloaded};
-use crate::commands::variable;
+use crate::commands::{backup, variable};
 use crate::failure::Failure;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(300);
+const PIECES_IN_FLIGHT: usize = 64;
 
+/// One member.
+#[derive(Clone)]
 pub(super) struct Source(Access);
 
 impl From<EtcdError> for Failure {
@@ -27,7 +32,8 @@ impl From<EtcdError> for Failure {
 }
 
 impl Source {
-    pub(super) fn new(given: &Given) -> Result<Self, Failure> {
+    /// One for each URL of `--from`.
+    pub(super) fn all(given: &Given) -> Result<Vec<Self>, Failure> {
         let trust = match given.optional(arg::CACERT) {
             Some(file) => Trust::File(file.into()),
             None if given.is_set(arg::INSECURE_SKIP_TLS_VERIFY) => Trust::Any,
@@ -37,28 +43,14 @@ impl Source {
             certificate: file.into(),
             key: given.path(arg::CLIENT_KEY).into(),
         });
-        let mut url = given
-            .required(arg::FROM)
-            .split(',')
-            .next()
-            .unwrap_or_default()
-            .trim_end_matches('/')
-            .to_owned();
-        if url.contains('@') {
+        let urls = given.required(arg::FROM);
+        if urls.contains('@') {
             return Err(Failure::Usage(
                 "give the user with --user, not in the URL".to_owned(),
             ));
         }
-        if !url.contains("://") {
-            url.insert_str(
-                0,
-                if identity.is_none() && matches!(trust, Trust::System) {
-                    "http://"
-                } else {
-                    "https://"
-                },
-            );
-        }
+        let is_plain = identity.is_none() && matches!(trust, Trust::System);
+        let default_scheme = if is_plain { "http" } else { "https" };
         let user = given.optional(arg::USER).map(|user| {
             let typed = given
                 .optional(arg::PASSWORD)
@@ -73,12 +65,32 @@ impl Source {
                     )
                 })
         });
-        Ok(Source(Access {
-            url,
+        let template = Source(Access {
+            url: String::new(),
             trust,
             identity,
             user: user.transpose()?,
-        }))
+        });
+        let urls = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
+        let sources = urls.map(|url| {
+            let (scheme, rest) = url.split_once("://").unwrap_or((default_scheme, url));
+            // Clients of the v2 API are configured with a path.
+            let host = rest.split(['/', '?', '#']).next().unwrap_or(rest);
+            template.at(format!("{scheme}://{host}"))
+        });
+        Ok(sources.collect())
+    }
+
+    /// Another member, with the same credentials.
+    pub(super) fn at(&self, url: String) -> Self {
+        Source(Access {
+            url,
+            ..self.0.clone()
+        })
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.0.url
     }
 
     /// The member has applied every acknowledged write when this returns.
@@ -100,15 +112,28 @@ impl Source {
 
     /// Through a snapshot, since a range over all keys would fill the member's memory.
     pub(super) async fn read(&self) -> Result<Database, Failure> {
-        keys::parse(
-            Downloaded::new(self.snapshot().await?),
-            "the source",
-            &Wanted {
-                is_checked: true,
-                ..Wanted::default()
-            },
-        )
-        .await
+        parse(self.snapshot().await?).await
+    }
+
+    /// Stores a snapshot as an import, and reads it on its way.
+    pub(super) async fn import(
+        &self,
+        client: &Client,
+    ) -> Result<(Backup, Database), Failure> {
+        let (sender, mut receiver) = mpsc::channel(PIECES_IN_FLIGHT);
+        let pieces = self.snapshot().await?.and_then(move |piece| {
+            let sender = sender.clone();
+            async move {
+                // The reader reports its own error.
+                let _ = sender.send(Ok(piece.clone())).await;
+                Ok(piece)
+            }
+        });
+        let upload =
+            backup::upload(client, reqwest::Body::wrap_stream(pieces), None, false);
+        let copies = stream::poll_fn(move |context| receiver.poll_recv(context));
+        let (imported, database) = tokio::join!(upload, parse(copies.boxed()));
+        Ok((imported?, database?))
     }
 
     /// The JSON of all v2 keys. `None` if the v2 API is not served.
@@ -135,9 +160,24 @@ impl Source {
         };
         read.await.map_err(|error| {
             Failure::NotDone(format!(
-                "cannot read the source's v2 keys: {}. --skip-v2 leaves them out",
-                chain(&error)
+                "cannot read the source's v2 keys: {}. {}--skip-v2 leaves them out",
+                chain(&error),
+                if error.status() == Some(StatusCode::UNAUTHORIZED) {
+                    "Give a user of the v2 API and its password with --user. "
+                } else {
+                    ""
+                }
             ))
         })
     }
+}
+
+async fn parse(
+    snapshot: BoxStream<'static, Result<Vec<u8>, Failure>>,
+) -> Result<Database, Failure> {
+    let wanted = Wanted {
+        is_checked: true,
+        ..Wanted::default()
+    };
+    keys::parse(Downloaded::new(snapshot), "the source", &wanted).await
 }

@@ -18,6 +18,7 @@ use crate::failure::Failure;
 /// A batch is one transaction, within etcd's default limits.
 const BATCH_KEYS: usize = 100;
 const BATCH_BYTES: usize = 512 << 10;
+const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -60,6 +61,12 @@ impl Keys {
             return Ok(keys);
         }
         let Some(json) = source.v2_tree().await? else {
+            if given.optional(arg::V2_PREFIX).is_some() {
+                return Err(Failure::NotDone(format!(
+                    "--v2-prefix is given, but {} serves no v2 API. Restart the source with --enable-v2, or leave out the flag",
+                    source.url()
+                )));
+            }
             return Ok(Keys {
                 destination: Destination::NotServed,
                 ..keys
@@ -90,6 +97,30 @@ impl Keys {
             .values()
             .filter(|(node, _)| node.value.is_some())
             .count()
+    }
+
+    pub(super) fn fingerprints(self) -> impl Iterator<Item = (String, String)> {
+        let nodes = self.nodes.into_iter();
+        nodes.map(|(key, (node, _))| {
+            (
+                format!("{key} (v2)"),
+                format!("{} {:?}", node.modified_index, node.value),
+            )
+        })
+    }
+
+    /// The key and the size in a request of each that becomes a v3 key.
+    pub(super) fn v3_sizes(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.nodes.iter().filter_map(|(key, (node, _))| {
+            let Destination::V3Prefix(prefix) = &self.destination else {
+                return None;
+            };
+            // The transaction has the key twice.
+            let bytes = 2 * (prefix.len() + key.len())
+                + node.value.as_ref()?.len()
+                + REQUEST_OVERHEAD_BYTES;
+            Some((key.as_str(), bytes as u64))
+        })
     }
 
     /// Why they have no place in the service.

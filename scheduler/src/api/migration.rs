@@ -1,0 +1,42 @@
+//! `/v1/migration`: the CLI runs a migration, and may be interrupted after the data has been replaced.
+
+use std::sync::atomic::Ordering;
+
+use axum::extract::State;
+use etcd_api::Message;
+use etcd_conditions::{Code, Condition, Remedy};
+
+use super::refusal::Answer;
+use super::routes::Routes;
+use super::{ApiState, answer};
+
+pub(crate) fn routes() -> Routes {
+    Routes::new()
+        .post("/v1/migration", |state| record(state, true))
+        .delete("/v1/migration", |state| record(state, false))
+}
+
+async fn record(State(state): State<ApiState>, is_incomplete: bool) -> Answer {
+    state
+        .backups
+        .is_migration_incomplete
+        .store(is_incomplete, Ordering::Relaxed);
+    state.backups.persist().await;
+    let message = if is_incomplete {
+        "A migration is incomplete."
+    } else {
+        "The warning about an incomplete migration has ended."
+    };
+    Ok(answer::ok(&Message {
+        message: message.to_owned(),
+    }))
+}
+
+pub(crate) fn condition(state: &ApiState) -> Option<Condition> {
+    state.backups.is_migration_incomplete.load(Ordering::Relaxed).then(|| {
+        let cause = "A migration is running, was interrupted, or has found differences. This service may lack data of the source";
+        let remedy = "Keep the source, and move no clients until `migrate` has exited with 0. To give the migration up, run \
+                      `debug dismiss-migration`";
+        Condition::of_service(Code::MigrationIncomplete, cause).with([Remedy::manual(remedy)])
+    })
+}
