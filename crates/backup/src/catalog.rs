@@ -4,6 +4,7 @@
 //! |---|---|
 //! | which timelines are ours, and which cluster was lost? | `ancestry.rs` |
 //! | what does a target resolve to? | `resolution.rs` |
+//! | which newer data does `latest` leave out? | `omissions.rs` |
 //! | what is restorable now, what is due, and what would a change cost? | `coverage.rs` |
 //! | what may be deleted? | `expiry.rs` |
 //! | which warnings hold, and what is unknown? | `warnings.rs` |
@@ -11,6 +12,7 @@
 mod ancestry;
 mod coverage;
 mod expiry;
+mod omissions;
 mod resolution;
 mod types;
 mod warnings;
@@ -126,6 +128,9 @@ pub enum View {
 /// The answers for one state of the stores and the service.
 #[derive(Clone, Debug)]
 pub struct Catalog {
+    /// With placeholders.
+    source: Listing,
+    /// Without them, since their revision, kind and key are unknown.
     listing: Listing,
     service: Service,
     policy: Policy,
@@ -138,7 +143,16 @@ pub struct Catalog {
 impl Catalog {
     /// Takes time linear in the number of files.
     #[must_use]
-    pub fn new(listing: Listing, service: Service, policy: Policy, now_ms: u64) -> Self {
+    pub fn new(source: Listing, service: Service, policy: Policy, now_ms: u64) -> Self {
+        let mut listing = source.clone();
+        if listing
+            .backups
+            .iter()
+            .any(|entry| entry.manifest.is_placeholder())
+        {
+            Arc::make_mut(&mut listing.backups)
+                .retain(|entry| !entry.manifest.is_placeholder());
+        }
         let has_key =
             |segment: &Segment| service.has_key(segment.is_encrypted, segment.key_id);
         let decryptable = listing
@@ -155,6 +169,7 @@ impl Catalog {
         Catalog {
             timelines: ancestry::spans(&listing, &service, now_ms),
             decryptable,
+            source,
             listing,
             service,
             policy,
@@ -169,7 +184,7 @@ impl Catalog {
         change: impl FnOnce(&mut Listing, &mut Service, &mut Policy),
     ) -> Self {
         let Catalog {
-            mut listing,
+            source: mut listing,
             mut service,
             mut policy,
             now_ms,
@@ -181,14 +196,18 @@ impl Catalog {
 
     /// What it was built from.
     #[must_use]
+    #[expect(
+        clippy::misnamed_getters,
+        reason = "callers also need the placeholders"
+    )]
     pub fn listing(&self) -> &Listing {
-        &self.listing
+        &self.source
     }
 
     /// The full backup with an ID.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Entry> {
-        self.listing.backups.iter().find(|entry| *entry.id == *id)
+        self.source.backups.iter().find(|entry| *entry.id == *id)
     }
 
     /// Why a backup cannot be restored now.

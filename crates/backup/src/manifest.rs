@@ -9,6 +9,8 @@ use crate::catalog::{BackupKind, KeyId, TimelineInfo};
 /// The present form of manifests. Readers ignore what they do not know.
 pub const FORMAT: u32 = 1;
 
+const UNKNOWN_REVISION: i64 = -1;
+
 /// What is known of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -77,6 +79,34 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Stands in a listing for a manifest that cannot be used. It is never stored.
+    pub(crate) fn placeholder(
+        id: &str,
+        cluster_id: &str,
+        begun_at_ms: u64,
+        why: String,
+    ) -> Self {
+        Manifest {
+            id: id.to_owned(),
+            cluster_id: cluster_id.to_owned(),
+            revision: UNKNOWN_REVISION,
+            begun_at_ms,
+            ended_at_ms: begun_at_ms,
+            verified: Some(Verified {
+                at_ms: begun_at_ms,
+                error: Some(why),
+            }),
+            is_archive_incomplete: true,
+            ..Manifest::default()
+        }
+    }
+
+    /// Whether only the backup's path is known.
+    #[must_use]
+    pub fn is_placeholder(&self) -> bool {
+        self.revision == UNKNOWN_REVISION
+    }
+
     /// Why the newest verification failed, if it did.
     #[must_use]
     pub fn verification_error(&self) -> Option<&str> {

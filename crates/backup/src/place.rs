@@ -76,13 +76,25 @@ impl Place {
         let text = why.to_string();
         if let Some(message) = element(&text, "Message") {
             let code = element(&text, "Code").unwrap_or_default();
-            return format!("{server} answers: {message} ({code})");
+            let hint = if is_archived(code) {
+                ". Retrieve the file from its archive storage class"
+            } else {
+                ""
+            };
+            return format!("{server} answers: {message} ({code}){hint}");
         }
         match why {
             object_store::Error::Generic { source, .. } => source.to_string(),
             _ => text,
         }
     }
+}
+
+/// Whether an error has the code of S3 or Azure for a file in an archive storage class.
+pub(crate) fn is_archived(error: &str) -> bool {
+    ["InvalidObjectState", "BlobArchived"]
+        .iter()
+        .any(|code| error.contains(code))
 }
 
 /// An element of the XML that S3 and others answer.

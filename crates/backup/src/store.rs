@@ -1,7 +1,7 @@
 //! Where backups lie: `SERVICE/CLUSTER/ID/` below the URL of the store.
 //!
 //! An archive is written first and its manifest last, so a backup that was not finished is never
-//! listed. After a restore, the service is another cluster and has another folder.
+//! restorable. After a restore, the service is another cluster and has another folder.
 
 use std::io::{Seek, SeekFrom};
 use std::path::PathBuf;
@@ -29,6 +29,7 @@ use crate::{Writing, connecting, rclone};
 
 mod halves;
 mod listing;
+mod placeholders;
 mod segments;
 
 pub use halves::Half;
@@ -40,6 +41,7 @@ pub const ARCHIVE: &str = "etcd_snapshot.tar.gz";
 /// What its name ends with if it is encrypted.
 const ENCRYPTED: &str = ".age";
 pub(crate) const MANIFEST: &str = "manifest.json";
+const ID_FORMAT: &str = "%Y%m%d-%H%M%S";
 
 /// A file is read in pieces of so many bytes. Each costs a switch to another thread, and what is
 /// unpacked of it can be a thousand times as large.
@@ -299,6 +301,12 @@ impl Store {
         manifest: &Manifest,
         from: u64,
     ) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, BackupError> {
+        if let Some(why) = manifest
+            .verification_error()
+            .filter(|_| manifest.is_placeholder())
+        {
+            return Err(BackupError::Store(format!("backup {}: {why}", manifest.id)));
+        }
         let path = self.archive_of(manifest);
         let (store, place) = (&self.of(manifest).store, &self.of(manifest).place);
         let options = GetOptions {
@@ -349,6 +357,9 @@ impl Store {
     ///
     /// If the store refuses it or does not answer.
     pub async fn update(&self, manifest: &Manifest) -> Result<(), BackupError> {
+        if manifest.is_placeholder() {
+            return Ok(());
+        }
         let store = self.of(manifest);
         let folder = self.folder_of(manifest);
         (store.fence)()?;
@@ -459,7 +470,7 @@ pub fn id(at_ms: u64) -> String {
         .ok()
         .and_then(DateTime::from_timestamp_millis);
     let at: DateTime<Utc> = at.unwrap_or_default();
-    at.format("%Y%m%d-%H%M%S").to_string()
+    at.format(ID_FORMAT).to_string()
 }
 
 #[cfg(test)]

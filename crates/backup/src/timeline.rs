@@ -114,8 +114,8 @@ impl<'a> Timeline<'a> {
     pub fn gap_after(&self, range: &Range) -> Option<Gap> {
         let next = self.bases.iter().find(|it| it.revision > range.last);
         let next = next.map(|it| (it.revision - 1, it.begun_at_ms));
-        let end = self.segments.iter().map(|it| (it.last, it.until_ms)).max();
-        let (last, until_ms) = next.or(end).filter(|it| it.0 > range.last)?;
+        let end = || self.segments.iter().map(|it| (it.last, it.until_ms)).max();
+        let (last, until_ms) = next.or_else(end).filter(|it| it.0 > range.last)?;
         let first = range.last + 1;
         let mut segments = self.segments.iter().copied();
         Some(Gap {

@@ -272,7 +272,7 @@ codes! {
     LocalBackups = "local_backups", None, Healthy, Setup, "Backups are on the scheduler's host. Serious without `backup.store`";
     NoBackupSchedule = "no_backup_schedule", Some(Serious), Healthy, Setup, "No backups are scheduled";
     NoContinuousBackup = "no_continuous_backup", Some(Warning), Healthy, Setup, "Writes since the newest backup are only on the members";
-    NoBackup = "no_backup", Some(Serious), Healthy, Setup, "The store has no backup";
+    NoBackup = "no_backup", Some(Serious), Healthy, Setup, "The store has no backup of the cluster since its last restore";
     BackupDamaged = "backup_damaged", Some(Serious), Healthy, Setup, "The backup that was verified last cannot be restored";
     NoVerifiedBackup = "no_verified_backup", Some(Serious), Healthy, Setup, "No backup has passed a test restore";
     NoCompaction = "no_compaction", Some(Serious), Healthy, Setup, "History is never compacted, so the database will fill up";

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_api::backups::RecoveryRange;
@@ -11,6 +12,9 @@ use crate::Manifest;
 use crate::manifest::Auth;
 use crate::order::is_ahead;
 use crate::timeline::{Due, Gap, Range, Timeline};
+
+/// Normally the lag of the continuous backup is at most 10 s.
+pub(super) const BEHIND_AFTER_MS: u64 = 60_000;
 
 /// RFC 3339, from milliseconds since 1970.
 #[must_use]
@@ -81,6 +85,26 @@ fn subtract(mut rest: Range, others: &[Range]) -> Vec<Range> {
     parts
 }
 
+pub(super) fn describe_gap(timeline: &Timeline<'_>, range: &Range) -> Option<String> {
+    let Gap { cost, damaged } = timeline.gap_after(range)?;
+    let cause = match damaged {
+        Some(segment) if segment.is_damaged => {
+            format!("segment {} is missing or damaged", segment.name())
+        }
+        Some(segment) => {
+            format!("segment {} needs another AGE_SECRET_KEY", segment.name())
+        }
+        None => format!("no segment has revision {}", cost.first),
+    };
+    Some(format!(
+        "Revisions {} to {}, from {} to {}, cannot be recovered: {cause}",
+        cost.first,
+        cost.last,
+        utc(cost.from_ms),
+        utc(cost.until_ms)
+    ))
+}
+
 impl Catalog {
     /// What the continuous backup can restore now, the oldest range first.
     #[must_use]
@@ -95,6 +119,7 @@ impl Catalog {
         let mut ranges = Vec::new();
         for span in spans {
             let timeline = self.timeline(&span.id, View::Restorable);
+            let gaps = self.gaps_of(&span.id);
             // A lone full backup is shown only if segments should follow it.
             let lacks_segments = |range: &Range| {
                 timeline.bases.iter().any(|base| {
@@ -114,35 +139,33 @@ impl Catalog {
                 last_revision: range.last,
                 from_ms: range.from_ms,
                 until_ms: range.until_ms,
-                gap: self.describe_gap(&span.id, &range),
+                gap: describe_gap(&gaps, &range),
                 is_foreign: lineage.iter().all(|ancestor| ancestor.span.id != span.id),
             }));
         }
         ranges
     }
 
-    pub(super) fn describe_gap(&self, id: &str, range: &Range) -> Option<String> {
-        let timeline = Timeline {
-            segments: self.timeline(id, View::Stored).segments,
+    /// The timeline for [`describe_gap`], which also has the segments that need another key.
+    pub(super) fn gaps_of(&self, id: &str) -> Timeline<'_> {
+        Timeline {
+            segments: self.listing.segments.get(id).map_or(&[], Vec::as_slice),
             ..self.timeline(id, View::Restorable)
-        };
-        let Gap { cost, damaged } = timeline.gap_after(range)?;
-        let cause = match damaged {
-            Some(segment) if segment.is_damaged => {
-                format!("segment {} is missing or damaged", segment.name())
-            }
-            Some(segment) => {
-                format!("segment {} needs another AGE_SECRET_KEY", segment.name())
-            }
-            None => format!("no segment has revision {}", cost.first),
-        };
-        Some(format!(
-            "Revisions {} to {}, from {} to {}, cannot be recovered: {cause}",
-            cost.first,
-            cost.last,
-            utc(cost.from_ms),
-            utc(cost.until_ms)
-        ))
+        }
+    }
+
+    /// For how long writes would be lost with all members, given for how long the recorder has been on.
+    #[must_use]
+    pub fn lag(&self, recording_for: Duration) -> Duration {
+        let age = |at_ms| Duration::from_millis(self.now_ms.saturating_sub(at_ms));
+        self.recovery_point_ms().map_or(recording_for, age)
+    }
+
+    /// The lag, if it deserves a warning. A recorder that has just started gets time to catch up.
+    #[must_use]
+    pub fn excessive_lag(&self, recording_for: Duration) -> Option<Duration> {
+        let lag = self.lag(recording_for);
+        (lag.min(recording_for) > Duration::from_millis(BEHIND_AFTER_MS)).then_some(lag)
     }
 
     /// The time up to which all writes can be restored. `None` if unknown, or without a continuous backup.
@@ -156,12 +179,13 @@ impl Catalog {
     }
 
     /// The backup that the schedule counts from. One that failed its verification counts: each new one
-    /// reads all data of a member, and may fail alike.
+    /// reads all data of a member, and may fail alike. A restored cluster needs one of its own.
     #[must_use]
     pub fn newest_backup(&self) -> Option<&Manifest> {
         let newest = self.lineage_backups().into_iter().rfind(|entry| {
             let is_locked = entry.is_intact() && !self.includes(View::Restorable, entry);
             entry.is_base()
+                && (!self.is_restored() || self.is_current(&entry.manifest.cluster_id))
                 && !is_locked
                 && !is_ahead(entry.manifest.begun_at_ms, self.now_ms)
         });
@@ -188,10 +212,11 @@ impl Catalog {
             .cluster
             .as_ref()
             .filter(|_| self.listing.has_backups_listed)?;
-        next_after(
-            self.newest_backup()
-                .map_or(cluster.started_ms, |backup| backup.begun_at_ms),
-        )
+        match self.newest_backup() {
+            Some(backup) => next_after(backup.begun_at_ms),
+            None if self.is_restored() => Some(cluster.started_ms),
+            None => next_after(cluster.started_ms),
+        }
     }
 
     /// Whether the continuous backup needs a full backup, given the cluster's users and roles.

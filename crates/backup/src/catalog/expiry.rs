@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{BackupId, Catalog, Entry, Location, TimelineId, View};
-use crate::Manifest;
 use crate::order::is_ahead;
+use crate::{Keep, Manifest};
 
 const VIEWS: [View; 2] = [View::Restorable, View::Stored];
 
@@ -154,6 +154,7 @@ impl Catalog {
         let superseded = self.superseded();
         let timelines = self.listing.segments.keys().filter(|_| self.is_complete());
         timelines
+            .filter(|id| !self.has_unknown_base(id))
             .filter_map(|id| {
                 let is_superseded = superseded.contains(&**id);
                 if is_superseded && self.ended_before_window(id) {
@@ -170,6 +171,30 @@ impl Catalog {
                 (is_superseded || self.manages(id)).then_some((id, until))
             })
             .collect()
+    }
+
+    /// Whether a backup without a usable manifest may be the only base of a timeline's segments.
+    fn has_unknown_base(&self, id: &TimelineId) -> bool {
+        let mut backups = self.source.backups.iter();
+        backups.any(|entry| {
+            entry.manifest.is_placeholder() && entry.timeline.as_ref() == Some(id)
+        }) && self.timeline(id, View::Stored).bases.is_empty()
+    }
+
+    /// Whether segments of a timeline may be needed together with a backup that is in use.
+    pub fn are_segments_held(&self, id: &str, is_held: impl Fn(&str) -> bool) -> bool {
+        self.backups_of(id).any(|entry| is_held(&entry.id))
+    }
+
+    /// The retention that makes room for one more backup. `None` unless the store is the
+    /// scheduler's disk: other stores are never pruned for lack of space.
+    #[must_use]
+    pub fn keep_to_make_room(&self) -> Option<Keep> {
+        let keep = self.policy.keep;
+        self.policy.is_own_disk.then(|| Keep {
+            last: keep.last.saturating_sub(1),
+            ..keep
+        })
     }
 
     /// The catalog after retention has run.

@@ -1,7 +1,8 @@
 //! Random histories of a production service and its recovery drills, checked against what really happened.
-//! `ETCD_CATALOG_SEEDS` sets their number.
+//! `ETCD_CATALOG_SEEDS` sets their number, and `PROPTEST_RNG_SEED` the first one.
 
 mod checks;
+mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,13 +27,13 @@ struct Data {
     written_ms: u64,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Run {
     installation: u32,
     data: BTreeMap<i64, Data>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct World {
     rng: Rng,
     now_ms: u64,
@@ -193,6 +194,7 @@ impl World {
             key_id: self.service.keys.last().copied(),
             content: Some(Content::without_hash(data.keys)),
             auth: Some(AUTH),
+            by: format!("{kind:?}"),
             cluster_id,
             revision,
             begun_at_ms,
@@ -318,6 +320,9 @@ impl World {
             }
             _ => self.write(keys + 20),
         }
+        if self.rng.u8(..4) == 0 {
+            self.explore_fault();
+        }
         self.check_coverage();
         self.check_newest();
         self.run_scheduler();
@@ -333,7 +338,9 @@ fn random_histories() {
     let seeds =
         std::env::var("ETCD_CATALOG_SEEDS").map_or(50, |seeds| seeds.parse().unwrap());
     let mut checked = BTreeMap::new();
-    for seed in 0..seeds {
+    let first: u64 =
+        std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().unwrap());
+    for seed in first..first + seeds {
         let run = std::panic::catch_unwind(|| {
             let mut world = World {
                 checked,
@@ -350,6 +357,12 @@ fn random_histories() {
         "mass deletion",
         "deletion cost",
         "earlier timeline expired",
+        "lost manifest",
+        "restored import",
+        "recording off",
+        "manifests of 1.1.0",
+        "incomplete listing",
+        "missing key",
     ] {
         assert!(
             checked.get(check) > Some(&20),

@@ -3,6 +3,7 @@
 use etcd_api::backup_id::Point;
 
 use super::ancestry::Relation;
+use super::coverage::describe_gap;
 use super::{Catalog, Defect, Entry, RecoveryPoint, TimelineId, View, utc};
 use crate::Manifest;
 use crate::store::Segment;
@@ -50,6 +51,16 @@ pub struct Latest {
     pub skipped: Vec<(RecoveryPoint, Defect)>,
     /// Sentences for a preview.
     pub notes: Vec<String>,
+}
+
+impl Latest {
+    /// The newest of the skipped data that may still exist. A restore then needs the ID of the older data.
+    #[must_use]
+    pub fn obstacle(
+        skipped: &[(RecoveryPoint, Defect)],
+    ) -> Option<&(RecoveryPoint, Defect)> {
+        skipped.iter().rfind(|(_, defect)| defect.is_repairable())
+    }
 }
 
 /// The range that covers a time or revision.
@@ -129,6 +140,16 @@ impl Catalog {
     ///
     /// If there is none, or it is unclear which cluster was lost.
     pub fn latest(&self) -> Result<Latest, ResolveError> {
+        let latest = match self.latest_with_manifest() {
+            Err(ResolveError::Empty) => {
+                self.latest_without_manifest().ok_or(ResolveError::Empty)?
+            }
+            latest => latest?,
+        };
+        Ok(self.with_omissions(latest))
+    }
+
+    pub(super) fn latest_with_manifest(&self) -> Result<Latest, ResolveError> {
         let own = self.lineage_backups();
         if (self.is_new() || own.is_empty())
             && let Some(latest) = self.latest_of_predecessor()?
@@ -177,7 +198,7 @@ impl Catalog {
             .is_none_or(|defect| defect.is_repairable())
     }
 
-    fn with_defects<'a>(
+    pub(super) fn with_defects<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Vec<(RecoveryPoint, Defect)> {
@@ -242,7 +263,9 @@ impl Catalog {
             .ranges()
             .pop()
             .filter(|range| range.last == point.revision);
-        notes.extend(last.and_then(|range| Some(self.describe_gap(id, &range)? + ".")));
+        notes.extend(
+            last.and_then(|range| Some(describe_gap(&self.gaps_of(id), &range)? + ".")),
+        );
         notes.extend(
             point
                 .base
@@ -276,7 +299,7 @@ impl Catalog {
     /// What to rank with the members' volumes after a quorum loss.
     #[must_use]
     pub fn newest_of_current(&self) -> Option<Latest> {
-        self.latest_of_lost(&self.current()?.id)
+        Some(self.with_omissions(self.latest_of_lost(&self.current()?.id)?))
     }
 
     fn furthest(
@@ -408,8 +431,7 @@ impl Catalog {
                 .ranges()
                 .into_iter()
                 .rfind(|range| starts_by(range, point))?;
-            let gap = self
-                .describe_gap(id, &range)
+            let gap = describe_gap(&self.gaps_of(id), &range)
                 .map(|gap| gap + ". ")
                 .unwrap_or_default();
             let target = if self.is_current(id) {

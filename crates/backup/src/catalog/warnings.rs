@@ -248,6 +248,7 @@ impl Catalog {
             }),
             newest.and_then(|entry| self.worse(entry)),
             self.ahead(&bases),
+            self.placeholder_warning(),
         ];
         warnings
             .into_iter()
@@ -372,6 +373,7 @@ impl Catalog {
                     .to_owned(),
             );
         }
+        caveats.extend(self.segments_without_base());
         caveats.extend(listing.unreadable_stores.iter().map(|(url, _)| {
             format!("The earlier store {url} cannot be read, and may have more backups.")
         }));

@@ -8,12 +8,12 @@ use futures_util::stream::{self, StreamExt};
 use object_store::ObjectMeta;
 use object_store::path::Path;
 
-use super::{ARCHIVE, BackupError, DELETED_AT_ONCE, MANIFEST, Store};
+use super::{ARCHIVE, BackupError, DELETED_AT_ONCE, MANIFEST, Store, placeholders};
 
 /// An archive that has no manifest after this time never will have one.
 const HALF_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// An archive without a manifest.
+/// An unfinished upload under a temporary name. An archive with its final name may be intact, and is never one.
 #[derive(Debug)]
 pub struct Half {
     path: Path,
@@ -34,6 +34,7 @@ impl Half {
         let halves = files.iter().filter(|it| {
             let name = it.location.filename();
             name.is_some_and(|it| it.starts_with(ARCHIVE))
+                && !placeholders::is_archive(&it.location)
                 && !whole.contains(&it.location.parent())
         });
         let halves = halves.map(|it| Half {

@@ -14,8 +14,9 @@ use tokio::time::timeout;
 
 use super::archive_name;
 use super::halves::Half;
-use super::{BackupError, MANIFEST, Store};
+use super::{BackupError, MANIFEST, Store, placeholders};
 use crate::manifest::Verified;
+use crate::place::is_archived;
 use crate::{Doubt, Manifest};
 
 /// Manifests that are read at once.
@@ -28,11 +29,11 @@ const EARLIER_SILENT_FOR: Duration = Duration::from_secs(5);
 /// What is in a store.
 #[derive(Debug, Default)]
 pub struct Listed {
-    /// The oldest one comes first.
+    /// The oldest one comes first. Some may be [placeholders](Manifest::is_placeholder).
     pub manifests: Vec<Manifest>,
     /// The URLs of earlier stores that cannot be read, and why.
     pub unread: Vec<(String, String)>,
-    /// Archives without a manifest.
+    /// Unfinished uploads.
     pub halves: Vec<Half>,
 }
 
@@ -43,6 +44,8 @@ pub struct Known(Mutex<Read>);
 #[derive(Debug, Default)]
 struct Read {
     stores: Stores,
+    /// Of the last listing, by the URL of the store.
+    placeholders: BTreeMap<String, Vec<Manifest>>,
     /// How much stores have told.
     heard: u64,
     has_changed: bool,
@@ -142,6 +145,10 @@ impl Known {
         let mut read = self.lock();
         read.heard += 1;
         read.has_changed = true;
+        let id = path.as_ref().rsplit('/').nth(1);
+        if let Some(placeholders) = read.placeholders.get_mut(url) {
+            placeholders.retain(|placeholder| Some(placeholder.id.as_str()) != id);
+        }
         let files = read.stores.entry(url.to_owned()).or_default();
         match file {
             Some(file) => files.insert(path.to_string(), file),
@@ -186,7 +193,8 @@ impl Known {
         let manifests = files.filter_map(|it| {
             Some(with_fault(it.manifest.clone()?, it.archive_fault.clone()))
         });
-        let mut manifests: Vec<Manifest> = manifests.collect();
+        let placeholders = read.placeholders.get(url).into_iter().flatten().cloned();
+        let mut manifests: Vec<Manifest> = manifests.chain(placeholders).collect();
         let ids: HashSet<String> = manifests.iter().map(|it| it.id.clone()).collect();
         for manifest in &mut manifests {
             // The operator has deleted the better one.
@@ -205,7 +213,9 @@ impl Store {
     ///
     /// If the store does not answer.
     pub async fn list(&self) -> Result<Vec<Manifest>, BackupError> {
-        Ok(self.look().await?.manifests)
+        let mut manifests = self.look().await?.manifests;
+        manifests.retain(|manifest| !manifest.is_placeholder());
+        Ok(manifests)
     }
 
     /// The same, with what is wrong.
@@ -281,20 +291,40 @@ impl Store {
         let unread: Vec<ObjectMeta> = unread.collect();
         let reading = stream::iter(unread).map(|found| self.read_file(found, silent_for));
         let reading = reading.buffer_unordered(self.concurrency(READ_AT_ONCE));
-        reading.try_collect::<()>().await?;
+        let archived: HashSet<Option<Path>> = reading.try_collect().await?;
         self.known.check_archives(url, &files);
+        let mut read = self.known.lock();
+        let fault = |path: &Path| {
+            if archived.contains(&Some(path.clone())) {
+                return Some(
+                    "is in an archive storage class, and must be retrieved first",
+                );
+            }
+            let file = read.stores.get(url)?.get(path.as_ref())?;
+            file.manifest.is_none().then_some("is damaged")
+        };
+        let placeholders =
+            placeholders::find(&files, fault, |manifest| self.location(manifest));
+        read.placeholders.insert(url.clone(), placeholders);
         Ok(Half::all(&files))
     }
 
+    /// Returns the file's path if it is in an archive storage class. It is then read again by each listing.
     async fn read_file(
         &self,
         found: ObjectMeta,
         silent_for: Duration,
-    ) -> Result<(), BackupError> {
-        let manifest = self.read_manifest(&found.location, silent_for).await?;
+    ) -> Result<Option<Path>, BackupError> {
+        let manifest = match self.read_manifest(&found.location, silent_for).await {
+            Err(error) if is_archived(&error.to_string()) => {
+                self.known.note(&self.place.url, &found.location, None);
+                return Ok(Some(found.location));
+            }
+            read => read?,
+        };
         let file = manifest.map(|it| File::new(&found, it));
         self.known.note(&self.place.url, &found.location, file);
-        Ok(())
+        Ok(None)
     }
 
     /// All files of the service. The limit is for one answer: a long list has many.
@@ -351,7 +381,7 @@ impl Store {
         self.known.note(&self.place.url, path, file);
     }
 
-    /// What is known of this backup now, or `None` if it was deleted.
+    /// What is known of this backup now, or `None` if it was deleted or only a listing can tell.
     ///
     /// # Errors
     ///
@@ -360,6 +390,9 @@ impl Store {
         &self,
         known: &Manifest,
     ) -> Result<Option<Manifest>, BackupError> {
+        if known.is_placeholder() {
+            return Ok(None);
+        }
         let path = self.folder_of(known).join(MANIFEST);
         let read = self.of(known).read_manifest(&path, SILENT_FOR).await?;
         let archive = self.folder_of(known).join(archive_name(known.is_encrypted));

@@ -126,6 +126,7 @@ async fn what_was_broken_off_is_deleted_after_a_day() {
     std::fs::create_dir_all(&half).unwrap();
     std::fs::write(half.join(ARCHIVE), "half").unwrap();
     std::fs::write(half.join(format!("{ARCHIVE}#1")), "half").unwrap();
+    std::fs::write(half.join(format!("{ARCHIVE}.0a1b.partial")), "half").unwrap();
     // Somebody copies a backup into the store. Its files are old, and the manifest comes last.
     let copied = directory.path().join("etcd/c1/20260102-000000");
     std::fs::create_dir_all(&copied).unwrap();
@@ -141,9 +142,90 @@ async fn what_was_broken_off_is_deleted_after_a_day() {
     let text = serde_json::to_vec(&manifest("20260102-000000")).unwrap();
     std::fs::write(copied.join(MANIFEST), text).unwrap();
     assert_eq!(delete(25).await, 2);
-    assert!(copied.join(ARCHIVE).exists() && !half.join(ARCHIVE).exists());
+    // An archive with its final name may be intact.
+    assert!(copied.join(ARCHIVE).exists() && half.join(ARCHIVE).exists());
+    assert_eq!(std::fs::read_dir(&half).unwrap().count(), 1);
     assert_eq!(store.list().await.unwrap().len(), 2);
     assert!(store.list().await.unwrap().contains(&whole));
+}
+
+#[tokio::test]
+async fn a_backup_without_a_usable_manifest_is_listed_until_it_is_repaired_or_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(
+        &format!("file://{}", directory.path().display()),
+        [],
+        "etcd",
+    )
+    .unwrap();
+    let written = write(&store, b"whole", NOW).await;
+    let archive = PathBuf::from(store.location(&written));
+    let file = archive.with_file_name(MANIFEST);
+    let text = std::fs::read(&file).unwrap();
+    let listed = async || store.look().await.unwrap().manifests;
+
+    std::fs::write(&file, &text[..20]).unwrap();
+    let damaged = listed().await.remove(0);
+    assert_eq!(
+        (&damaged.id, damaged.begun_at_ms / 1000),
+        (&written.id, NOW / 1000)
+    );
+    let expected = format!(
+        "its manifest is damaged; `restore FILE` can use its archive, {}",
+        archive.display()
+    );
+    assert_eq!(damaged.verification_error(), Some(&*expected));
+    store.update(&damaged).await.unwrap();
+    assert_eq!(std::fs::read(&file).unwrap(), text[..20]);
+    std::fs::write(&file, text).unwrap();
+    assert_eq!(listed().await, [written]);
+
+    std::fs::remove_file(&file).unwrap();
+    let missing = listed().await.remove(0);
+    assert!(missing.verification_error().unwrap().contains("is missing"));
+    store.delete(&missing).await.unwrap();
+    assert!(listed().await.is_empty() && !archive.exists());
+}
+
+/// A stand-in for S3 with one manifest in Glacier. The answers follow the reference of ListObjectsV2 and GetObject.
+#[tokio::test]
+async fn a_manifest_in_an_archive_storage_class_fails_no_listing() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    const LIST: &str = "<ListBucketResult><Contents><Key>etcd/c1/20260101-000000/manifest.json</Key><Size>9</Size>\
+        <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
+    const ERROR: &str = "<Error><Code>InvalidObjectState</Code><Message>Not valid for the storage class</Message></Error>";
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        for (status, body) in [(200, LIST), (403, ERROR)] {
+            let (mut client, _) = listener.accept().await.unwrap();
+            assert!(client.read(&mut [0; 8192]).await.unwrap() > 0);
+            let answer = format!(
+                "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            client.write_all(answer.as_bytes()).await.unwrap();
+        }
+    });
+    let settings = [
+        ("AWS_ENDPOINT", &*endpoint),
+        ("AWS_ACCESS_KEY_ID", "test-id"),
+        ("AWS_SECRET_ACCESS_KEY", "test-secret"),
+    ];
+    let store = Store::open(
+        "s3://bucket",
+        settings.map(|(name, value)| (name.to_owned(), value.to_owned())),
+        "etcd",
+    )
+    .unwrap();
+    let listed = store.look().await.unwrap().manifests;
+    assert!(
+        listed[0]
+            .verification_error()
+            .unwrap()
+            .contains("archive storage class"),
+        "{listed:?}"
+    );
 }
 
 /// As a bucket with locked objects.

@@ -81,6 +81,23 @@ pub(crate) async fn delete(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
+    if given.is_set(arg::DRY_RUN) {
+        let backup: Backup = client
+            .read(&Request::get(&path(given.required(arg::ID))))
+            .await?;
+        return output.data(&backup, |backup| {
+            let cost = backup
+                .deletion_cost
+                .as_ref()
+                .map_or("No other recovery point depends on it".to_owned(), |cost| {
+                    format!("These would no longer be restorable: {cost}")
+                });
+            format!(
+                "Backup {} would be deleted. {cost}.\n\nDry run: nothing was changed.",
+                backup.id
+            )
+        });
+    }
     if can_ask() && !given.is_set(arg::YES) {
         let backup: Backup = client
             .read(&Request::get(&path(given.required(arg::ID))))

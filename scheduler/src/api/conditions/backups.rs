@@ -87,7 +87,11 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
             facts.scheduler.backup_age,
             facts.scheduler.last_verification,
         ) {
-            (None, _) => Some(risk(Code::NoBackup, "The store has no backup", create)),
+            (None, _) => Some(risk(
+                Code::NoBackup,
+                "The store has no backup of this cluster",
+                create,
+            )),
             (_, Some(false)) => {
                 let cause = "The backup that was verified last cannot be restored";
                 Some(Condition::of_service(Code::BackupDamaged, cause).with([new_backup]))

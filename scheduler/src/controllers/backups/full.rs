@@ -332,7 +332,9 @@ impl FullBackups {
             false
         });
         if let Some(backup) = interrupted
-            && catalog.get(&backup.id).is_none()
+            && catalog
+                .get(&backup.id)
+                .is_none_or(|entry| entry.manifest.is_placeholder())
         {
             let error = NoBackup::BrokenOff(
                 "the scheduler restarted, or a standby took over".to_owned(),

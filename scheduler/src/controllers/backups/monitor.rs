@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupList};
-use etcd_backup::catalog::{Catalog, Warning};
+use etcd_backup::catalog::{Catalog, Latest, Warning};
 use tokio::time::timeout;
 
 use super::full::FullBackups;
@@ -19,12 +19,8 @@ use super::snapshots::resolution::Resolved;
 use super::verification::Verifier;
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoBackup;
-use crate::state::clock;
 
 const TICK: Duration = Duration::from_secs(1);
-
-/// Normally the lag is at most 10 s.
-const BEHIND_AFTER: Duration = Duration::from_secs(60);
 
 /// `backup list` starts a listing if the last one is older, and waits briefly for it.
 const FRESH_FOR: Duration = Duration::from_secs(2);
@@ -83,13 +79,7 @@ impl Monitor {
         self.refresh_segments().await;
         let catalog = self.repository.catalog();
         self.full.settle_interrupted(&catalog);
-        let mut backups = Repository::describe_all(&catalog, &store);
-        backups.extend(
-            self.full
-                .attempt()
-                .or(attempt_before)
-                .filter(|attempt| catalog.get(&attempt.id).is_none()),
-        );
+        let attempt = self.full.attempt().or(attempt_before);
         let config = self.repository.config();
         let next_at_ms = next_scheduled_ms(&self.repository, &catalog);
         let later = config
@@ -97,21 +87,27 @@ impl Monitor {
             .iter()
             .zip(next_at_ms)
             .flat_map(|(schedule, next)| schedule.times_after(next));
-        Ok(BackupList {
-            store: config.url.clone(),
-            is_own_disk: config.is_own_disk,
-            next_at_ms,
-            later_at_ms: later.take(2).collect(),
-            kept: Some(config.kept.clone()),
-            recoverable: catalog.ranges(),
-            notes: catalog.caveats(),
-            deleted_next: catalog
-                .expiring_next(next_at_ms)
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
-            backups,
-        })
+        let later_at_ms = later.take(2).collect();
+        let list = move |catalog: &Catalog| {
+            let mut backups = Repository::describe_all(catalog, &store);
+            backups.extend(attempt.filter(|attempt| catalog.get(&attempt.id).is_none()));
+            BackupList {
+                store: config.url.clone(),
+                is_own_disk: config.is_own_disk,
+                next_at_ms,
+                later_at_ms,
+                kept: Some(config.kept.clone()),
+                recoverable: catalog.ranges(),
+                notes: catalog.caveats(),
+                deleted_next: catalog
+                    .expiring_next(next_at_ms)
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect(),
+                backups,
+            }
+        };
+        self.repository.query(list).await
     }
 
     async fn refresh_segments(&self) {
@@ -137,24 +133,28 @@ impl Monitor {
         let backup = self
             .repository
             .describe(manifest, &self.repository.store().await?);
+        let id = backup.id.clone();
+        let deletion_cost = self
+            .repository
+            .query(move |catalog| catalog.deletion_cost(&id))
+            .await?;
         let skips = skipped.iter().map(|(point, defect)| {
             format!(
-                "{point} is newer than {}, but cannot be restored: {defect}.",
+                "{point} {} newer than {}, but cannot be restored: {defect}.",
+                if point.base.is_placeholder() {
+                    "may be"
+                } else {
+                    "is"
+                },
                 backup.id
             )
         });
         Ok(Backup {
             is_being_verified: being_verified.as_ref() == Some(&backup.id),
             verified_moment: self.verifier.verified_moment(&backup.id),
-            deletion_cost: self
-                .repository
-                .catalog()
-                .deletion_cost(&backup.id)
-                .map(|cost| cost.to_string()),
+            deletion_cost: deletion_cost.map(|cost| cost.to_string()),
             notes: skips.chain(notes).collect(),
-            skips_recoverable_data: skipped
-                .iter()
-                .any(|(_, defect)| defect.is_repairable()),
+            skips_recoverable_data: Latest::obstacle(&skipped).is_some(),
             ..backup
         })
     }
@@ -205,21 +205,8 @@ impl Monitor {
         })
     }
 
-    /// The writes of this time would be lost with all members. `None` without a continuous backup.
-    fn lag(&self, catalog: &Catalog) -> Option<Duration> {
-        let age = |at_ms| Duration::from_millis(clock::now().0.saturating_sub(at_ms));
-        Some(
-            catalog
-                .recovery_point_ms()
-                .map_or(self.recording_for()?, age),
-        )
-    }
-
     fn behind(&self, catalog: &Catalog) -> Option<Warning> {
-        let lag = self.lag(catalog)?;
-        if lag.min(self.recording_for()?) <= BEHIND_AFTER {
-            return None;
-        }
+        let lag = catalog.excessive_lag(self.recording_for()?)?;
         let why = match (self.recorder.status(), self.recorder.full_backup_due()) {
             (RecorderStatus::Blocked(why) | RecorderStatus::Stopped(Some(why)), _) => why,
             (_, Some((_, reason))) => {
@@ -251,7 +238,11 @@ impl Monitor {
                 .newest_backup()
                 .map_or(0, |backup| backup.begun_at_ms),
         );
-        metrics.note_backup_lag(self.lag(&catalog).unwrap_or_default());
+        metrics.note_backup_lag(
+            self.recording_for()
+                .map(|time| catalog.lag(time))
+                .unwrap_or_default(),
+        );
         metrics.note_backup_troubles(
             warnings
                 .iter()

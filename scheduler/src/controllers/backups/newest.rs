@@ -81,11 +81,8 @@ impl NewestFinder {
             }));
         };
         // Reading newer data that may still exist either names the obstacle or marks it as damaged.
-        if let Some((newer, _)) = skipped
-            .into_iter()
-            .find(|(_, defect)| defect.is_repairable())
-        {
-            point = newer;
+        if let Some((newer, _)) = Latest::obstacle(&skipped) {
+            point = newer.clone();
         }
         let id = point.to_string();
         if matches!(last, NewestBackup::Read { id: known, .. } if *known == id) {

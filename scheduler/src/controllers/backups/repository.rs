@@ -173,6 +173,17 @@ impl Repository {
         Catalog::new(listing, service, policy, clock::now().0)
     }
 
+    /// Asks the catalog on another thread. With many files, some answers take long enough to stall the probes.
+    pub(crate) async fn query<T: Send + 'static>(
+        &self,
+        ask: impl FnOnce(&Catalog) -> T + Send + 'static,
+    ) -> Result<T, NoBackup> {
+        let catalog = self.catalog();
+        tokio::task::spawn_blocking(move || ask(&catalog))
+            .await
+            .map_err(|_| NoBackup::Crashed)
+    }
+
     /// What other options would make unrestorable, as a sentence.
     pub(crate) async fn change_cost(
         &self,
@@ -202,7 +213,10 @@ impl Repository {
             }
             *policy = new.policy();
         });
-        let cost = catalog.change_cost(&changed)?;
+        let cost = self
+            .query(move |catalog| catalog.change_cost(&changed))
+            .await
+            .ok()??;
         Some(format!(
             "With these options, the following will no longer be restorable: {cost}"
         ))
@@ -493,12 +507,12 @@ impl Repository {
         }
         self.listed().await?;
         if id == LATEST {
-            let latest = self.catalog().latest()?;
-            let skipped = latest
-                .skipped
-                .into_iter()
-                .rfind(|(_, defect)| defect.is_repairable());
-            return Ok(skipped.map_or(latest.point, |(point, _)| point).base);
+            let latest = self.query(Catalog::latest).await??;
+            let obstacle = catalog::Latest::obstacle(&latest.skipped);
+            return Ok(obstacle
+                .map_or(&latest.point, |(point, _)| point)
+                .base
+                .clone());
         }
         let found = self.catalog().get(id).map(|entry| entry.manifest.clone());
         found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))

@@ -8,7 +8,7 @@ use etcd_api::backup_id::LATEST;
 use etcd_api::backups::RestoreCheck;
 use etcd_api::{What, backup_id};
 use etcd_backup::Manifest;
-use etcd_backup::catalog::{Defect, RecoveryPoint};
+use etcd_backup::catalog::{Defect, Latest, RecoveryPoint};
 use etcd_launch::SNAPSHOT_FILE;
 use etcd_planner::Target;
 use etcd_planner::alarms::megabytes;
@@ -161,9 +161,7 @@ impl RestoreChecker {
             }
             intact => intact?,
         };
-        if let Some((newer, defect)) = skipped.iter().rfind(|(_, defect)| {
-            matches!(defect, Defect::MissingKey | Defect::NewerEtcd { .. })
-        }) {
+        if let Some((newer, defect)) = Latest::obstacle(&skipped) {
             let why = format!(
                 "{defect}. To restore older data, type `restore {}`",
                 manifest.id

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use etcd_api::What;
 use etcd_api::backups::Backup;
-use etcd_backup::catalog::{View, Warning};
+use etcd_backup::catalog::Warning;
 use etcd_backup::{Keep, Manifest, Store};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
@@ -97,12 +97,7 @@ impl Retention {
             }
         }
         for (timeline, until) in catalog.expired_segments() {
-            if !catalog
-                .timeline(timeline, View::Stored)
-                .bases
-                .iter()
-                .any(|base| self.repository.is_held(&base.id))
-            {
+            if !catalog.are_segments_held(timeline, |id| self.repository.is_held(id)) {
                 results.push(
                     self.repository
                         .delete_segments(&config.url, timeline, until)

@@ -5,7 +5,7 @@ use etcd_api::backup_id::Point;
 use super::*;
 
 impl World {
-    fn count(&mut self, check: &'static str) {
+    pub(super) fn count(&mut self, check: &'static str) {
         *self.checked.entry(check).or_default() += 1;
     }
 
@@ -220,7 +220,7 @@ impl World {
 
     pub(super) fn run_retention(&mut self) {
         let before = self.catalog();
-        self.listing = before.pruned().listing;
+        self.listing = before.pruned().source;
         let window_start_ms = self.now_ms - self.policy.window_ms;
         for range in before.ranges().iter().filter(|range| {
             range.until_ms > range.from_ms && range.until_ms >= window_start_ms

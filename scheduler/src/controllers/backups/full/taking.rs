@@ -7,7 +7,7 @@ use etcd_admin::MemberClient;
 use etcd_api::backups::Backup;
 use etcd_backup::catalog::{BackupKind, DeletionSearch};
 use etcd_backup::manifest::{Auth, Content, FORMAT};
-use etcd_backup::{Keep, Manifest, Store, Writing};
+use etcd_backup::{Manifest, Store, Writing};
 use futures_util::StreamExt;
 use tokio::time::timeout;
 use tracing::warn;
@@ -51,18 +51,12 @@ pub(crate) async fn take(
     if let Some(directory) = store.directory()
         && let Err(full) = backups.context.check_space(directory, begun.length)
     {
-        if !backups.repository.config().is_own_disk {
-            return Err(full);
-        }
-        // There the oldest backup makes room.
-        let last = backups.repository.config().keep.last - 1;
-        backups
-            .retention
-            .delete_old(Keep {
-                last,
-                ..backups.repository.config().keep
-            })
-            .await;
+        let keep = backups
+            .repository
+            .catalog()
+            .keep_to_make_room()
+            .ok_or(full)?;
+        backups.retention.delete_old(keep).await;
         backups.context.check_space(directory, begun.length)?;
     }
     let cluster_id = source.cluster_id.to_string();

@@ -31,6 +31,11 @@ async fn history(backups: &Arc<Backups>) -> Vec<KeyLine> {
         .history(&wanted, 0, &Doing::default(), sender)
         .await
         .unwrap();
+    let end = lines.try_recv().unwrap();
+    assert!(
+        matches!(&end, KeyLine::Gap(gap) if gap.ends_with("backup.continuous is off")),
+        "{end:?}"
+    );
     std::iter::from_fn(|| lines.try_recv().ok()).collect()
 }
 

@@ -225,6 +225,18 @@ async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, N
 }
 
 fn shown(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {
+    if manifest.is_placeholder() {
+        return Backup {
+            is_import: BackupKind::of(&manifest) == BackupKind::Import,
+            unrestorable: catalog.defect(&manifest).map(|defect| defect.to_string()),
+            state: BackupState::Complete,
+            by: "unknown".to_owned(),
+            begun_at_ms: manifest.begun_at_ms,
+            earlier_store: manifest.earlier_store,
+            id: manifest.id,
+            ..Backup::default()
+        };
+    }
     let location = store.location(&manifest);
     Backup {
         is_import: BackupKind::of(&manifest) == BackupKind::Import,

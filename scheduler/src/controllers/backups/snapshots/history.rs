@@ -42,6 +42,11 @@ impl Snapshots {
                 "the store has no segments. Set backup.continuous to record changes";
             return Err(NoBackup::NotCovered(why.to_owned()));
         }
+        if let Some(end) = catalog.end_of_recording()
+            && lines.send(KeyLine::Gap(end)).await.is_err()
+        {
+            return Ok(());
+        }
         for (cluster_id, forked_ms) in clusters {
             let timeline = catalog.timeline(cluster_id, View::Restorable);
             let segments = timeline

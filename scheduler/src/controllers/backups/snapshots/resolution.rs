@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_api::backup_id::{Point, UNLEASED};
-use etcd_backup::catalog::{Defect, Latest, Located, RecoveryPoint, utc};
+use etcd_backup::catalog::{Catalog, Defect, Latest, Located, RecoveryPoint, utc};
 use etcd_backup::{Manifest, Store, catalog};
 use etcd_keys::rewriting::Leases;
 
@@ -114,7 +114,7 @@ impl Snapshots {
         }
         let catalog = self.repository.catalog();
         let mut chosen = match target.point {
-            None => catalog.latest()?,
+            None => self.repository.query(Catalog::latest).await??,
             Some(point) => {
                 let located = catalog.locate(named.as_ref(), point)?;
                 let revision = match point {
@@ -130,7 +130,9 @@ impl Snapshots {
                 }
             }
         };
-        chosen.notes.extend(catalog.caveats());
+        chosen
+            .notes
+            .extend(self.repository.query(Catalog::caveats).await?);
         Ok(chosen)
     }
 

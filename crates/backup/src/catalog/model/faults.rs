@@ -1,0 +1,228 @@
+//! Faults that branch off a history, so that the history's own checks keep their exact answers.
+
+use super::*;
+
+impl World {
+    pub(super) fn explore_fault(&mut self) {
+        let mut branch = self.clone();
+        branch.rng = self.rng.fork();
+        branch.run_scheduler();
+        let check = match self.rng.u8(..8) {
+            0..3 => branch.lose_manifests(),
+            3 => branch.restore_an_import(),
+            4 => branch.stop_recording(),
+            5 => branch.use_manifests_of_1_1(),
+            6 => branch.list_incompletely(),
+            _ => branch.miss_a_key(),
+        };
+        self.count(check);
+    }
+
+    /// What the preview says beside the point.
+    fn remarks(&self, latest: &Latest) -> String {
+        let skipped = latest.skipped.iter().map(|(point, _)| point.to_string());
+        Vec::from_iter(
+            skipped
+                .chain(latest.notes.clone())
+                .chain(self.catalog().caveats()),
+        )
+        .join(" ")
+    }
+
+    /// After the loss of the members or the installation, `latest` is the last write, or says one of `names`.
+    #[track_caller]
+    fn check_preview(&mut self, names: &[&str]) {
+        let (lost, (_, newest)) = (self.current(), self.tip());
+        if self.policy.is_own_disk || self.rng.bool() {
+            self.service.is_serving = false;
+        } else {
+            self.install();
+        }
+        let Ok(latest) = self.catalog().latest() else {
+            return;
+        };
+        if self.catalog().defect(&latest.point.base).is_none()
+            && self.build(&latest.point) != Some(newest)
+        {
+            let remarks = self.remarks(&latest);
+            assert!(
+                names.iter().any(|name| remarks.contains(name)),
+                "{} is not the last of {lost}: {remarks}",
+                latest.point
+            );
+        }
+    }
+
+    /// Manifests are damaged or deleted, perhaps with their archives.
+    fn lose_manifests(&mut self) -> &'static str {
+        if self.rng.bool() {
+            self.restore(&self.catalog().newest_point(&self.current()).unwrap());
+        }
+        self.write(self.tip().1.keys + 1);
+        let (current, keeps_archives) = (Some(self.current()), self.rng.bool());
+        let backups = Arc::make_mut(&mut self.listing.backups);
+        for entry in backups.iter_mut().filter(|entry| entry.timeline == current) {
+            let Manifest {
+                id,
+                cluster_id,
+                begun_at_ms,
+                ..
+            } = &entry.manifest;
+            *entry =
+                Manifest::placeholder(id, cluster_id, *begun_at_ms, "damaged".into())
+                    .into();
+        }
+        backups.retain(|entry| keeps_archives || !entry.manifest.is_placeholder());
+        if keeps_archives {
+            let later = Catalog {
+                now_ms: self.now_ms + 9000 * HOUR_MS,
+                ..self.catalog()
+            };
+            let files = |catalog: &Catalog| {
+                let backups = catalog
+                    .listing()
+                    .backups
+                    .iter()
+                    .filter(|entry| entry.timeline == current);
+                (
+                    backups.count(),
+                    catalog.listing().segments.get(&self.current()).cloned(),
+                )
+            };
+            assert_eq!(files(&later.pruned()), files(&later));
+            assert!(
+                later
+                    .warnings(None, None)
+                    .iter()
+                    .any(|warning| warning.to_string().contains("backup delete"))
+            );
+        }
+        let segments = format!("of cluster {}, up to", self.current());
+        self.check_preview(&[&segments]);
+        "lost manifest"
+    }
+
+    fn switch_recording_off(&mut self) {
+        self.policy.is_continuous = false;
+        self.listing.heads.clear();
+    }
+
+    /// A migration without the continuous backup.
+    fn restore_an_import(&mut self) -> &'static str {
+        self.switch_recording_off();
+        self.back_up(BackupKind::Import);
+        let import = self.listing.backups.last().unwrap().id.clone();
+        self.back_up(BackupKind::Safety);
+        let (id, data) = (
+            TimelineId::new("migrated"),
+            Data {
+                hash: 7,
+                ..self.tip().1
+            },
+        );
+        self.runs.insert(
+            id.clone(),
+            Run {
+                installation: self.installation,
+                data: [(1 << 40, data)].into(),
+            },
+        );
+        self.service.cluster = Some(Cluster {
+            id,
+            started_ms: self.tick(),
+            origin: Origin::Restored(None),
+        });
+        let due_ms = self
+            .catalog()
+            .next_scheduled_ms(|after_ms| Some(after_ms + 24 * HOUR_MS));
+        assert!(
+            due_ms.unwrap() <= self.now_ms && self.catalog().newest_backup().is_none()
+        );
+        self.check_preview(&[&format!("restore {import}")]);
+        "restored import"
+    }
+
+    fn stop_recording(&mut self) -> &'static str {
+        self.write(self.tip().1.keys + 1);
+        assert_eq!(self.catalog().end_of_recording(), None);
+        self.switch_recording_off();
+        let end = format!("{}, revision {}:", utc(self.now_ms), self.tip().0);
+        assert!(self.catalog().end_of_recording().unwrap().contains(&end));
+        let segments = Arc::clone(&self.listing.segments);
+        self.write(self.tip().1.keys + 1);
+        self.listing.segments = segments;
+        self.back_up(BackupKind::Regular);
+        self.check_preview(&[]);
+        "recording off"
+    }
+
+    /// They have neither ancestry nor kind.
+    fn use_manifests_of_1_1(&mut self) -> &'static str {
+        self.write(self.tip().1.keys + 1);
+        for entry in Arc::make_mut(&mut self.listing.backups) {
+            let by = if entry.kind == BackupKind::Safety {
+                BackupKind::SAFETY_PREFIX
+            } else {
+                "alice"
+            };
+            *entry = Manifest {
+                kind: None,
+                timeline: None,
+                by: by.to_owned(),
+                ..entry.manifest.clone()
+            }
+            .into();
+        }
+        self.check_preview(&[]);
+        "manifests of 1.1.0"
+    }
+
+    fn list_incompletely(&mut self) -> &'static str {
+        let has_backups_listed = self.rng.bool();
+        let catalog = self.catalog().with(|listing, _, policy| {
+            Arc::make_mut(&mut listing.backups)
+                .retain(|_| has_backups_listed || self.rng.bool());
+            (listing.has_backups_listed, listing.has_segments_listed) =
+                (has_backups_listed, false);
+            listing.segments = Arc::default();
+            policy.window_ms = 0;
+        });
+        assert!(
+            catalog
+                .caveats()
+                .iter()
+                .any(|caveat| caveat.contains("may exist"))
+        );
+        assert!(
+            catalog.expired_backups().is_empty() && catalog.expired_segments().is_empty()
+        );
+        "incomplete listing"
+    }
+
+    /// Retention runs while the key is missing. What it keeps with the key is still there afterwards.
+    fn miss_a_key(&mut self) -> &'static str {
+        let keys = vec![KeyId(8)];
+        self.service.keys.clone_from(&keys);
+        self.run_scheduler();
+        for _ in 0..5 {
+            self.write(self.tip().1.keys + 1);
+        }
+        let mut expected = self.restorable(&self.current());
+        let first = self.tip().0 - 5;
+        expected.retain(|revision| *revision >= first);
+        self.service.keys = vec![KeyId(9)];
+        self.clone().check_preview(&[&self
+            .catalog()
+            .with(|_, service, _| service.keys.clone_from(&keys))
+            .newest_point(&self.current())
+            .unwrap()
+            .to_string()]);
+        for _ in 0..5 {
+            self.write(self.tip().1.keys + 1);
+            self.back_up(BackupKind::Regular);
+        }
+        self.service.keys = keys;
+        assert!(self.restorable(&self.current()).is_superset(&expected));
+        "missing key"
+    }
+}

@@ -1,0 +1,157 @@
+//! Files that may have newer data than `latest`, though they are no candidates for it.
+
+use super::{BackupKind, Catalog, Entry, Latest, RecoveryPoint, View, Warning, utc};
+
+/// IDs, and so the times of placeholders, have whole seconds.
+const SECOND_MS: u64 = 1000;
+
+fn time_of(point: &RecoveryPoint) -> u64 {
+    let last = point.segments.last().map_or(0, |segment| segment.until_ms);
+    last.max(point.base.begun_at_ms)
+}
+
+impl Catalog {
+    /// Whether a timeline may continue the data of `chosen`, or of this installation without it.
+    fn may_continue(&self, timeline: &str, chosen: Option<&str>) -> bool {
+        let is_rebuild =
+            self.is_new() && chosen.is_none_or(|chosen| !self.is_own(chosen));
+        is_rebuild
+            || chosen == Some(timeline)
+            || self.is_own(timeline)
+            || self.info(timeline).is_none()
+    }
+
+    fn placeholders(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.source
+            .backups
+            .iter()
+            .filter(|entry| entry.manifest.is_placeholder())
+    }
+
+    pub(super) fn latest_without_manifest(&self) -> Option<Latest> {
+        let newest = self.placeholders().rfind(|entry| {
+            entry
+                .timeline
+                .as_ref()
+                .is_some_and(|id| self.may_continue(id, None))
+        })?;
+        Some(Latest {
+            point: newest.manifest.clone().into(),
+            skipped: Vec::new(),
+            notes: Vec::new(),
+        })
+    }
+
+    pub(super) fn with_omissions(&self, mut latest: Latest) -> Latest {
+        let (chosen, at_ms) = (&*latest.point.base.cluster_id, time_of(&latest.point));
+        let newer = self.placeholders().filter(|entry| {
+            entry.manifest.begun_at_ms + SECOND_MS > at_ms
+                && entry
+                    .timeline
+                    .as_ref()
+                    .is_some_and(|id| self.may_continue(id, Some(chosen)))
+        });
+        latest.skipped.extend(self.with_defects(newer));
+        if self.is_current(chosen) {
+            return latest;
+        }
+        let safety = self
+            .backups_of(chosen)
+            .filter(|entry| entry.kind == BackupKind::Safety)
+            .last();
+        if let Some(Entry { manifest, .. }) = safety {
+            latest.notes.push(format!(
+                "THIS DATA WAS REPLACED at {} by {}, and the cluster after that has no usable backup.",
+                utc(manifest.begun_at_ms),
+                manifest.by
+            ));
+        } else if self.is_restored() {
+            latest.notes.push("THIS DATA WAS REPLACED by a restore, and the current cluster has no usable backup.".to_owned());
+        }
+        let import = self
+            .source
+            .backups
+            .iter()
+            .rfind(|entry| entry.kind == BackupKind::Import);
+        if let Some(Entry { id, .. }) = import
+            .filter(|import| import.manifest.begun_at_ms > latest.point.base.begun_at_ms)
+        {
+            latest.notes.push(format!("The import {id} is newer. If it was migrated or restored, use `restore {id}`."));
+        }
+        latest
+    }
+
+    /// Sentences on segments that are newer than `latest`, and whose timeline has no full backup.
+    pub(super) fn segments_without_base(&self) -> Vec<String> {
+        let mut timelines: Vec<_> = self.listing.segments.iter().collect();
+        // The first full backup of a serving cluster is on its way.
+        timelines.retain(|(id, _)| {
+            !(self.is_current(id) && self.service.is_serving)
+                && self.timeline(id, View::Stored).bases.is_empty()
+        });
+        if timelines.is_empty() {
+            return Vec::new();
+        }
+        let latest = self.latest_with_manifest().ok().map(|latest| latest.point);
+        let chosen = latest.as_ref().map(|point| &*point.base.cluster_id);
+        let sentences = timelines.into_iter().filter_map(|(id, segments)| {
+            let (first, last) = (segments.first()?, segments.last()?);
+            let is_newer = latest.as_ref().is_none_or(|point| last.until_ms > time_of(point));
+            // A cluster that started empty may have taken the place of that one.
+            let mut backups = self.listing.backups.iter().filter(|entry| entry.is_base() && entry.is_intact());
+            let may_be_lost = !self.is_restored()
+                && backups.all(|entry| self.is_own(&entry.manifest.cluster_id) || entry.manifest.begun_at_ms < last.until_ms);
+            (may_be_lost || is_newer && self.may_continue(id, chosen)).then(|| {
+                format!(
+                    "Revisions {} to {} of cluster {id}, up to {}, are in segments without a usable full backup.",
+                    first.first,
+                    last.last,
+                    utc(last.until_ms)
+                )
+            })
+        });
+        sentences.collect()
+    }
+
+    /// Retention never deletes such a backup, so an operator has to decide.
+    pub(super) fn placeholder_warning(&self) -> Option<Warning> {
+        let mut own = self.placeholders().filter(|entry| {
+            let folder = &entry.manifest.cluster_id;
+            self.manages(folder) || self.may_continue(folder, None)
+        });
+        let Entry { id, manifest, .. } = own.next_back()?;
+        let others = match own.count() {
+            0 => String::new(),
+            count => format!(". `backup list` has {count} more of this kind"),
+        };
+        Some(Warning::NotVerified(format!(
+            "Backup {id} cannot be restored: {}. Repair it, or run `backup delete {id}`{others}",
+            manifest.verification_error()?
+        )))
+    }
+
+    /// A sentence on the changes that the continuous backup lacks at its end.
+    #[must_use]
+    pub fn end_of_recording(&self) -> Option<String> {
+        let (id, _) = *self.recorded_past().first()?;
+        let timeline = self.timeline(id, View::Stored);
+        let last = timeline
+            .segments
+            .last()
+            .map(|segment| (segment.last, segment.until_ms));
+        let (revision, until_ms) =
+            last.max(timeline.head.map(|head| (head.revision, head.until_ms)))?;
+        let cause = if !self.policy.is_continuous {
+            "backup.continuous is off"
+        } else if self.now_ms.saturating_sub(until_ms) > super::coverage::BEHIND_AFTER_MS
+        {
+            "the continuous backup is behind. See `status`"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "Nothing is recorded since {}, revision {revision}: {cause}",
+            utc(until_ms)
+        ))
+    }
+}

@@ -1,0 +1,62 @@
+//! Backups whose manifest cannot be used. Each is listed with a placeholder, which has only what its path
+//! tells and a defect that may be repairable.
+
+use std::collections::BTreeMap;
+
+use chrono::NaiveDateTime;
+use object_store::ObjectMeta;
+use object_store::path::Path;
+
+use super::{ID_FORMAT, MANIFEST, archive_name};
+use crate::Manifest;
+
+/// Whether a file is a whole archive by its name. Stores give unfinished uploads other names.
+pub(super) fn is_archive(path: &Path) -> bool {
+    [false, true]
+        .iter()
+        .any(|is_encrypted| path.filename() == Some(&archive_name(*is_encrypted)))
+}
+
+/// One for each folder with a manifest or an archive. `fault` says what is wrong with a manifest, if anything.
+pub(super) fn find(
+    files: &[ObjectMeta],
+    fault: impl Fn(&Path) -> Option<&'static str>,
+    locate: impl Fn(&Manifest) -> String,
+) -> Vec<Manifest> {
+    let mut folders = BTreeMap::<Path, (Option<&ObjectMeta>, Option<&ObjectMeta>)>::new();
+    for file in files {
+        let (manifest, archive) = folders
+            .entry(file.location.parent().unwrap_or_default())
+            .or_default();
+        if file.location.filename() == Some(MANIFEST) {
+            *manifest = Some(file);
+        } else if is_archive(&file.location) {
+            *archive = Some(file);
+        }
+    }
+    let placeholders = folders
+        .into_iter()
+        .filter_map(|(folder, (manifest, archive))| {
+            let file = archive.or(manifest)?;
+            let fault = manifest
+                .map_or(Some("is missing"), |manifest| fault(&manifest.location))?;
+            let mut names = folder.as_ref().rsplit('/');
+            let (id, cluster_id) = (names.next()?, names.next()?);
+            let begun = NaiveDateTime::parse_from_str(id, ID_FORMAT)
+                .map_or(file.last_modified, |time| time.and_utc());
+            let begun_at_ms = begun.timestamp_millis().try_into().ok()?;
+            let placeholder = |why| Manifest {
+                is_encrypted: file.location.filename() == Some(&archive_name(true)),
+                archive_bytes: archive.map_or(0, |archive| archive.size),
+                ..Manifest::placeholder(id, cluster_id, begun_at_ms, why)
+            };
+            let remedy = archive.map_or("it has no archive".to_owned(), |_| {
+                format!(
+                    "`restore FILE` can use its archive, {}",
+                    locate(&placeholder(String::new()))
+                )
+            });
+            Some(placeholder(format!("its manifest {fault}; {remedy}")))
+        });
+    placeholders.collect()
+}
