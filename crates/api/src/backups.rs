@@ -123,6 +123,9 @@ pub struct RestoreCheck {
     pub database_bytes: u64,
     /// Only for an uploaded snapshot.
     pub contents: Option<crate::keys::KeyCounts>,
+    /// What becomes of the current data, and which options are unproven. Absent if the restore is routine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remarks: Option<String>,
 }
 
 /// A backup was restored into a temporary etcd.

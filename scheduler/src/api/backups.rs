@@ -114,6 +114,7 @@ async fn check(
             etcd_version: manifest.etcd_version,
             database_bytes: manifest.database_bytes,
             contents: None,
+            remarks: None,
         }
     } else {
         let data = body
@@ -122,7 +123,7 @@ async fn check(
             .boxed();
         checker.check_upload(Upload { data, length: None }).await?
     };
-    asking::preview(
+    let remarks = asking::preview(
         &state,
         by,
         orders::command(&given).map_err(Refused::bad_request)?,
@@ -131,7 +132,7 @@ async fn check(
     if given.is_set(arg::DELETE_OLD_DATA) {
         checker.check_can_save().await?;
     }
-    Ok(answer::ok(&checked))
+    Ok(answer::ok(&RestoreCheck { remarks, ..checked }))
 }
 
 /// What is known of a snapshot.

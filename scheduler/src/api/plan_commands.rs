@@ -66,14 +66,22 @@ pub(crate) async fn command(
         // If this fails, there is only a backup more.
         let _ = state.backups.delete(&id).await;
     }
-    answer?;
-    Ok(answer::ok(&Message { message }))
+    Ok(match answer? {
+        Some(remarks) => {
+            answer::ok(&serde_json::json!({"message": message, "remarks": remarks}))
+        }
+        None => answer::ok(&Message { message }),
+    })
 }
 
 /// A command to `deploy` may go to two plans, and succeeds if either accepts it.
-async fn send(state: &ApiState, by: Actor, command: Command) -> Result<(), Refusal> {
+async fn send(
+    state: &ApiState,
+    by: Actor,
+    command: Command,
+) -> Result<Option<String>, Refusal> {
     let Command::TellPlan { verb, part } = command else {
-        return orders::carry_out(state, by, command).await.map(drop);
+        return orders::carry_out(state, by, command).await;
     };
     let mut result = Err(CommandRefusal::Plan(PlanRefusal::NothingToDo).into());
     for plan in deploy_plan::recipients(&state.published(), part.plan) {
@@ -83,7 +91,7 @@ async fn send(state: &ApiState, by: Actor, command: Command) -> Result<(), Refus
         };
         match orders::carry_out(state, by.clone(), Command::TellPlan { verb, part }).await
         {
-            Ok(_) => result = Ok(()),
+            Ok(_) => result = Ok(None),
             Err(Refusal::Command(CommandRefusal::Plan(PlanRefusal::NothingToDo))) => {}
             Err(refusal) => return Err(refusal),
         }

@@ -56,6 +56,10 @@ async fn the_quick_start_works_with_v2_enabled() {
     restart_with_etcd(&mut service, &older.dir).await;
     let what = "all run the old version without the v2 API";
     let is_old = |status: &ServiceStatus| all_run(status, &older.version);
+    operator
+        .succeed("plan watch update --for 180")
+        .await
+        .unwrap();
     service.wait_for(what, is_old).await.unwrap();
     operator.succeed("backup create").await.unwrap();
     operator.succeed("restore latest --yes").await.unwrap();

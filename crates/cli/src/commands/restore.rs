@@ -47,12 +47,13 @@ pub(crate) async fn restore(
             .map(|it| it.outage(bytes) + "\n")
             .collect::<String>()
     };
+    let mut checked = None;
     let (id, from, notes) = if is_elsewhere {
         let shown = etcd_config::hide_url_passwords(wanted);
         let mut notes = String::new();
         if is_shown {
             let left: Diagnostic = client.read(&diagnostic).await?;
-            let checked = check(client, given, None).await?;
+            checked = check(client, given, None).await?;
             let counts = checked
                 .as_ref()
                 .and_then(|checked| checked.contents.as_ref());
@@ -84,7 +85,7 @@ pub(crate) async fn restore(
         notes.extend(backup.notes.iter().map(|note| format!("{note}\n")));
         if is_shown {
             let counts = count_keys(client, &backup.id).await;
-            check(client, given, Some(&backup.id)).await?;
+            checked = check(client, given, Some(&backup.id)).await?;
             notes.extend(
                 counts
                     .iter()
@@ -114,12 +115,7 @@ pub(crate) async fn restore(
     let loses = format!(
         "{notes}All members stop, and the cluster is restored to its data from {from}.\n\
          Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
-        match given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA) {
-            true =>
-                "THE CURRENT DATA IS LOST PERMANENTLY if the scheduler cannot save it as another backup.",
-            false =>
-                "The current data stays on the volumes until the scheduler has saved it as another backup.",
-        }
+        current_data(checked, given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA))
     );
     if given.is_set(arg::DRY_RUN) {
         return output.data(&Message { message: loses }, |it| {
@@ -162,6 +158,19 @@ pub(crate) async fn restore(
     Ok(())
 }
 
+/// Only the scheduler knows whether the volumes have data to save.
+fn current_data(checked: Option<RestoreCheck>, without_saving: bool) -> String {
+    match checked.map(|checked| checked.remarks) {
+        remarks if without_saving => {
+            let remarks = remarks.flatten().map(|remarks| format!("\n{remarks}")).unwrap_or_default();
+            format!("THE CURRENT DATA IS LOST PERMANENTLY if the scheduler cannot save it as another backup.{remarks}")
+        }
+        Some(Some(remarks)) => remarks,
+        Some(None) => "The current data stays on the volumes until the scheduler has saved it as another backup.".to_owned(),
+        None => "Whether a safety backup of the current data can be made was not checked.".to_owned(),
+    }
+}
+
 /// Starts the restore of a stored backup, and returns once the members stop for it.
 pub(crate) async fn start(
     client: &Client,
@@ -171,7 +180,14 @@ pub(crate) async fn start(
 ) -> Result<Message, Failure> {
     waiting.plan = given.ask.plan;
     waiting.operation = Operation::next_restore(&client.read(&status_request()).await?);
-    let told = client.read(&Request::of(given)).await?;
+    let answer = client.ask(&Request::of(given)).await?;
+    let (told, fields): (Message, serde_json::Value) = (answer.parse()?, answer.parse()?);
+    if let Some(remarks) = fields["remarks"]
+        .as_str()
+        .filter(|_| given.is_set(arg::YES))
+    {
+        eprintln!("warning: {remarks}");
+    }
     until_members_stop(
         client,
         given.required(arg::BACKUP),

@@ -14,6 +14,7 @@
 
 pub(crate) mod jobs;
 mod judging;
+pub mod preview;
 pub(crate) mod saving;
 pub(crate) mod sources;
 pub mod staging;
@@ -481,6 +482,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     // Staged data takes the space that the disks report as missing.
     let has_room = draft.record.staging.is_some();
     let why = why_unreachable(draft.model, &[])
+        .or_else(|| preview::options_obstacle(draft.model))
         .or_else(|| why_no_room(draft.model, &restore).filter(|_| !has_room))
         .or_else(|| {
             saving::obstacle(draft, replaced.as_ref()?)
@@ -607,7 +609,13 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
 fn lacks_data(model: &Model, record: &Record, pod: PodIndex) -> bool {
     let restore = record.restore.as_ref().filter(|it| it.is_under_way());
     restore.is_some_and(|restore| {
-        !has_formed(record, restore) || !quorum::is_healthy_voter_seen(model, pod)
+        // A pod that growth has yet to add belongs to the plan `deploy`.
+        let is_member = record
+            .seats
+            .get(pod)
+            .is_some_and(|seat| seat.deployed || seat.membership.enrolled().is_some());
+        !has_formed(record, restore)
+            || is_member && !quorum::is_healthy_voter_seen(model, pod)
     })
 }
 

@@ -331,10 +331,16 @@ fn judge(model: &Model, asked: &Event) -> Result<Option<String>, CommandRefusal>
         }
         Event::RestoreAsked {
             fenced,
-            without_saving: true,
+            without_saving,
             ..
-        } => restore::judge_unsaved(model, fenced)?,
-        Event::RestoreAsked { fenced, .. } => restore::judge(model, fenced)?,
+        } => {
+            if *without_saving {
+                restore::judge_unsaved(model, fenced)?;
+            } else {
+                restore::judge(model, fenced)?;
+            }
+            return Ok(restore::preview::remarks(model, fenced, *without_saving));
+        }
         Event::ReseedAsked { pod, fenced, .. } => {
             restore::judge_member(model, *pod, fenced)?;
         }

@@ -230,19 +230,10 @@ fn lasting(model: &Model, index: PodIndex, seat: &Seat) -> Vec<Remedy> {
         .as_ref()
         .filter(|updating| launch.generation > updating.generation)
     {
-        let flags = |recipe: &Option<crate::model::target::Recipe>| {
-            recipe
-                .iter()
-                .flat_map(|recipe| recipe.tuning.extra_flags.clone())
-                .collect::<Vec<String>>()
-        };
-        let (old, mut new) = (flags(&updating.from), flags(&seat.wish.recipe));
-        new.retain(|flag| !old.contains(flag));
-        let change = if new.is_empty() {
-            "the new options".to_owned()
-        } else {
-            new.join(" ")
-        };
+        let recipes = updating.from.as_ref().zip(seat.wish.recipe.as_ref());
+        let change = recipes
+            .and_then(|(old, new)| crate::members::recipe::describe_change(old, new));
+        let change = change.as_deref().unwrap_or("the new options");
         return vec![
             Remedy::command(
                 format!("{pod} has not served since it was started with {change}. Read"),

@@ -169,7 +169,13 @@ fn restoring_founders(draft: &Draft<'_>) -> Vec<PodIndex> {
             && seat.wish.paused.is_none()
             && plan_order::obstacle(&draft.record, target, *index).is_none()
     };
-    draft.wanted_pods().filter(can_begin).collect()
+    let mut founders: Vec<PodIndex> = draft.wanted_pods().filter(can_begin).collect();
+    // As in growth, a sole voter gets a second only together with a third.
+    if matches!(founders[..], [first, second] if draft.seat(first).deployed && !draft.seat(second).deployed)
+    {
+        founders.pop();
+    }
+    founders
 }
 
 /// Whether the founding is held back. It cannot be held back for one founder

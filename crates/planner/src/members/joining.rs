@@ -12,7 +12,9 @@ use crate::members::peer_url::{self, is_same_address};
 use crate::members::{by_hand, removal};
 use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
+use crate::model::overrides::PlanName;
 use crate::model::record::{Enrolled, Membership, PlacementStage};
+use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -343,9 +345,36 @@ fn remove(
     });
 }
 
+/// The pod without which a growing cluster would stay at two voters.
+fn missing_third(draft: &Draft<'_>, index: PodIndex) -> Option<PodIndex> {
+    let record = &draft.record;
+    let grows = !draft.seat(index).deployed
+        && quorum::voter_count(record) == 1
+        && !record.seats.names().any(PodIndex::is_leaving);
+    let mut others = draft
+        .wanted_pods()
+        .filter(|pod| grows && *pod != index && !draft.seat(*pod).votes());
+    let third = others.next()?;
+    let is_coming = |pod: PodIndex| {
+        // A serial plan places it only after this one.
+        let is_later = plan_order::obstacle(record, &draft.model.target, pod).is_some()
+            && placing::impossible(draft.model).is_none();
+        draft.seat(pod).placement.is_some()
+            || is_later
+            || record.overrides.is_forced(PlanName::Deploy, pod)
+    };
+    (!is_coming(third) && !others.any(is_coming)).then_some(third)
+}
+
 /// Begins to add a member as soon as etcd would accept it. The record says so before the
 /// call is sent.
 fn begin_adding(draft: &mut Draft<'_>, index: PodIndex) {
+    if let Some(third) = missing_third(draft, index) {
+        let why = cause!(
+            "{third} needs an agent first, because two voters are less available than one"
+        );
+        return draft.wait(index, WaitingReason::MembershipUnsettled { why });
+    }
     if let Some(why) = member_list::unsettled(draft) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         draft.wake_in(Duration::from_secs(1));

@@ -48,21 +48,69 @@ pub(crate) fn is_switching_tls(seat: &Seat) -> bool {
     stages.is_some_and(|(from, own)| from.tls != own.tls)
 }
 
+/// The newest recipe with which a member has served, if that is known.
+pub(crate) fn proven(seat: &Seat) -> Option<&Recipe> {
+    let has_failed = seat
+        .wish
+        .kept_back
+        .as_ref()
+        .is_some_and(|kept| !kept.went_back);
+    match &seat.wish.updating {
+        Some(updating) => updating.from.as_ref(),
+        None => seat.wish.recipe.as_ref().filter(|_| !has_failed),
+    }
+}
+
+/// What etcd gets with a new recipe, for a message. `None` if that stays the same.
+pub(crate) fn describe_change(old: &Recipe, new: &Recipe) -> Option<String> {
+    let mut flags = new.tuning.extra_flags.clone();
+    flags.retain(|flag| !old.tuning.extra_flags.contains(flag));
+    if !flags.is_empty() {
+        Some(flags.join(" "))
+    } else if !old.program.has_same_etcd(&new.program) {
+        Some("another etcd".to_owned())
+    } else {
+        (old.tuning != new.tuning).then(|| "the new options".to_owned())
+    }
+}
+
+/// The recipe of a voter with the same resources, for a member that got less than the target has.
+fn of_same_size(draft: &Draft<'_>, index: PodIndex) -> Option<Recipe> {
+    let needs = draft.seat(index).placement.as_ref()?.needs;
+    let mut voters = draft
+        .record
+        .seats
+        .values()
+        .filter(|seat| seat.votes() && needs != draft.model.target.needs);
+    let voter = voters.find(|seat| {
+        seat.placement
+            .as_ref()
+            .is_some_and(|place| place.needs == needs)
+    })?;
+    let tls = tls_of_new_members(draft.model, &draft.record);
+    Some(Recipe {
+        tls,
+        ..proven(voter)?.clone()
+    })
+}
+
 /// Chooses the recipe for a launch. A member that has run keeps its recipe. A member that
 /// has never run gets the recipe of new members. If the target has failed on another
 /// member, it is not tried on new ones.
 pub(crate) fn choose_recipe(draft: &mut Draft<'_>, index: PodIndex) {
-    let wanted = recipe_of_new_members(draft.model, &draft.record);
+    let wanted = of_same_size(draft, index)
+        .filter(|_| draft.record.cluster.is_formed())
+        .unwrap_or_else(|| recipe_of_new_members(draft.model, &draft.record));
     let target_fails = failed(draft.model, &draft.record).is_some();
     let seat = draft.seat(index);
     let has_run = seat.membership.enrolled().is_some_and(|it| it.started);
     // Members that restore the same backup must not differ.
     let restores = !has_run && draft.record.restore_source().is_some();
-    let first = draft
-        .record
-        .seats
-        .values()
-        .find_map(|seat| seat.wish.recipe.clone());
+    let seats = || draft.record.seats.values();
+    let first = seats()
+        .find_map(proven)
+        .or_else(|| seats().find_map(|seat| seat.wish.recipe.as_ref()))
+        .cloned();
     let own = if restores {
         first
     } else {

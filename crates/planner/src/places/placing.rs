@@ -8,6 +8,7 @@
 mod choice;
 mod elsewhere;
 mod old_place;
+mod old_size;
 mod refusing;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use crate::model::effect::Operation;
 use crate::model::offer::{Disk, Offer, ReservationId, VolumeId};
 use crate::model::record::{Cluster, Membership, Placement, PlacementStage};
 use crate::model::refusal::OfferRefusal;
+use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 use crate::model::{Model, refusal};
 use crate::places::constraints::Spot;
@@ -127,7 +129,20 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     let offers: Vec<&Offer> = offers.collect();
     let others = places_of_others(draft, index);
     let spots: Vec<Spot<'_>> = others.values().map(Spot::from).collect();
-    let rules = Rules::of(draft, index, &spots);
+    let mut rules = Rules::of(draft, index, &spots);
+    let fits = |rules: &Rules<'_>| {
+        offers
+            .iter()
+            .any(|offer| rules.first_refusal(offer).is_none())
+    };
+    let old_size = old_size::target(draft, index).filter(|_| !fits(&rules));
+    if let Some(target) = &old_size {
+        let wanted = std::mem::replace(&mut rules.target, target);
+        if !fits(&rules) {
+            rules.target = wanted;
+        }
+    }
+    let needs = rules.target.needs;
     let staying = others.iter().filter(|(pod, _)| pod.successor() != index);
     let staying: Vec<Spot<'_>> = staying.map(|(_, it)| Spot::from(it)).collect();
     let mut best: Option<Choice<'_>> = None;
@@ -163,7 +178,7 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     draft.judged.note(refusals.iter());
     draft.judged.outcomes.extend(outcomes);
     if let Some((offer, disk)) = chosen {
-        take(draft, offer, disk, index);
+        take(draft, offer, disk, index, needs);
         let freeing = freed.get(&offer.id).map(|(_, operation)| operation.clone());
         if let Some(accept) = draft.accepts.get_mut(&index) {
             accept.operations.splice(0..0, freeing);
@@ -173,7 +188,6 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     if old_place::take_again(draft, index) {
         return;
     }
-    let needs = draft.model.target.needs;
     let known = draft.refusals.entry(index).or_default();
     // Agents that offered no port that was wanted before may offer those of now.
     known.retain(|_, refusal| match refusal {
@@ -301,14 +315,20 @@ fn next_agent_to_be_tried(draft: &Draft<'_>) -> Option<Timestamp> {
 
 /// Reserves the place. The place is recorded before the ACCEPT is sent, so that every
 /// reservation of the service is in the record.
-fn take(draft: &mut Draft<'_>, offer: &Offer, disk: Option<Disk>, index: PodIndex) {
+fn take(
+    draft: &mut Draft<'_>,
+    offer: &Offer,
+    disk: Option<Disk>,
+    index: PodIndex,
+    needs: Needs,
+) {
     let placement = Placement {
         agent_id: offer.agent_id.clone(),
         hostname: offer.hostname.clone(),
         address: draft.model.target.address_of(index, &offer.address),
         reservation_id: ReservationId(draft.names.next_at(draft.turn.now)),
         volume_id: VolumeId(draft.names.next()),
-        needs: draft.model.target.needs,
+        needs,
         disk,
         role: Some(offer.role.clone()),
         base: offer.base.clone(),

@@ -34,6 +34,7 @@ mod stopping;
 mod tls;
 mod told_wrongly;
 mod trying;
+mod unfinished_updates;
 mod uninstalling;
 mod verifying;
 

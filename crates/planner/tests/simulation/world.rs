@@ -691,7 +691,7 @@ impl World {
             {
                 continue;
             }
-            self.model.apply(event, self.now);
+            self.apply_event(event);
             if command.is_some() {
                 return (statuses, command);
             }

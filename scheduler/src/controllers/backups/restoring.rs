@@ -133,6 +133,7 @@ impl RestoreChecker {
             etcd_version,
             database_bytes: bytes,
             contents,
+            remarks: None,
         })
     }
 

@@ -60,7 +60,7 @@ pub enum RestoreRefusal {
     /// The member could not start again.
     #[error("the volume of {0} has no usable data. See `status`")]
     DataUnusable(PodIndex),
-    /// Others may still serve clients.
+    /// Others may still serve clients, or the restored members may not.
     #[error("{0}")]
     Unreachable(String),
 }
@@ -86,7 +86,9 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
     if let Some(members) = why_shut_out(model).filter(|_| is_formed) {
         return Err(RestoreRefusal::Serves(members));
     }
-    match why_unreachable(model, fenced) {
+    match why_unreachable(model, fenced)
+        .or_else(|| super::preview::options_obstacle(model))
+    {
         Some(why) => Err(RestoreRefusal::Unreachable(why)),
         None => Ok(()),
     }

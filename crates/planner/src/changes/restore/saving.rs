@@ -49,10 +49,28 @@ pub(super) fn of_current_cluster(
         }
         RestoreSource::Member { .. } => None,
     };
+    let data = unsaved(
+        old.cluster_id,
+        quorum::voters(record).len(),
+        copies(model, record, &restore.fenced, replaced_by.is_some()),
+    );
+    (!data.copies.is_empty()).then_some(ReplacedData {
+        replaced_by,
+        ..data
+    })
+}
+
+/// The volumes that may have the current cluster's data.
+pub(super) fn copies(
+    model: &Model,
+    record: &Record,
+    fenced: &[PodIndex],
+    is_for_backup: bool,
+) -> Vec<DataCopy> {
     let has_data = |(pod, seat): &(PodIndex, &Seat)| {
         let serves = matches!(serving::of_member(model, *pod), Serving::Seen(_));
-        let is_gone = seat.notes().host_gone || restore.fenced.contains(pod);
-        let is_empty = replaced_by.is_some()
+        let is_gone = seat.notes().host_gone || fenced.contains(pod);
+        let is_empty = is_for_backup
             && model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
             || record.volume_fault(*pod) == Some(VolumeFault::Missing);
         // A learner may be being promoted, or have the last copy.
@@ -81,15 +99,7 @@ pub(super) fn of_current_cluster(
                 found: None,
             })
         });
-    let data = unsaved(
-        old.cluster_id,
-        quorum::voters(record).len(),
-        copies.collect(),
-    );
-    (!data.copies.is_empty()).then_some(ReplacedData {
-        replaced_by,
-        ..data
-    })
+    copies.collect()
 }
 
 fn unsaved(cluster_id: ClusterId, voters: usize, copies: Vec<DataCopy>) -> ReplacedData {

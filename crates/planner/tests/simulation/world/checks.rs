@@ -104,6 +104,7 @@ impl World {
             None => {}
         }
         self.check_replaced()?;
+        self.check_promise()?;
         match &self.stored.cluster {
             // After the loss of the record, its members still have to tell its id.
             Cluster::Formed(incarnation) if incarnation.cluster_id == ClusterId(0) => {}

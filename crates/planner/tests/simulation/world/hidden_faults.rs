@@ -37,6 +37,8 @@ use HiddenFault::{
     Hang, LockingFlag, ReadOnly, RemovedByHand, Unmounted,
 };
 
+const SEEN_WITHIN_TICKS: u64 = 15;
+
 /// The heartbeat interval that stands for [`LockingFlag`].
 pub(super) const LOCKS_OUT: u64 = 15;
 
@@ -66,7 +68,16 @@ pub(super) struct HiddenFaults {
     /// The agents whose certificates have expired.
     pub(super) expired: BTreeSet<usize>,
     stalled_until: u64,
+    injected_at: Option<u64>,
     reported: BTreeMap<TaskId, PeerLinks>,
+}
+
+impl HiddenFaults {
+    /// Whether the scheduler has had the time to see the last fault, and the last start of a member.
+    pub(super) fn is_seen(&self, started_at: Option<u64>, tick: u64) -> bool {
+        let last = self.injected_at.max(started_at).unwrap_or(0);
+        tick > last.max(self.stalled_until) + SEEN_WITHIN_TICKS
+    }
 }
 
 impl World {
@@ -126,6 +137,7 @@ impl World {
             let task = running.swap_remove(self.pick(running.len() as u64));
             self.note(|| format!("{fault:?}: {task}"));
             self.inject(fault, &task);
+            self.hidden.injected_at = Some(self.tick);
         }
     }
 

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
+use etcd_planner::changes::restore::preview::{self, SafetyBackup};
 use etcd_planner::offer::ReservationId;
-use etcd_planner::record::Fate;
+use etcd_planner::record::{Fate, VolumeFault};
 
 use super::shut_out::OBEDIENT;
 use super::*;
@@ -19,7 +20,7 @@ pub(super) struct Restores {
     jobs: BTreeMap<TaskId, [Option<Job>; 2]>,
     /// Replaced clusters whose writes must not be lost, and how many of them a safety backup has.
     protected: BTreeMap<ClusterId, u64>,
-    /// Volumes that only the operator can release, after a warning that they may have unsaved data.
+    /// Volumes that the operator has released, after a warning that they may have unsaved data.
     pub(super) warned: BTreeSet<ReservationId>,
     /// When a cluster was last given up. Without running tasks, the next one begins in the same decision.
     pub(super) stopped_at: u64,
@@ -33,6 +34,78 @@ impl Restores {
 }
 
 impl World {
+    /// Applies an event. Only an operator's command can release a volume that may have unsaved data.
+    pub(super) fn apply_event(&mut self, event: Event) {
+        let retained = |record: &Record| -> BTreeSet<ReservationId> {
+            let places = record
+                .abandoned
+                .iter()
+                .filter(|place| place.fate == Fate::KeepForOperator);
+            let ids = places.map(|place| place.placement.reservation_id.clone());
+            ids.filter(|id| record.unread_volumes.contains(id))
+                .collect()
+        };
+        let before =
+            matches!(event, Event::PlanCommand(_)).then(|| retained(&self.model.record));
+        self.model.apply(event, self.now);
+        if let Some(before) = before {
+            self.restores
+                .warned
+                .extend(&before - &retained(&self.model.record));
+        }
+    }
+
+    /// If the preview promises a safety backup, volumes have every acknowledged write. From the stop on,
+    /// `check_deleted` protects them.
+    pub(super) fn check_promise(&self) -> Result<(), String> {
+        let Cluster::Formed(cluster) = &self.model.record.cluster else {
+            return Ok(());
+        };
+        let is_promised = self.model.record.uninstall.is_none()
+            && preview::safety_backup(&self.model, &[]) == SafetyBackup::Complete;
+        // The scheduler cannot know of a loss that nobody has reported yet.
+        let is_reported = |pod: &PodIndex| {
+            let record = &self.model.record;
+            let seat = &record.seats[*pod];
+            let place = seat.placement.as_ref();
+            let held = self
+                .agents
+                .iter()
+                .filter(|agent| !agent.gone && !agent.is_dead);
+            let mut disks = held
+                .filter_map(|agent| agent.reserved.get(&place?.reservation_id))
+                .flat_map(|held| held.volumes.values());
+            let is_intact =
+                disks.any(|disk| disk.wal.as_ref().is_some_and(|wal| !wal.is_damaged));
+            is_intact
+                || place.is_none()
+                || seat.notes().host_gone
+                || matches!(
+                    record.volume_fault(*pod),
+                    Some(VolumeFault::Missing | VolumeFault::Damaged)
+                )
+        };
+        let acknowledged = self
+            .etcd
+            .clusters
+            .get(&cluster.cluster_id)
+            .map_or(0, |cluster| cluster.committed);
+        let left = self
+            .logs_left(cluster.cluster_id)
+            .map(|wal| wal.log)
+            .max()
+            .unwrap_or(0);
+        if is_promised
+            && left < acknowledged
+            && self.model.record.seats.names().all(|pod| is_reported(&pod))
+        {
+            return Err(format!(
+                "a safety backup is promised, and volumes have {left} of {acknowledged} writes"
+            ));
+        }
+        Ok(())
+    }
+
     /// Notes the cluster that a decision stops for other data, whether or not it was seen to serve.
     pub(super) fn note_replaced(&mut self, next: &Record) {
         let live = |record: &Record| match &record.cluster {
@@ -45,14 +118,6 @@ impl World {
         self.restores
             .protected
             .retain(|cluster, _| Some(*cluster) != live(next));
-        let retained = next
-            .abandoned
-            .iter()
-            .filter(|place| place.fate == Fate::KeepForOperator);
-        let retained = retained.map(|place| place.placement.reservation_id.clone());
-        self.restores
-            .warned
-            .extend(retained.filter(|id| next.unread_volumes.contains(id)));
         let Some(cluster) = live(&self.stored).filter(|old| Some(*old) != live(next))
         else {
             return;

@@ -1,0 +1,114 @@
+//! What a restore can promise now: a safety backup, and options with which members serve.
+
+use etcd_launch::PodIndex;
+
+use super::saving;
+use crate::health::quorum;
+use crate::members::recipe;
+use crate::model::Model;
+use crate::model::target::Recipe;
+
+/// What a safety backup would have, by the volumes that are known to hold the current data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SafetyBackup {
+    /// Every acknowledged write. The data stays on the volumes until it is saved.
+    Complete,
+    /// What a minority of the voters has.
+    Partial,
+    /// No volume has data to save.
+    Impossible,
+}
+
+/// What a restore of a backup would save of the current data.
+#[must_use]
+pub fn safety_backup(model: &Model, fenced: &[PodIndex]) -> SafetyBackup {
+    let copies = saving::copies(model, &model.record, fenced, true);
+    let intact = copies
+        .iter()
+        .filter(|copy| copy.is_voter && copy.reached != u64::MAX)
+        .count();
+    let voters = quorum::voter_count(&model.record);
+    if intact + quorum::majority(voters) > voters {
+        SafetyBackup::Complete
+    } else if copies.is_empty() {
+        SafetyBackup::Impossible
+    } else {
+        SafetyBackup::Partial
+    }
+}
+
+/// The recipes with which voters have served.
+fn proven(model: &Model) -> impl Iterator<Item = &Recipe> {
+    let voters = model.record.seats.values().filter(|seat| seat.votes());
+    voters.filter_map(recipe::proven)
+}
+
+/// What no member has served with yet, of all that restored members would get from the target.
+fn unproven(model: &Model) -> Option<String> {
+    let wanted = model.target.recipe(model.target.tls);
+    let mut changes =
+        proven(model).map(|recipe| recipe::describe_change(recipe, &wanted));
+    let first = changes.next()??;
+    changes.all(|change| change.is_some()).then_some(first)
+}
+
+/// Why a serving cluster is not restored with the options that its members would get.
+pub(super) fn options_obstacle(model: &Model) -> Option<String> {
+    let mut pods = model.record.seats.names();
+    if !model.record.cluster.is_formed()
+        || !pods.any(|pod| quorum::is_healthy_voter_seen(model, pod))
+    {
+        return None;
+    }
+    if recipe::failed(model, &model.record).is_none() {
+        return unproven(model).map(|change| {
+            format!(
+                "all members would start with {change}, and none has served with that yet. Wait until the update has \
+                 finished one member, or run `update cancel`"
+            )
+        });
+    }
+    // Backups are checked against the target, and restored members get the options from before.
+    let target = &model.target;
+    let fits = |recipe: &Recipe| {
+        recipe.program.version >= target.program.version
+            && recipe.tuning.quota_backend_bytes >= target.tuning.quota_backend_bytes
+            && recipe.tuning.client_cert_auth >= target.tuning.client_cert_auth
+    };
+    (!proven(model).all(fits)).then(|| {
+        "an update of etcd, its quota or mTLS has failed, and the backup may need it. Repair the update, or run `update cancel`"
+            .to_owned()
+    })
+}
+
+/// What an operator has to know before the restore of a backup. `None` if it is routine.
+pub(crate) fn remarks(
+    model: &Model,
+    fenced: &[PodIndex],
+    without_saving: bool,
+) -> Option<String> {
+    if !model.record.cluster.is_formed() {
+        return None;
+    }
+    let options =
+        unproven(model).filter(|_| recipe::failed(model, &model.record).is_none());
+    let options = options.map(|change| {
+        format!("All members start with {change}, and none has served with that yet.")
+    });
+    let data = match safety_backup(model, fenced) {
+        SafetyBackup::Impossible => Some(
+            "NO SAFETY BACKUP CAN BE MADE: no volume that Mesos knows has the current data. If `status` names \
+             directories that may still have it, save those first.",
+        ),
+        _ if without_saving => None,
+        SafetyBackup::Partial => Some(
+            "THE SAFETY BACKUP MAY LACK THE NEWEST WRITES: most volumes are lost or damaged. What the others have \
+             stays there until it is saved.",
+        ),
+        SafetyBackup::Complete => options
+            .is_some()
+            .then_some("The current data stays on the volumes until the scheduler has saved it as another backup."),
+    };
+    let sentences: Vec<&str> = data.into_iter().chain(options.as_deref()).collect();
+    (!sentences.is_empty()).then(|| sentences.join(" "))
+}

@@ -1,0 +1,167 @@
+//! Restores, lost members and growth while the target cannot be reached.
+
+use etcd_planner::Effect;
+use etcd_planner::commands::judging::Command;
+use etcd_planner::offer::{Offer, OfferId};
+use etcd_planner::record::{RestoreStage, VolumeFault};
+
+use super::resizing::{Run, whole};
+use super::*;
+
+const FLAG: &str = "--client-crl-file=/missing.crl";
+
+/// The remarks of the preview, or the refusal.
+fn restore(model: &Model) -> Result<Option<String>, String> {
+    let command = Command::Restore {
+        backup: "1".into(),
+        deletes_old: false,
+        without_saving: false,
+        fenced: Vec::new(),
+    };
+    command
+        .judge(model, "alice".into())
+        .map(|(_, remarks)| remarks)
+        .map_err(|refusal| refusal.to_string())
+}
+
+fn add_flag(target: &mut Target) {
+    target.tuning.extra_flags.push(FLAG.to_owned());
+}
+
+#[test]
+fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
+    let mut run = Run::new(add_flag);
+    assert!(restore(&run.model).unwrap_err().contains(FLAG));
+
+    let mut lost = run.model.clone();
+    (0..3).for_each(|index| fail(&mut lost, index));
+    assert!(restore(&lost).unwrap().unwrap().contains(FLAG));
+
+    let recipe = run.model.target.recipe(run.model.target.tls);
+    let wish = &mut run.model.record.seats.get_mut(PodIndex(2)).unwrap().wish;
+    (wish.recipe, wish.updating) = (Some(recipe), None);
+    assert_eq!(restore(&run.model), Ok(None));
+}
+
+#[test]
+fn an_update_after_the_request_stops_no_member() {
+    let mut run = Run::restoring(1, |_| {});
+    run.stages();
+    run.wants(add_flag);
+    let record = run.decides().record;
+    assert!(record.cluster.is_formed());
+    assert!(
+        matches!(record.restore.unwrap().stage, RestoreStage::Failed { why } if why.contains(FLAG))
+    );
+}
+
+#[test]
+fn a_safety_backup_is_promised_only_if_the_volumes_have_it() {
+    let mut model = Run::new(|_| {}).model;
+    (0..3).for_each(|index| fail(&mut model, index));
+    for (index, remark) in [
+        None,
+        Some("MAY LACK THE NEWEST WRITES"),
+        Some("NO SAFETY BACKUP"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        model
+            .record
+            .volume_faults
+            .insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
+        let remarks = restore(&model).unwrap();
+        assert!(
+            remark.map_or(remarks.is_none(), |remark| remarks
+                .unwrap()
+                .contains(remark)),
+            "{index}"
+        );
+    }
+}
+
+/// A spare agent offers what a member of the old size needs.
+fn offer_old_size(run: &mut Run) {
+    let mut free = whole(&needs());
+    free.disk = needs().total_disk();
+    let offer = Offer {
+        id: OfferId("spare".into()),
+        agent_id: AgentId("agent-9".into()),
+        hostname: Hostname("10.0.0.9".into()),
+        address: "10.0.0.9".into(),
+        attributes: BTreeMap::new(),
+        domain: None,
+        role: "etcd-role".into(),
+        unavailable_from: None,
+        free,
+        base: Vec::new(),
+        disks: Vec::new(),
+        reserved: BTreeMap::new(),
+        received: run.now,
+    };
+    run.model.apply(Event::Offers(vec![offer]), run.now);
+}
+
+#[test]
+fn only_a_lost_member_is_placed_at_the_old_size() {
+    for deployed in [true, false] {
+        let mut run = Run::new(|target| target.needs.cpus = MilliCpus(8000));
+        let seat = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
+        (seat.membership, seat.placement, seat.launch, seat.deployed) =
+            (Membership::Absent, None, None, deployed);
+        offer_old_size(&mut run);
+        let placement = run.decides().record.seats[PodIndex(1)].placement.clone();
+        assert_eq!(
+            placement.map(|placement| placement.needs),
+            deployed.then(needs)
+        );
+    }
+}
+
+#[test]
+fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
+    let mut model = service(Parallel, 1);
+    changes::settle(&mut model);
+    let placed = |index| Seat {
+        placement: pod(index).placement,
+        ..Seat::default()
+    };
+    let adds = |placed_pods: &[u16]| {
+        let mut model = model.clone();
+        let first = (PodIndex(0), model.record.seats[PodIndex(0)].clone());
+        model.record.seats = placed_pods
+            .iter()
+            .map(|index| (PodIndex(*index), placed(*index)))
+            .chain([first])
+            .collect();
+        plan(&model, &turn_at(NOW))
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::AddLearner { .. }))
+    };
+    assert_eq!([adds(&[1]), adds(&[1, 2])], [false, true]);
+}
+
+#[test]
+fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
+    let mut run = Run::restoring(1, |_| {});
+    let record = &mut run.model.record;
+    record.cluster = Cluster::Unborn;
+    let absent = |index, deployed| Seat {
+        placement: pod(index).placement,
+        deployed,
+        ..Seat::default()
+    };
+    record.seats = [
+        (PodIndex(0), absent(0, true)),
+        (PodIndex(1), absent(1, false)),
+    ]
+    .into_iter()
+    .collect();
+    let seats = run.decides().record.seats;
+    assert_eq!(
+        [0, 1].map(|index| seats[PodIndex(index)].membership.enrolled().is_some()),
+        [true, false]
+    );
+}
