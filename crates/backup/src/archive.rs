@@ -1,12 +1,12 @@
 //! An archive: a tar file with one member, compressed with gzip. `tar -xzf` and Mesos' fetcher
 //! unpack it, and etcd's tools restore what is in it.
 
-use std::io::{self, Write};
+use std::io;
 
 use etcd_launch::SNAPSHOT_FILE;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use tar::{EntryType, Header};
+
+use crate::gzip::Encoder;
 
 /// tar consists of blocks of so many bytes.
 pub(crate) const BLOCK: usize = 512;
@@ -16,7 +16,7 @@ const END: [u8; 2 * BLOCK] = [0; 2 * BLOCK];
 
 /// Packs a snapshot piece by piece, so that memory does not depend on its size.
 pub struct Packer {
-    gzip: GzEncoder<Vec<u8>>,
+    gzip: Encoder,
     length: u64,
     packed: u64,
 }
@@ -35,9 +35,8 @@ impl Packer {
         header.set_mtime(taken_at_s);
         header.set_entry_type(EntryType::Regular);
         header.set_cksum();
-        // The store or the network is slower than this, and a higher level saves little.
-        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
-        gzip.write_all(header.as_bytes())?;
+        let mut gzip = Encoder::new();
+        gzip.write(header.as_bytes())?;
         Ok(Packer {
             gzip,
             length,
@@ -52,8 +51,8 @@ impl Packer {
     /// Never in practice.
     pub fn pack(&mut self, piece: &[u8]) -> io::Result<Vec<u8>> {
         self.packed += piece.len() as u64;
-        self.gzip.write_all(piece)?;
-        Ok(std::mem::take(self.gzip.get_mut()))
+        self.gzip.write(piece)?;
+        Ok(self.gzip.take())
     }
 
     /// The end of the archive.
@@ -67,10 +66,9 @@ impl Packer {
             let why = format!("the snapshot has {packed} bytes instead of {length}");
             return Err(io::Error::other(why));
         }
-        self.gzip.write_all(&END[..filling(self.length)])?;
-        self.gzip.write_all(&END)?;
-        self.gzip.try_finish()?;
-        Ok(std::mem::take(self.gzip.get_mut()))
+        self.gzip.write(&END[..filling(self.length)])?;
+        self.gzip.write(&END)?;
+        self.gzip.finish()
     }
 }
 

@@ -26,6 +26,7 @@ pub mod catalog;
 mod connecting;
 pub mod doubt;
 mod encryption;
+mod gzip;
 pub mod manifest;
 pub mod order;
 mod place;

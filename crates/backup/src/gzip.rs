@@ -1,0 +1,161 @@
+//! One gzip member (RFC 1952) that stores what does not compress. Deflating random or encrypted values takes
+//! five times the CPU of text, and saves nothing.
+
+use std::io;
+
+use flate2::{Compress, Compression, Crc, FlushCompress};
+
+/// Without a time or name, with the fastest level, from an unknown system.
+const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 0xff];
+/// The most that a stored block holds (RFC 1951, 3.2.4).
+const BLOCK_BYTES: usize = u16::MAX as usize;
+/// Values of a few pages leave up to a fifth of them empty, which is not worth the CPU.
+const WORTHWHILE_PERCENT: usize = 75;
+/// One of this many blocks is still deflated, to notice when the data changes.
+const MOST_STORED_IN_A_ROW: u32 = 64;
+
+pub(crate) struct Encoder {
+    deflate: Compress,
+    crc: Crc,
+    block: Vec<u8>,
+    output: Vec<u8>,
+    /// How many blocks are stored after the next one that does not compress, and how many are left of those.
+    to_store_next: u32,
+    to_store: u32,
+}
+
+impl Encoder {
+    pub(crate) fn new() -> Self {
+        Encoder {
+            // The store or the network is slower than this, and a higher level saves little.
+            deflate: Compress::new(Compression::fast(), false),
+            crc: Crc::new(),
+            block: Vec::with_capacity(BLOCK_BYTES),
+            output: HEADER.to_vec(),
+            to_store_next: 1,
+            to_store: 0,
+        }
+    }
+
+    pub(crate) fn write(&mut self, mut data: &[u8]) -> io::Result<()> {
+        self.crc.update(data);
+        while !data.is_empty() {
+            let (part, rest) =
+                data.split_at(data.len().min(BLOCK_BYTES - self.block.len()));
+            self.block.extend_from_slice(part);
+            data = rest;
+            if self.block.len() == BLOCK_BYTES {
+                self.end_block()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What is ready.
+    pub(crate) fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.output)
+    }
+
+    pub(crate) fn finish(&mut self) -> io::Result<Vec<u8>> {
+        if !self.block.is_empty() {
+            self.end_block()?;
+        }
+        self.store(true);
+        self.output.extend(self.crc.sum().to_le_bytes());
+        self.output.extend(self.crc.amount().to_le_bytes());
+        Ok(self.take())
+    }
+
+    fn end_block(&mut self) -> io::Result<()> {
+        if self.to_store > 0 {
+            self.to_store -= 1;
+            self.store(false);
+            return Ok(());
+        }
+        let (start, consumed) = (self.output.len(), self.deflate.total_in());
+        // Fixed codes have at most 9 bits for a byte. The flush ends on a byte, so a stored block can follow.
+        self.output.reserve(2 * BLOCK_BYTES);
+        self.deflate
+            .compress_vec(&self.block, &mut self.output, FlushCompress::Sync)?;
+        if self.deflate.total_in() - consumed != self.block.len() as u64
+            || self.output.len() == self.output.capacity()
+        {
+            return Err(io::Error::other("a block was not deflated completely"));
+        }
+        if (self.output.len() - start) * 100 > BLOCK_BYTES * WORTHWHILE_PERCENT {
+            // Later blocks must not refer back across bytes that the compressor has not seen.
+            self.deflate.reset();
+            self.to_store = self.to_store_next;
+            self.to_store_next = (2 * self.to_store_next).min(MOST_STORED_IN_A_ROW);
+        } else {
+            self.to_store_next = 1;
+        }
+        self.block.clear();
+        Ok(())
+    }
+
+    fn store(&mut self, is_last: bool) {
+        let length = u16::try_from(self.block.len()).unwrap_or(u16::MAX);
+        self.output.push(is_last.into());
+        self.output.extend(length.to_le_bytes());
+        self.output.extend((!length).to_le_bytes());
+        self.output.append(&mut self.block);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Seek, Write};
+    use std::process::Command;
+
+    use super::*;
+
+    fn random(bytes: usize) -> Vec<u8> {
+        let mut data = vec![0; bytes];
+        fastrand::Rng::with_seed(1).fill(&mut data);
+        data
+    }
+
+    #[test]
+    fn gzip_reads_any_mix_and_only_text_is_deflated() {
+        let text = |bytes: usize| b"{\"phase\":\"Running\"}".repeat(bytes / 19);
+        let mixed = [
+            text(100_000),
+            random(900_000),
+            text(3_000_000),
+            random(7),
+            text(70_000),
+        ]
+        .concat();
+        for data in [Vec::new(), random(BLOCK_BYTES), random(3_000_000), mixed] {
+            let mut encoder = Encoder::new();
+            let mut packed = Vec::new();
+            for piece in data.chunks(32 << 10) {
+                encoder.write(piece).unwrap();
+                packed.extend(encoder.take());
+            }
+            packed.extend(encoder.finish().unwrap());
+            let mut file = tempfile::tempfile().unwrap();
+            file.write_all(&packed).unwrap();
+            file.rewind().unwrap();
+            let unpacked = Command::new("gzip").arg("-d").stdin(file).output().unwrap();
+            assert!(
+                unpacked.status.success() && unpacked.stdout == data,
+                "{} bytes",
+                data.len()
+            );
+            // Deflated, random bytes would grow by a twentieth.
+            let limit = if data.len() > 4_000_000 {
+                data.len() / 2
+            } else {
+                data.len() + data.len() / 100 + 5000
+            };
+            assert!(
+                packed.len() < limit,
+                "{} of {} bytes",
+                packed.len(),
+                data.len()
+            );
+        }
+    }
+}
