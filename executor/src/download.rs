@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use etcd_admin::SnapshotSum;
-use etcd_launch::sealed_snapshot::{ExecutorKey, Opening, SealError};
+use etcd_backup::unpacking::Unpacker;
+use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, ExecutorKey, Opening, SealError};
 use etcd_launch::status_labels::SNAPSHOT_KEY;
 use mesos_v1::v1;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
 
@@ -18,6 +20,9 @@ const SILENT_AT_MOST: Duration = Duration::from_secs(60);
 
 /// Each write to a file goes to another thread, so only large ones are worth it.
 const WRITTEN_AT_ONCE: usize = 1 << 20;
+
+/// Empty pages unpack to a hundred times their size, and the executor has little memory.
+const UNPACKED_AT_ONCE: usize = 32 << 10;
 
 const NO_AUTHORITIES: &str =
     "the agent has no CA certificates for HTTPS. Install ca-certificates there";
@@ -39,7 +44,8 @@ pub(crate) fn key_label() -> v1::Labels {
     }
 }
 
-/// Writes what is at the URL into the file. A scheduler with a key in its URL encrypts what it sends.
+/// Writes what is at the URL into the file. A scheduler with a key in its URL encrypts what it sends, and
+/// its archives are unpacked.
 ///
 /// # Errors
 ///
@@ -100,9 +106,18 @@ async fn write(
         Some((url, opening)) => (url, Some(opening)),
         None => (url.to_owned(), None),
     };
-    let response = client.get(url).send().await;
+    let mut request = client.get(url);
+    if opening.is_some() {
+        request = request.header(ACCEPT, format!("{ARCHIVE_TYPE}, */*"));
+    }
+    let response = request.send().await;
     let response = response.and_then(reqwest::Response::error_for_status);
     let mut response = response.map_err(reqwest::Error::without_url)?;
+    let is_archive = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|media_type| media_type == ARCHIVE_TYPE);
+    let mut unpacker = (is_archive && opening.is_some()).then(Unpacker::for_agents);
     let file = File::create(into).await?;
     let mut file = BufWriter::with_capacity(WRITTEN_AT_ONCE, file);
     while let Some(piece) = response
@@ -112,10 +127,22 @@ async fn write(
     {
         let opened = opening.as_mut().map(|it| it.open(&piece)).transpose()?;
         let piece = opened.as_deref().unwrap_or(&piece);
-        look_at(piece);
-        file.write_all(piece).await?;
+        for part in piece.chunks(UNPACKED_AT_ONCE) {
+            let unpacked = unpacker
+                .as_mut()
+                .map(|unpacker| unpacker.unpack(part))
+                .transpose()?;
+            let part = unpacked.as_deref().unwrap_or(part);
+            look_at(part);
+            file.write_all(part).await?;
+        }
     }
     opening.map_or(Ok(()), Opening::finish)?;
+    if let Some(mut unpacker) = unpacker {
+        let last = unpacker.finish()?;
+        look_at(&last);
+        file.write_all(&last).await?;
+    }
     Ok(file.flush().await?)
 }
 
@@ -132,7 +159,12 @@ mod tests {
 
     /// Answers one request as the scheduler does, and leaves out so many bytes at the end. Gives what was
     /// said on the wire.
-    async fn answer(listener: TcpListener, key: SchedulerKey, missing: usize) -> Vec<u8> {
+    async fn answer(
+        listener: TcpListener,
+        key: SchedulerKey,
+        missing: usize,
+        as_archive: bool,
+    ) -> Vec<u8> {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut heard = Vec::new();
         while !heard.ends_with(b"\r\n\r\n") {
@@ -144,10 +176,21 @@ mod tests {
         let request = key.read(begin, hidden).unwrap();
         assert_eq!(request.path, PATH);
         let (mut body, mut sealing) = request.answer().unwrap();
-        body.extend(sealing.seal(DATA).unwrap());
+        let mut packer = etcd_backup::archive::Packer::new(DATA.len() as u64, 1).unwrap();
+        let archive = [packer.pack(DATA).unwrap(), packer.finish().unwrap()].concat();
+        let (data, media_type) = if as_archive {
+            (&archive[..], ARCHIVE_TYPE)
+        } else {
+            (DATA, "*/*")
+        };
+        assert!(String::from_utf8_lossy(&heard).contains(media_type));
+        body.extend(sealing.seal(data).unwrap());
         body.extend(sealing.finish().unwrap());
         body.truncate(body.len() - missing);
-        let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len());
+        let head = format!(
+            "HTTP/1.1 200 OK\r\ncontent-type: {media_type}\r\ncontent-length: {}\r\n\r\n",
+            body.len()
+        );
         stream.write_all(head.as_bytes()).await.unwrap();
         stream.write_all(&body).await.unwrap();
         [heard, body].concat()
@@ -158,13 +201,15 @@ mod tests {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("etcd_snapshot.db");
-        for missing in [0, 1, 20] {
+        for (missing, as_archive) in
+            [(0, false), (1, false), (20, false), (0, true), (20, true)]
+        {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url =
                 format!("http://{}/artifacts/{PATH}", listener.local_addr().unwrap());
             let key = SchedulerKey::new().unwrap();
             let url = key.add_to(&url);
-            let heard = answer(listener, key, missing);
+            let heard = answer(listener, key, missing, as_archive);
             let (downloaded, heard) = tokio::join!(download(&url, &file), heard);
             for secret in [&b"secret"[..], DATA] {
                 assert!(!heard.windows(secret.len()).any(|it| it == secret));

@@ -20,6 +20,9 @@ use rustls::crypto::hpke::{
     EncapsulatedSecret, Hpke, HpkeOpener, HpkePrivateKey, HpkePublicKey, HpkeSealer,
 };
 
+/// An executor that accepts this media type may get the backup's `tar.gz` in place of the snapshot.
+pub const ARCHIVE_TYPE: &str = "application/gzip";
+
 /// Of a public key, and of what tells its owner the key of a message.
 const KEY_BYTES: usize = 32;
 /// What one piece holds.

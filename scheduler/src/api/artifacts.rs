@@ -7,15 +7,17 @@ use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_launch::sealed_snapshot::SnapshotRequest;
+use etcd_backup::BackupError;
+use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, SnapshotRequest};
 use etcd_planner::record::{Membership, RestoreSource};
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::mpsc;
 
 use super::ApiState;
-use super::backups::{Snapshot, unpacked};
+use super::backups::unpacked;
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::controllers::workers::Upload;
@@ -39,9 +41,13 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     (wanted == path && (!has_formed || is_needed)).then(|| id.clone())
 }
 
-/// The snapshot of the backup that is being restored or verified. An agent would need room for
-/// both, the archive and what is in it.
-async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
+/// The backup that is being restored or verified. Executors before 1.3.0 cannot unpack its archive.
+async fn backup(
+    state: &ApiState,
+    path: &str,
+    file: &str,
+    accepts_archive: bool,
+) -> Option<Response> {
     let request = state.artifacts.key.read(path, file);
     let path = match &request {
         Some(request) => format!("{ARTIFACT_PATH}{}", request.path),
@@ -74,7 +80,7 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
         Ok(found) => found,
         Err(why) => return Some(Refusal::Backup(why).into_response()),
     };
-    let (id, snapshot) = (manifest.id, unpacked(pieces));
+    let id = manifest.id;
     let Some(request) = request else {
         tracing::warn!(
             id,
@@ -82,17 +88,21 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
              release"
         );
         let length = (header::CONTENT_LENGTH, manifest.database_bytes.to_string());
-        return Some(([length], Body::from_stream(snapshot)).into_response());
+        return Some(([length], Body::from_stream(unpacked(pieces))).into_response());
     };
     tracing::info!(id, "sending a backup to an agent");
-    Some(Body::from_stream(sealed(snapshot, &request)?).into_response())
+    if accepts_archive {
+        let body = Body::from_stream(sealed(pieces, &request)?);
+        return Some(([(header::CONTENT_TYPE, ARCHIVE_TYPE)], body).into_response());
+    }
+    Some(Body::from_stream(sealed(unpacked(pieces), &request)?).into_response())
 }
 
 /// Encrypts a snapshot for the executor that has asked for it. `None` if its key is not a good one.
-fn sealed(
-    snapshot: Snapshot,
+fn sealed<Piece: AsRef<[u8]>>(
+    snapshot: BoxStream<'static, Result<Piece, BackupError>>,
     request: &SnapshotRequest,
-) -> Option<impl Stream<Item = io::Result<Vec<u8>>> + use<>> {
+) -> Option<impl Stream<Item = io::Result<Vec<u8>>> + use<Piece>> {
     let (begin, sealing) = request.answer().ok()?;
     let pieces = stream::try_unfold(
         (snapshot, Some(sealing)),
@@ -102,7 +112,7 @@ fn sealed(
             };
             let piece = snapshot.try_next().await.map_err(io::Error::other)?;
             let (piece, sealing) = match piece {
-                Some(piece) => (sealing.seal(&piece), Some(sealing)),
+                Some(piece) => (sealing.seal(piece.as_ref()), Some(sealing)),
                 None => (sealing.finish(), None),
             };
             let piece = piece.map_err(io::Error::other)?;
@@ -115,8 +125,12 @@ fn sealed(
 pub(crate) async fn fetch(
     State(state): State<ApiState>,
     Path((path, file)): Path<(String, String)>,
+    headers: HeaderMap,
 ) -> Response {
-    if let Some(response) = backup(&state, &path, &file).await {
+    let accepts_archive = headers
+        .get(header::ACCEPT)
+        .is_some_and(|types| types.as_bytes().starts_with(ARCHIVE_TYPE.as_bytes()));
+    if let Some(response) = backup(&state, &path, &file, accepts_archive).await {
         return response;
     }
     let Some(program) = state.artifacts.find(&path, &file, Instant::now()) else {

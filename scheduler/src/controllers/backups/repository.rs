@@ -73,6 +73,8 @@ struct State {
     unsaved_results: BTreeMap<String, manifest::Verified>,
     /// The backup whose verification failed last, and how.
     not_verified: Option<(String, String)>,
+    /// The checksum of the last archive that this scheduler has written, from a snapshot that it had checked.
+    last_written: Option<String>,
     holds: Vec<Weak<str>>,
 }
 
@@ -529,6 +531,7 @@ impl Repository {
             .iter()
             .filter(|entry| *entry.id != manifest.id);
         let mut manifests: Vec<_> = others.map(|entry| entry.manifest.clone()).collect();
+        state.last_written = Some(manifest.archive_sha256.clone());
         manifests.push(manifest);
         state.set_backups(manifests);
         state.listing.error = None;

@@ -43,7 +43,12 @@ impl Repository {
         &self,
         manifest: &Manifest,
     ) -> Result<Option<Contents>, NoBackup> {
-        let checked = check(&self.store().await?, manifest).await;
+        let is_proven = manifest
+            .verified
+            .as_ref()
+            .is_some_and(|result| result.error.is_none())
+            || self.state().last_written.as_ref() == Some(&manifest.archive_sha256);
+        let checked = check(&self.store().await?, manifest, is_proven).await;
         if let Err(NoBackup::Damaged { why, .. }) = &checked {
             self.note_verified(manifest.clone(), Some(why.clone()))
                 .await;
@@ -173,7 +178,14 @@ async fn unpack(
 }
 
 /// Reads the whole archive, and compares all checksums. Tells what is in it, if that is understood.
-async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, NoBackup> {
+///
+/// `is_proven` means that the snapshot in the archive with the manifest's checksum has passed its own, which
+/// costs most of the time. Executors compare that one in any case.
+async fn check(
+    store: &Store,
+    manifest: &Manifest,
+    is_proven: bool,
+) -> Result<Option<Contents>, NoBackup> {
     let damaged = |why: String| NoBackup::Damaged {
         id: manifest.id.clone(),
         why,
@@ -190,7 +202,9 @@ async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, N
     let inspected = spawn_blocking(move || {
         let (mut snapshot, mut pages) = (SnapshotSum::default(), Pages::default());
         while let Some(data) = receiver.blocking_recv() {
-            snapshot.feed(&data);
+            if !is_proven {
+                snapshot.feed(&data);
+            }
             pages.feed(&data);
         }
         (snapshot, pages)
@@ -216,7 +230,9 @@ async fn check(store: &Store, manifest: &Manifest) -> Result<Option<Contents>, N
     if hex::encode(archive.finish()) != manifest.archive_sha256 {
         return Err(damaged("the archive has another checksum".to_owned()));
     }
-    snapshot.finish().map_err(damaged)?;
+    if !is_proven {
+        snapshot.finish().map_err(damaged)?;
+    }
     let contents = pages.finish();
     if let Err(why) = &contents {
         warn!(id = manifest.id, why, "cannot look into the backup");
