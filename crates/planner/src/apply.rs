@@ -459,7 +459,11 @@ impl Model {
                     verification.launched_on = Some(agent_id.clone());
                 }
             }
+            Effect::Revive => self.declined_for = None,
             Effect::Decline { offers, .. } => {
+                self.declined_for.get_or_insert_with(|| {
+                    (self.target_id.clone(), self.record.seats.clone())
+                });
                 for offer in offers {
                     self.observed.offers.remove(offer);
                     self.observed.offers_in_doubt.remove(offer);

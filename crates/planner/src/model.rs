@@ -76,6 +76,8 @@ pub struct Model {
     pub(crate) next_effect: EffectId,
     /// When the first event came.
     pub(crate) started: Option<Timestamp>,
+    /// What was wanted when the first offer since the last REVIVE was declined.
+    pub(crate) declined_for: Option<(TargetId, record::Seats)>,
     /// When the first pod last reported that it has lost its link to the member.
     pub(crate) links_lost: BTreeMap<(PodIndex, etcd_launch::MemberId), Timestamp>,
 }
@@ -94,6 +96,7 @@ impl Model {
             next_due: |_, _, _| None,
             next_effect: EffectId(1),
             started: None,
+            declined_for: None,
             links_lost: BTreeMap::new(),
         }
     }

@@ -34,6 +34,9 @@ const REVIVE_IF_NOTHING_CAME_FOR: Duration = Duration::from_secs(30);
 /// The same while offers are needed only to give back resources, which is not urgent.
 const REVIVE_WHILE_CLEANING_AFTER: Duration = Duration::from_secs(120);
 
+/// A REVIVE must not overtake the DECLINE whose filter it is to end.
+const AFTER_DECLINE: Duration = Duration::from_millis(50);
+
 /// How urgently offers are needed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Appetite {
@@ -87,8 +90,12 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
                 REVIVE_IF_NOTHING_CAME_FOR
             };
             let again = since.plus(pause);
-            if draft.wants_declined_offers && nothing_at_hand {
+            let wants_declined =
+                draft.wants_declined_offers || were_declined_for_other_needs(draft);
+            if wants_declined && nothing_at_hand {
                 draft.effects.push(Effect::Revive);
+            } else if wants_declined {
+                draft.wake_in(AFTER_DECLINE);
             } else if again > draft.now() {
                 draft.wake_at(again);
             } else if nothing_at_hand {
@@ -112,6 +119,15 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
         }
         (OfferStream::Flowing { .. }, Appetite::Soon) => {}
     }
+}
+
+/// Whether an offer that Mesos still filters out may be useful now. Each REVIVE on these grounds needs a change
+/// of the target or a pod, so a pod that finds no agent does not cause one after the other.
+fn were_declined_for_other_needs(draft: &Draft<'_>) -> bool {
+    let declined_for = draft.model.declined_for.as_ref();
+    declined_for.is_some_and(|(target, seats)| {
+        *target != draft.model.target_id || *seats != draft.record.seats
+    })
 }
 
 fn appetite(draft: &Draft<'_>) -> Appetite {

@@ -9,6 +9,7 @@ mod changes;
 mod conditions;
 mod corruption;
 mod counting;
+mod declined_offers;
 mod disk_room;
 mod emptied_hosts;
 mod failures;
