@@ -598,8 +598,8 @@ section! {
             Kind::Whole { unit: "seconds", min: 60, max: 31_536_000 }, PROCESS;
 
         /// The number of CPUs of the scheduler on DC/OS. Backups and the continuous backup are
-        /// compressed there.
-        cpus: MilliCpus = MilliCpus(250), CPUS, PROCESS;
+        /// compressed there. From DC/OS 2.1 on, it may also use idle CPUs of its agent.
+        cpus: MilliCpus = MilliCpus(700), CPUS, PROCESS;
 
         /// Memory of the scheduler on DC/OS in MB, including `rclone`.
         mem: Megabytes = Megabytes(256), megabytes(64), PROCESS;

@@ -1,4 +1,5 @@
-//! With `ISOLATION=linux`, a scheduler has the limits of its Marathon app, as on a DC/OS agent.
+//! With `ISOLATION=linux`, a scheduler has the limits of its Marathon app, as on a DC/OS agent. As before
+//! DC/OS 2.1, `resourceLimits` is ignored.
 
 use std::net::SocketAddrV4;
 use std::path::Path;
