@@ -11,6 +11,7 @@ use etcd_client::Client;
 use etcd_local::cluster::{ClusterOptions, Host};
 use etcd_tests::{Service, programs};
 
+use crate::data::Values;
 use crate::footprint::{resident, resident_at_most};
 use crate::gaps::at_rest;
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
@@ -23,12 +24,15 @@ const ROUNDS_UNDER_WRITES: usize = 3;
 const PUTS: usize = 1_000;
 
 /// A service with 1 GB, at rest, and the client URLs of its leader and of a follower.
-pub(crate) async fn large_service(build: &Build) -> Result<(Service, String, String)> {
+pub(crate) async fn large_service(
+    build: &Build,
+    values: Values,
+) -> Result<(Service, String, String)> {
     let host = || Host::new().root_disk(2 * LARGE_VOLUME_MB);
     let hosts = [host(), host(), host()];
     let mut service = Service::on(ClusterOptions::of(hosts)).await?;
     service.use_programs_in(&build.directory);
-    start_large(&mut service).await?;
+    start_large(&mut service, values).await?;
     wait_until_idle(&service).await?;
     let status = at_rest(&mut service).await?;
     let url = |leads: bool| {
@@ -40,7 +44,7 @@ pub(crate) async fn large_service(build: &Build) -> Result<(Service, String, Str
 }
 
 /// Within 30 s, the scheduler starts to compare the snapshots of a large database.
-async fn wait_until_idle(service: &Service) -> Result<()> {
+pub(crate) async fn wait_until_idle(service: &Service) -> Result<()> {
     const WINDOW: Duration = Duration::from_secs(35);
     for _ in 0..15 {
         if spent_during(service, WINDOW).await?.cpu < WINDOW / 20 {
@@ -51,7 +55,7 @@ async fn wait_until_idle(service: &Service) -> Result<()> {
 }
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
-    let (mut service, leader, follower) = large_service(build).await?;
+    let (mut service, leader, follower) = large_service(build, Values::Json).await?;
     let operator = service.command_line()?;
 
     let pid = service.scheduler_pid().context("no scheduler runs")?;

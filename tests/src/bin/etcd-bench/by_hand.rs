@@ -90,8 +90,13 @@ impl ByHand {
     fn prepared(service: &Service, quota_mb: u64) -> Result<Self> {
         let directory = service.root().join("bare");
         fs::create_dir(&directory)?;
+        // An isolated cluster's addresses exist only in the namespaces of its hosts.
+        let on_loopback = |address: Ipv4Addr| {
+            let [_, second, third, host] = address.octets();
+            Ipv4Addr::new(127, second, third, host)
+        };
         Ok(ByHand {
-            hosts: HOSTS.map(|host| service.cluster.lease().ip(host)),
+            hosts: HOSTS.map(|host| on_loopback(service.cluster.lease().ip(host))),
             directory,
             binaries: programs::etcd_directory()?,
             quota_mb,

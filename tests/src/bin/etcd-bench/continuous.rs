@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
 use crate::backups::{large_service, p99};
+use crate::data::Values;
 use crate::footprint::{resident, resident_at_most};
 use crate::{Build, Goal, Row, median};
 
@@ -27,7 +28,7 @@ const WRITERS: usize = 200;
 const SEGMENTS_PER_WEEK: u64 = 60_000;
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
-    let (mut service, leader, _) = large_service(build).await?;
+    let (mut service, leader, _) = large_service(build, Values::Json).await?;
     let client = Client::connect([leader], None).await?.kv_client();
     let store = service.root().join("store");
     fs::create_dir(&store)?;

@@ -16,6 +16,7 @@
 //! | the DC/OS package and the command line | `package.rs` |
 //! | what backups cost, and by hand | `backups.rs` |
 //! | a restore, and by hand | `restore.rs` |
+//! | a lost cluster and its backup, with the shipped limits and without | `recovery.rs`, `data.rs` |
 //! | a migration, and by hand | `migration.rs` |
 //! | the continuous backup, and a replay into etcd | `continuous.rs` |
 //! | `usage` and `backup diff` of one million keys | `keys.rs` |
@@ -31,6 +32,7 @@ mod bare_etcd;
 mod birth;
 mod by_hand;
 mod continuous;
+mod data;
 mod footprint;
 mod fresh_clone;
 mod gaps;
@@ -39,6 +41,7 @@ mod handover;
 mod keys;
 mod migration;
 mod package;
+mod recovery;
 mod replacement;
 mod requests;
 mod restore;
@@ -84,7 +87,7 @@ const GROUPS: [&str; 19] = [
     "rolling-update",
     "backups",
     "restore",
-    "migration",
+    "recovery",
     "continuous",
     "keys",
     "tls",
@@ -103,7 +106,7 @@ const DOCUMENTED: [&str; 10] = [
     "rolling-update",
     "backups",
     "restore",
-    "migration",
+    "recovery",
     "continuous",
 ];
 
@@ -144,8 +147,8 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
         "gaps" => Box::pin(gaps::rows()).await,
         "rolling-update" => Box::pin(rolling_update::rows(rounds()?)).await,
         "backups" => backups::rows(quickest).await,
-        "migration" => Box::pin(migration::rows(quickest)).await,
-        "restore" => restore::rows(quickest).await,
+        "recovery" => recovery::rows(quickest).await,
+        "restore" | "migration" => restore::rows(quickest).await,
         "continuous" => Box::pin(continuous::rows(quickest)).await,
         "keys" => Box::pin(keys::rows()).await,
         "tls" => Box::pin(secure::rows()).await,
@@ -210,6 +213,26 @@ pub(crate) struct Row {
     pub(crate) figure: String,
     pub(crate) measured: String,
     pub(crate) goal: Option<Goal>,
+}
+
+impl Row {
+    /// A time beside its baseline. The goal is the highest ratio.
+    pub(crate) fn ratio(
+        figure: String,
+        ours: Duration,
+        by_hand: Duration,
+        goal: Option<(&'static str, f64)>,
+    ) -> Self {
+        let ratio = ours.div_duration_f64(by_hand);
+        Row {
+            figure,
+            measured: format!("{ours:.1?}; by hand {by_hand:.1?}: {ratio:.2} times"),
+            goal: goal.map(|(text, limit)| Goal {
+                text,
+                met: ratio <= limit,
+            }),
+        }
+    }
 }
 
 /// What a figure should be, and whether it is.

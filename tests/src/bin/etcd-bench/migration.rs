@@ -3,18 +3,23 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use etcd_tests::Service;
 
-use crate::backups::{large_service, save_by_hand};
+use crate::Row;
+use crate::backups::save_by_hand;
 use crate::by_hand::ByHand;
+use crate::data::Values;
 use crate::replacement::LARGE_QUOTA_MB;
-use crate::{Build, Goal, Row};
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
-    let (mut service, _, follower) = large_service(build).await?;
+pub(crate) async fn row(
+    service: &mut Service,
+    follower: &str,
+    values: Values,
+) -> Result<Row> {
     let file = service.root().join("snapshot.db");
-    let mut bare = ByHand::founded(&service, LARGE_QUOTA_MB).await?;
+    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
     let started = Instant::now();
-    save_by_hand(&follower, &file)?;
+    save_by_hand(follower, &file)?;
     bare.restore(&file).await?;
     let by_hand = started.elapsed();
 
@@ -32,19 +37,15 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         Ok::<Duration, _>(started.elapsed())
     };
     let (_, ours) = tokio::try_join!(operator.succeed(&command), serves)?;
-    let ratio = ours.div_duration_f64(by_hand);
-    Ok(vec![Row {
-        figure: format!(
-            "migration of 1 GB until the new cluster serves, {}",
-            build.name
-        ),
-        measured: format!(
-            "{ours:.1?}; by hand {by_hand:.1?}: {ratio:.2} times. With the comparison and a safety backup of 1 GB: {:.1?}",
-            started.elapsed()
-        ),
-        goal: Some(Goal {
-            text: "at most 1.5 times",
-            met: ratio <= 1.5,
-        }),
-    }])
+    let mut row = Row::ratio(
+        format!("migration of 1 GB until the new cluster serves, {values:?}"),
+        ours,
+        by_hand,
+        Some(("at most 1.5 times", 1.5)),
+    );
+    row.measured += &format!(
+        ". With the comparison and a safety backup of 1 GB: {:.1?}",
+        started.elapsed()
+    );
+    Ok(row)
 }

@@ -12,7 +12,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use etcd_api::status::ServiceStatus;
 use etcd_client::{Client, ConnectOptions};
 use etcd_local::cluster::{ClusterOptions, Host};
@@ -20,11 +20,11 @@ use etcd_tests::service::is_healthy;
 use etcd_tests::witness::client_urls;
 use etcd_tests::{Service, service};
 use serde_json::json;
-use tokio::task::JoinSet;
 
 use crate::bare_etcd::SMALL_QUOTA_MB;
 use crate::birth::LOOK_AGAIN;
 use crate::by_hand::{self, ByHand, Replaced};
+use crate::data::{Values, fill};
 use crate::gaps::{REST, post};
 use crate::{Goal, Row, median, shown};
 
@@ -53,13 +53,11 @@ type Allowed = (&'static str, fn(Duration) -> Duration);
 const SMALL_ALLOWED: Allowed = ("at most by hand + 2 s", |by_hand| {
     by_hand + Duration::from_secs(2)
 });
-const LARGE_ALLOWED: Allowed = ("at most 1.3 times", |by_hand| by_hand.mul_f64(1.3));
+const LARGE_ALLOWED: Allowed = ("at most by hand", |by_hand| by_hand);
 
 const LARGE_MB: u64 = 1024;
 pub(crate) const LARGE_QUOTA_MB: u64 = 2048;
 pub(crate) const LARGE_VOLUME_MB: u32 = 6000;
-const VALUE_BYTES: u64 = 16 * 1024;
-const WRITERS: u64 = 32;
 
 /// Both databases, both ways.
 pub(crate) async fn rows() -> Result<Vec<Row>> {
@@ -94,13 +92,13 @@ pub(crate) async fn large(way: Way) -> Result<Vec<Row>> {
     let mut service = Service::on(ClusterOptions::of(hosts)).await?;
     let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
     let mut bare = ByHand::founded(&service, LARGE_QUOTA_MB).await?;
-    fill(&bare.urls()).await?;
+    fill(&bare.urls(), Values::Json, LARGE_MB).await?;
     for _ in 0..LARGE_ROUNDS {
         by_hand.push(bare.replace_a_follower(way).await?);
         told("large", &ours, &by_hand);
     }
     drop(bare);
-    start_large(&mut service).await?;
+    start_large(&mut service, Values::Json).await?;
     for _ in 0..LARGE_ROUNDS {
         ours.push(replace_by_service(&mut service, way).await?);
         told("large", &ours, &by_hand);
@@ -110,13 +108,13 @@ pub(crate) async fn large(way: Way) -> Result<Vec<Row>> {
 }
 
 /// Starts a service, and gives it a database of 1 GB.
-pub(crate) async fn start_large(service: &mut Service) -> Result<()> {
+pub(crate) async fn start_large(service: &mut Service, values: Values) -> Result<()> {
     service.set_option("etcd", "quota", json!(LARGE_QUOTA_MB));
     service.set_option("node", "disk", json!(LARGE_VOLUME_MB));
     service.set_option("node", "mem", json!(2048));
     service.start_scheduler(None)?;
     let status = service.wait_until_healthy().await?;
-    fill(&client_urls(&status)).await
+    fill(&client_urls(&status), values, LARGE_MB).await
 }
 
 impl Way {
@@ -242,59 +240,5 @@ async fn lose_host(
     service.wait_for("its agent is given up", given_up).await?;
     let lost = service.root().join(format!("mesos-agent-{}", agent + 1));
     fs::remove_dir_all(lost)?;
-    Ok(())
-}
-
-/// Values that can be compressed like what clients usually write. There are so many that a compression
-/// does not find the same one again.
-fn texts() -> Result<Vec<String>> {
-    let bytes = usize::try_from(VALUE_BYTES)?;
-    let mut state = 1_u64;
-    let text = |_| {
-        let mut text = String::new();
-        while text.len() < bytes {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            let (name, node) = (state >> 16, state % 100);
-            text += &format!(
-                r#"{{"name":"web-{name:x}","node":"agent-{node}","phase":"Running"}}"#
-            );
-        }
-        text.truncate(bytes);
-        text
-    };
-    Ok((0..64).map(text).collect())
-}
-
-/// Writes so much that learners get the database as a whole, and not the log.
-async fn fill(urls: &[String]) -> Result<()> {
-    let started = Instant::now();
-    let mut writers = JoinSet::new();
-    for writer in 0..WRITERS {
-        let url = urls[usize::try_from(writer)? % urls.len()].clone();
-        writers.spawn(async move {
-            let options = ConnectOptions::new().with_timeout(Duration::from_secs(30));
-            let mut client = Client::connect([url], Some(options)).await?;
-            let texts = texts()?;
-            let values = (LARGE_MB << 20) / VALUE_BYTES / WRITERS;
-            for (number, text) in (0..values).zip(texts.iter().cycle()) {
-                let key = format!("fill/{writer}/{number}");
-                client.put(key, text.clone(), None).await?;
-            }
-            anyhow::Ok(())
-        });
-    }
-    while let Some(done) = writers.join_next().await {
-        done??;
-    }
-    let mut client = Client::connect([&urls[0]], None).await?;
-    let bytes = client.status().await?.db_size();
-    let seconds = started.elapsed().as_secs();
-    eprintln!("a database of {} MB, in {seconds} s", bytes >> 20);
-    ensure!(
-        u64::try_from(bytes)? >= LARGE_MB << 20,
-        "a database of {bytes} bytes is too small"
-    );
     Ok(())
 }

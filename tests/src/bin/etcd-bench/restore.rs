@@ -11,36 +11,51 @@ use etcd_tests::witness::client_urls;
 
 use crate::backups::{large_service, save_by_hand};
 use crate::by_hand::ByHand;
+use crate::data::Values;
 use crate::replacement::LARGE_QUOTA_MB;
 use crate::writer::Writer;
-use crate::{Build, Goal, Row};
+use crate::{Build, Row, migration};
 
 const COUNTED: &str = "counted";
 const WRITES_BEFORE_AND_AFTER: Duration = Duration::from_secs(2);
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
-    let (service, leader, follower) = large_service(build).await?;
+    let mut rows = Vec::new();
+    for values in Values::ALL {
+        let (mut service, leader, follower) = large_service(build, values).await?;
+        rows.extend(Box::pin(restore(&service, leader, &follower, values)).await?);
+        rows.push(Box::pin(migration::row(&mut service, &follower, values)).await?);
+    }
+    Ok(rows)
+}
+
+async fn restore(
+    service: &Service,
+    leader: String,
+    follower: &str,
+    values: Values,
+) -> Result<[Row; 2]> {
     let operator = service.command_line()?;
     let file = service.root().join("snapshot.db");
-    save_by_hand(&follower, &file)?;
+    save_by_hand(follower, &file)?;
     operator.succeed("backup create").await?;
-    let (gap, total) = restore_and_go_back(&service, &operator, leader).await?;
-    let mut bare = ByHand::founded(&service, LARGE_QUOTA_MB).await?;
+    let (gap, total) = restore_and_go_back(service, &operator, leader).await?;
+    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
     let by_hand = longest_gap(bare.urls(), bare.restore(&file)).await?;
-    let ratio = gap.div_duration_f64(by_hand);
-    Ok(vec![Row {
-        figure: format!(
-            "longest time without a write during a restore of 1 GB, {}",
-            build.name
+    Ok([
+        Row::ratio(
+            format!("longest time without a write during a restore of 1 GB, {values:?}"),
+            gap,
+            by_hand,
+            Some(("at most 1.0 times", 1.0)),
         ),
-        measured: format!(
-            "{gap:.1?}; by hand {by_hand:.1?}: {ratio:.2} times. With staging and the safety backup: {total:.1?}"
+        Row::ratio(
+            format!("the whole restore with its safety backup, {values:?}"),
+            total,
+            by_hand,
+            Some(("at most 3 times", 3.0)),
         ),
-        goal: Some(Goal {
-            text: "no longer than by hand",
-            met: ratio <= 1.0,
-        }),
-    }])
+    ])
 }
 
 /// The longest time between two acknowledged writes while something is done.

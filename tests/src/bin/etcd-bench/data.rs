@@ -1,0 +1,83 @@
+//! The contents of large databases.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use etcd_client::{Client, ConnectOptions};
+use tokio::task::JoinSet;
+
+const VALUE_BYTES: u64 = 16 * 1024;
+const WRITERS: u64 = 32;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Values {
+    Json,
+    /// As if encrypted.
+    Random,
+}
+
+impl Values {
+    pub(crate) const ALL: [Values; 2] = [Values::Json, Values::Random];
+
+    fn samples(self) -> Result<Vec<Vec<u8>>> {
+        let mut samples: Vec<_> = texts()?.into_iter().map(String::into_bytes).collect();
+        if matches!(self, Values::Random) {
+            samples.iter_mut().for_each(|sample| fastrand::fill(sample));
+        }
+        Ok(samples)
+    }
+}
+
+/// Values that can be compressed like what clients usually write. There are so many that a compression
+/// does not find the same one again.
+fn texts() -> Result<Vec<String>> {
+    let bytes = usize::try_from(VALUE_BYTES)?;
+    let mut state = 1_u64;
+    let text = |_| {
+        let mut text = String::new();
+        while text.len() < bytes {
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
+            let (name, node) = (state >> 16, state % 100);
+            text += &format!(
+                r#"{{"name":"web-{name:x}","node":"agent-{node}","phase":"Running"}}"#
+            );
+        }
+        text.truncate(bytes);
+        text
+    };
+    Ok((0..64).map(text).collect())
+}
+
+/// Writes so much that learners get the database as a whole, and not the log.
+pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Result<()> {
+    let started = Instant::now();
+    let mut writers = JoinSet::new();
+    for writer in 0..WRITERS {
+        let url = urls[usize::try_from(writer)? % urls.len()].clone();
+        writers.spawn(async move {
+            let options = ConnectOptions::new().with_timeout(Duration::from_secs(30));
+            let mut client = Client::connect([url], Some(options)).await?;
+            let texts = values.samples()?;
+            let count = (megabytes << 20) / VALUE_BYTES / WRITERS;
+            for (number, text) in (0..count).zip(texts.iter().cycle()) {
+                let key = format!("fill/{writer}/{number}");
+                client.put(key, text.clone(), None).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(done) = writers.join_next().await {
+        done??;
+    }
+    let mut client = Client::connect([&urls[0]], None).await?;
+    let bytes = client.status().await?.db_size();
+    let seconds = started.elapsed().as_secs();
+    eprintln!("a database of {} MB, in {seconds} s", bytes >> 20);
+    ensure!(
+        u64::try_from(bytes)? >= megabytes << 20,
+        "a database of {bytes} bytes is too small"
+    );
+    Ok(())
+}

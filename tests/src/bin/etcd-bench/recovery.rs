@@ -1,0 +1,232 @@
+//! A backup, and the recovery of a cluster that has lost all data, with the package's limits and without any.
+
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use etcd_client::{Client, ConnectOptions};
+use etcd_config::Options;
+use etcd_local::cluster::{ClusterOptions, Host, Isolation};
+use etcd_local::mesos::SchedulerCgroup;
+use etcd_tests::witness::client_urls;
+use etcd_tests::{Service, programs, service};
+use rustix::process::Signal;
+
+use crate::backups::{save_by_hand, wait_until_idle};
+use crate::by_hand::ByHand;
+use crate::data::{Values, fill};
+use crate::replacement::{LARGE_QUOTA_MB, LARGE_VOLUME_MB};
+use crate::scheduler::ticks;
+use crate::spent::TICK;
+use crate::{Build, Goal, Row, median};
+
+const MEGABYTES: u64 = 500;
+const ROUNDS: usize = 3;
+const MEMBERS: usize = 3;
+/// An operator needs longer to decide. Meanwhile the scheduler notices the loss.
+const DOWN_FOR: Duration = Duration::from_secs(15);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+    let check = Command::new(programs::own_program("etcd-local")?)
+        .arg("can-isolate")
+        .output()?;
+    let mut rows = Vec::new();
+    for isolation in [Isolation::Linux, Isolation::Posix] {
+        if isolation == Isolation::Linux && !check.status.success() {
+            let why = String::from_utf8_lossy(&check.stderr);
+            rows.push(Row {
+                figure: "with the shipped limits".to_owned(),
+                measured: format!("not measured: {}", why.trim()),
+                goal: None,
+            });
+            continue;
+        }
+        for values in Values::ALL {
+            rows.extend(Box::pin(measure(build, isolation, values)).await?);
+        }
+    }
+    Ok(rows)
+}
+
+async fn measure(
+    build: &Build,
+    isolation: Isolation,
+    values: Values,
+) -> Result<Vec<Row>> {
+    let hosts = vec![Host::new().root_disk(2 * LARGE_VOLUME_MB); MEMBERS];
+    let mut service = Service::on(ClusterOptions::of(hosts).isolation(isolation)).await?;
+    service.use_programs_in(&build.directory);
+    let defaults = Options::default().scheduler;
+    let is_limited = isolation == Isolation::Linux;
+    let cgroup = is_limited.then(|| {
+        let cpus = f64::from(u32::try_from(defaults.cpus.0)?) / 1000.0;
+        SchedulerCgroup::create(
+            service.cluster.lease().address(1, 8080),
+            cpus,
+            defaults.mem.0,
+        )
+    });
+    let cgroup = cgroup.transpose()?;
+    let limits = cgroup.iter().flat_map(SchedulerCgroup::enter);
+    let words = limits
+        .chain(service.cluster.on_schedulers_host().to_vec())
+        .collect();
+    service.run_within(words);
+    for (section, option) in [("node", "mem"), ("node", "disk"), ("etcd", "quota")] {
+        service.remove_option(section, option);
+    }
+    service.start_scheduler(None)?;
+    let urls = client_urls(&service.wait_until_healthy().await?);
+    fill(&urls, values, MEGABYTES).await?;
+    wait_until_idle(&service).await?;
+
+    let (operator, file) = (service.command_line()?, service.root().join("snapshot.db"));
+    let (mut by_hand, mut ours, mut cpu) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        by_hand.push(save_by_hand(&urls[0], &file)?);
+        let (before, started) = (scheduler_cpu(&service)?, Instant::now());
+        operator.succeed("backup create").await?;
+        ours.push(started.elapsed());
+        cpu.push(scheduler_cpu(&service)?.saturating_sub(before));
+        wait_for_verification(&service).await?;
+    }
+    let gigabytes = f64::from(u32::try_from(fs::metadata(&file)?.len() >> 20)?) / 1024.0;
+    fs::remove_file(file)?;
+    let (lost, lost_by_hand, lost_cpu) = Box::pin(recover(&mut service, urls)).await?;
+    // A cgroup can be removed only after its process.
+    service.kill_scheduler()?;
+
+    let case = format!(
+        "{:.0} MB, {values:?}, {}",
+        gigabytes * 1024.0,
+        if is_limited {
+            "shipped limits"
+        } else {
+            "no limits"
+        }
+    );
+    let goal = |text, limit| is_limited.then_some((text, limit));
+    let cpu_row = |what: &str, cpu: Duration, goal: Option<(&'static str, f64)>| {
+        let per_gigabyte = cpu.as_secs_f64() / gigabytes;
+        Row {
+            figure: format!("scheduler's CPU for that {what}"),
+            measured: format!("{per_gigabyte:.1} s per GB"),
+            goal: goal.map(|(text, limit)| Goal {
+                text,
+                met: per_gigabyte <= limit,
+            }),
+        }
+    };
+    Ok(vec![
+        Row::ratio(
+            format!("backup, {case}"),
+            median(ours),
+            median(by_hand),
+            goal("at most 1.5 times", 1.5),
+        ),
+        cpu_row("backup", median(cpu), None),
+        Row::ratio(
+            format!("all members lost, until the first write, {case}"),
+            lost,
+            lost_by_hand,
+            goal("at most 0.8 times", 0.8),
+        ),
+        cpu_row("restore", lost_cpu, goal("at most 4 s per GB", 4.0)),
+    ])
+}
+
+fn scheduler_cpu(service: &Service) -> Result<Duration> {
+    Ok(TICK.mul_f64(ticks(
+        service.scheduler_pid().context("no scheduler runs")?,
+    )?))
+}
+
+/// It would run beside the next measurement.
+async fn wait_for_verification(service: &Service) -> Result<()> {
+    let operator = service.command_line()?;
+    let started = Instant::now();
+    while started.elapsed() < service::PATIENCE {
+        let backup: etcd_api::backups::Backup =
+            serde_json::from_str(&operator.succeed("backup show latest --json").await?)?;
+        if backup.verified.is_some() && !backup.is_being_verified {
+            return Ok(());
+        }
+        tokio::time::sleep(5 * RETRY_AFTER).await;
+    }
+    bail!("the backup was not verified")
+}
+
+/// Returns our time, that by hand from the same archive, and the scheduler's CPU.
+async fn recover(
+    service: &mut Service,
+    urls: Vec<String>,
+) -> Result<(Duration, Duration, Duration)> {
+    let (operator, root) = (service.command_line()?, service.root().to_owned());
+    operator
+        .succeed(&format!(
+            "backup download latest {}/backup.tar.gz",
+            root.display()
+        ))
+        .await?;
+    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
+    let bare_urls = bare.urls();
+    let members: Vec<_> = (0..MEMBERS)
+        .map(|agent| service.process_on("etcd", agent))
+        .collect::<Result<_>>()?;
+    members
+        .iter()
+        .try_for_each(|pid| service.signal(*pid, Signal::STOP))?;
+    for (number, pid) in members.into_iter().enumerate() {
+        let emptied = Command::new("find")
+            .arg(service.volume_on(number)?)
+            .args(["-mindepth", "1", "-delete"])
+            .status()?;
+        ensure!(emptied.success(), "find: {emptied}");
+        service.signal(pid, Signal::KILL)?;
+        bare.kill(number);
+    }
+    tokio::time::sleep(DOWN_FOR).await;
+
+    rustix::fs::sync();
+    let written = tokio::spawn(first_write(bare_urls, Instant::now()));
+    let unpacked = Command::new("tar")
+        .args(["-xzf", "backup.tar.gz"])
+        .current_dir(&root)
+        .status()?;
+    ensure!(unpacked.success(), "tar: {unpacked}");
+    bare.restore(&root.join("etcd_snapshot.db")).await?;
+    let by_hand = written.await??;
+    drop(bare);
+
+    rustix::fs::sync();
+    let before = scheduler_cpu(service)?;
+    let written = tokio::spawn(first_write(urls, Instant::now()));
+    operator
+        .succeed("restore latest --yes --without-saving-present-data")
+        .await?;
+    let ours = written.await??;
+    Ok((
+        ours,
+        by_hand,
+        scheduler_cpu(service)?.saturating_sub(before),
+    ))
+}
+
+async fn first_write(urls: Vec<String>, started: Instant) -> Result<Duration> {
+    for url in urls
+        .iter()
+        .cycle()
+        .take_while(|_| started.elapsed() < service::PATIENCE)
+    {
+        let options = ConnectOptions::new().with_timeout(3 * RETRY_AFTER);
+        if let Ok(mut client) = Client::connect([url], Some(options)).await
+            && client.put("back", "yes", None).await.is_ok()
+        {
+            return Ok(started.elapsed());
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+    bail!("no write was acknowledged")
+}
