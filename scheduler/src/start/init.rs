@@ -175,7 +175,7 @@ impl Init {
         } else {
             steps.push(format!(
                 "Start the scheduler, and check the installation:\n  systemctl enable --now etcd-mesos\n  . {directory}/env\n  \
-                 dcos-etcd plan watch deploy\n  dcos-etcd backup create\n  dcos-etcd doctor"
+                 dcos-etcd plan watch deploy\n  dcos-etcd backup create --verify\n  dcos-etcd doctor"
             ));
         }
         let own = options.scheduler.listen.ip();

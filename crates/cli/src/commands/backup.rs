@@ -26,8 +26,8 @@ const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often a broken download is resumed.
 const TRIES: u32 = 5;
-/// Another verification is waited for, for two minutes.
-const VERIFIER_ATTEMPTS: u32 = 240;
+/// Two minutes.
+const START_ATTEMPTS: u32 = 240;
 
 /// `backup create`, `import` and `verify`: each waits for its end, and shows the backup.
 pub(crate) async fn run(
@@ -46,7 +46,9 @@ pub(crate) async fn run(
         }
         Some(CommandId::BackupVerify) => verify(client, given).await?,
         _ if given.is_set(arg::VERIFY) => {
-            let created = create(client).await?;
+            let created =
+                follow(client, start_when_free(client, &Request::of(given)).await?)
+                    .await?;
             let command = Given::to(CommandId::BackupVerify.ask());
             verify(client, &command.with_value(arg::ID, &created.id)).await?
         }
@@ -190,8 +192,14 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
 
 /// Begins a backup, and waits for its end.
 async fn create(client: &Client) -> Result<Backup, Failure> {
-    let begun: Backup = client.read(&Request::post(&["v1", "backups"])).await?;
-    let mut backup = begun;
+    follow(
+        client,
+        client.read(&Request::post(&["v1", "backups"])).await?,
+    )
+    .await
+}
+
+async fn follow(client: &Client, mut backup: Backup) -> Result<Backup, Failure> {
     let mut display = Progress::on_terminal_only();
     while backup.state == BackupState::Running {
         let copied = format!(
@@ -271,20 +279,25 @@ pub(crate) async fn upload(
     imported
 }
 
-/// Begins a verification, and waits for its end.
-async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
-    let mut attempts = 1..VERIFIER_ATTEMPTS;
-    let begun: Backup = loop {
-        match client.read(&Request::of(given)).await {
+/// Waits while another backup or verification is in progress.
+async fn start_when_free(client: &Client, request: &Request) -> Result<Backup, Failure> {
+    let mut attempts = 1..START_ATTEMPTS;
+    loop {
+        match client.read(request).await {
             Err(Failure::Refused(busy))
                 if busy.status == 409 && attempts.next().is_some() =>
             {
                 progress(&busy.text);
                 tokio::time::sleep(LOOK_EVERY).await;
             }
-            begun => break begun?,
+            begun => return begun,
         }
-    };
+    }
+}
+
+/// Begins a verification, and waits for its end.
+async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
+    let begun = start_when_free(client, &Request::of(given)).await?;
     let mut backup = poll(client, &begun.id).await?;
     while backup.is_being_verified {
         progress("a task restores the backup");
