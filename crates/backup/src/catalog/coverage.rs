@@ -87,6 +87,16 @@ fn subtract(mut rest: Range, others: &[Range]) -> Vec<Range> {
 
 pub(super) fn describe_gap(timeline: &Timeline<'_>, range: &Range) -> Option<String> {
     let Gap { cost, damaged } = timeline.gap_after(range)?;
+    if damaged.is_none()
+        && timeline
+            .head
+            .is_some_and(|head| head.revision == range.last)
+    {
+        return Some(format!(
+            "Revisions {} to {} are not stored yet",
+            cost.first, cost.last
+        ));
+    }
     let cause = match damaged {
         Some(segment) if segment.is_damaged => {
             format!("segment {} is missing or damaged", segment.name())

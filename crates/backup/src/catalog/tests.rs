@@ -242,3 +242,40 @@ fn keys_that_are_deleted_one_by_one_are_told_from_churn() {
         .for_each(|(revision, delta)| search.add(revision, delta));
     assert_eq!(search.intact_revision, Some(110));
 }
+
+#[test]
+fn the_end_of_encryption_is_a_warning() {
+    let encrypted = Manifest {
+        is_encrypted: true,
+        ..backup("new", 1100)
+    };
+    let catalog = catalog(vec![encrypted, backup("new", 1200)], &[], Origin::Empty);
+    let warns = |catalog: &Catalog| {
+        catalog
+            .warnings(None, None)
+            .iter()
+            .any(|warning| warning.to_string().contains("NOT ENCRYPTED"))
+    };
+    assert!(warns(&catalog));
+    assert!(!warns(
+        &catalog.with(|_, service, _| service.keys.push(KeyId(1)))
+    ));
+}
+
+#[test]
+fn changes_that_wait_for_their_upload_are_no_permanent_gap() {
+    let catalog = catalog(
+        vec![backup("new", 1100), backup("new", 1300)],
+        &[("new", 1100, 1200)],
+        Origin::Empty,
+    );
+    let gap = |catalog: &Catalog| catalog.ranges()[0].gap.clone().unwrap();
+    assert!(gap(&catalog).contains("cannot be recovered"));
+    let head = Head {
+        revision: 1200,
+        until_ms: 1200,
+    };
+    let recording = catalog
+        .with(|listing, _, _| listing.heads = [(TimelineId::new("new"), head)].into());
+    assert_eq!(gap(&recording), "Revisions 1201 to 1299 are not stored yet");
+}

@@ -249,12 +249,27 @@ impl Catalog {
             newest.and_then(|entry| self.worse(entry)),
             self.ahead(&bases),
             self.placeholder_warning(),
+            self.encryption_ended(&bases),
         ];
         warnings
             .into_iter()
             .flatten()
             .chain(self.earlier_stores())
             .collect()
+    }
+
+    /// The key shares a file with the store's credentials, and is easily lost when those are rewritten.
+    fn encryption_ended(&self, bases: &[&Entry]) -> Option<Warning> {
+        let encrypted = bases
+            .iter()
+            .filter(|entry| entry.manifest.is_encrypted)
+            .count();
+        (encrypted > 0 && self.service.keys.is_empty()).then(|| {
+            Warning::NotVerified(format!(
+                "AGE_SECRET_KEY is not set any more: new backups are NOT ENCRYPTED, and older ones ({encrypted}) cannot be \
+                 restored. Put it back into backup.credentials, or delete those"
+            ))
+        })
     }
 
     fn not_verified(&self, unverified: Option<&(String, String)>) -> Option<String> {
