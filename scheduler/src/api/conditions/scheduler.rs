@@ -11,7 +11,7 @@ pub(super) fn authorities(facts: &Facts<'_>) -> Vec<Condition> {
         .map(|why| {
             let cause = format!("The scheduler cannot use its CAs: {why}. No member can start or renew its certificates");
             let remedy = facts.options.scheduler.ca_key_file.as_ref().map(|_| {
-                Remedy::command("With the right key, run", facts.set_at_start(&[("scheduler.ca_key_file", "KEY_FILE")]))
+                Remedy::command("Put the right key into scheduler.ca_key_file. To use another file, run", facts.set_at_start(&[("scheduler.ca_key_file", "KEY_FILE")]))
             });
             Condition::of_service(Code::CaUnusable, cause).with(remedy)
         })

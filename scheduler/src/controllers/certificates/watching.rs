@@ -127,8 +127,11 @@ pub async fn watch(
         }
         // An operator may replace an expired certificate at any moment.
         let has_expired = now.days_left().any(|(_, _, days)| days == 0);
-        if is_time || has_new || has_expired {
+        // Members that cannot be reached stay new, and must not put off the periodic work.
+        if is_time {
             looked = Some(Instant::now());
+        }
+        if is_time || has_new || has_expired {
             let answered = look(&certificates, &now, &results).await;
             certificates.check_server_names(&now).await;
             seen = members(&now)
