@@ -107,6 +107,22 @@ pub(crate) async fn update(
         let whole = whole.unwrap_or_default();
         end_permission(&whole, options);
         let whole = merged(whole, options);
+        if !given.is_set(arg::REPLACE)
+            && let Ok(current) = client
+                .read::<Value>(&Request::get(&[
+                    "v1",
+                    "configurations",
+                    "target",
+                    "options",
+                ]))
+                .await
+            && let Some(option) = missing_protection(&whole, &current["options"])
+        {
+            return Err(Failure::NotDone(format!(
+                "DC/OS has lost this service's options: the scheduler runs with {option}, and would refuse this change. \
+                 Give the complete options with --options"
+            )));
+        }
         let tried =
             update::request_with(given, whole.to_string()).with(DRY_RUN, Some(true));
         match client.ask(&tried).await {
@@ -149,6 +165,21 @@ pub(crate) async fn update(
         target_id: None,
         options: changed,
     }))
+}
+
+/// The first protection that is on, and that a start with these options would neither keep nor end by name.
+fn missing_protection(options: &Value, current: &Value) -> Option<&'static str> {
+    let value = |options: &Value, option: &str| {
+        options
+            .pointer(&format!("/{}", option.replace('.', "/")))
+            .and_then(Value::as_bool)
+    };
+    let mut needed = etcd_config::PROTECTIONS
+        .into_iter()
+        .take_while(|option| value(options, option) != Some(false));
+    needed.find(|option| {
+        value(options, option).is_none() && value(current, option) == Some(true)
+    })
 }
 
 /// With `--replace`, a missing option gets its default. The scheduler's next start accepts that of a
@@ -243,6 +274,18 @@ mod tests {
             options,
             json!({"etcd": {"tls_enabled": true, "auth_enabled": false}})
         );
+    }
+
+    #[test]
+    fn lost_options_are_noticed() {
+        let current = json!({"etcd": {"tls_enabled": true, "client_cert_auth": true}});
+        let missing = |options: Value| missing_protection(&options, &current);
+        assert_eq!(
+            missing(json!({"etcd": {"tls_enabled": true}})),
+            Some("etcd.client_cert_auth")
+        );
+        assert_eq!(missing(json!({"etcd": {"tls_enabled": false}})), None);
+        assert_eq!(missing(current.clone()), None);
     }
 
     #[test]

@@ -280,6 +280,7 @@ fn a_host_may_be_deleted_if_the_scheduler_says_so() {
 fn an_update_through_dcos_is_complete_when_the_new_scheduler_says_so() {
     let (changed, file) = change();
     let known = response("200 OK", JSON, r#"{"package": {"version": "1"}}"#);
+    let current = response("200 OK", JSON, r#"{"options": {}}"#);
     let taken = response("200 OK", JSON, "{}");
     let [old, busy, new] = [(1, 5), (0, 9), (1, 9)]
         .map(|(complete, since_ms)| status("update", complete, since_ms));
@@ -287,6 +288,7 @@ fn an_update_through_dcos_is_complete_when_the_new_scheduler_says_so() {
     let stand_in = StandIn::answering(&[
         &old,
         &known,
+        &current,
         &changed,
         &taken,
         &old,
@@ -306,7 +308,7 @@ fn an_update_through_dcos_is_complete_when_the_new_scheduler_says_so() {
     assert_eq!(ended.code, 0, "{}", ended.error);
     let waits = "scheduler: reconnecting";
     assert_eq!(ended.error.matches(waits).count(), 1, "{}", ended.error);
-    assert_eq!(stand_in.asked().len(), 12);
+    assert_eq!(stand_in.asked().len(), 13);
 }
 
 /// Where DC/OS keeps the options, the previous ones have to come from there.
@@ -318,8 +320,9 @@ fn a_step_back_through_dcos() {
         JSON,
         r#"{"package": {"version": "1"}, "userProvidedOptions": {"node": {"count": 5}}}"#,
     );
+    let current = response("200 OK", JSON, r#"{"options": {}}"#);
     let taken = response("200 OK", JSON, "{}");
-    let stand_in = StandIn::answering(&[&changed, &known, &changed, &taken]);
+    let stand_in = StandIn::answering(&[&changed, &known, &current, &changed, &taken]);
     let url = stand_in.url();
     let variables = [("DCOS_URL", url.as_str()), ("DCOS_ACS_TOKEN", "jwt")];
     let ended = run("update cancel", &variables);
@@ -329,9 +332,9 @@ fn a_step_back_through_dcos() {
     let before = "target?previous=true&dry_run=true ";
     assert!(asked[0].contains(before), "{}", asked[0]);
     let whole = r#"{"etcd":{"heartbeat_interval":200},"node":{"count":5}}"#;
-    assert!(asked[2].ends_with(whole), "{}", asked[2]);
+    assert!(asked[3].ends_with(whole), "{}", asked[3]);
     let sent = r#""options":{"etcd":{"heartbeat_interval":200}}"#;
-    assert!(asked[3].contains(sent), "{}", asked[3]);
+    assert!(asked[4].contains(sent), "{}", asked[4]);
 }
 
 /// Schedulers of the SDK had a cache. Scripts may still ask for it.
