@@ -47,6 +47,9 @@ impl World {
         };
         let before =
             matches!(event, Event::PlanCommand(_)).then(|| retained(&self.model.record));
+        if matches!(event, Event::KeptDataDiscarded) && self.faults.restores > 0 {
+            self.restores.give_up();
+        }
         self.model.apply(event, self.now);
         if let Some(before) = before {
             self.restores
