@@ -357,6 +357,12 @@ suites! {
     all_hidden_faults_at_once [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
         Faults { hidden: 30, kinds: &HiddenFault::ALL, stalls: 80, deaths: by_seed(seed / 3, &[0, 1]),
             ..faults(250, 60, 60) };
+    /// No stop costs the quorum, although a member hangs or a link is broken.
+    restarts_meet_hidden_faults [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
+        Faults { hidden: 60, kinds: &[HiddenFault::BlockedLink, HiddenFault::Hang], restarts: 10, ..in_peace(250) };
+    /// Disks vanish before a restore and return after it. Only the operator releases their data.
+    restores_meet_unmounted_disks [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 2),
+        Faults { hidden: 25, kinds: &[HiddenFault::Unmounted], restores: 30, ..in_peace(300) };
     /// Certificates expire, a flag locks a member out, and a new member's peer port is closed.
     settings_keep_members_out [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5]), 2),
         Faults { hidden: 60, kinds: &HiddenFault::OF_SETTINGS, ..at_times(seed, faults(250, 60, 60)) };

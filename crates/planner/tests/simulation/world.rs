@@ -177,6 +177,8 @@ pub(crate) struct Faults {
     /// An operator changes the target or starts a rolling restart, once in so many
     /// ticks; 0 for never.
     pub(crate) changes: u64,
+    /// An operator restarts a pod, once in so many ticks; 0 for never.
+    pub(crate) restarts: u64,
     /// An operator restores a backup, or stops a restore, once in so many ticks; 0 for never.
     pub(crate) restores: u64,
     /// An operator wants databases defragmented, once in so many ticks; 0 for never.
@@ -223,6 +225,7 @@ impl Faults {
         replacements: 0,
         hands: 0,
         changes: 0,
+        restarts: 0,
         restores: 0,
         maintenance: 0,
         resizes: 0,

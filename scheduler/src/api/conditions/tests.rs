@@ -249,6 +249,7 @@ fn each_fault_of_the_production_example_adds_its_finding() {
 const TRIGGERED_BY: &[(Code, &str)] = &[
     (Code::TooLittleMemory, "crates/planner/tests/plans/lent_memory.rs the_command_helps_all_killed_members_at_once"),
     (Code::NoStore, "tests/tests/system/zookeeper.rs the_state_outlives_the_schedulers_host"),
+    (Code::NotAdopted, "tests/tests/system/zookeeper.rs the_state_outlives_the_schedulers_host"),
     (Code::NoSpace, "scheduler/src/http/tests/page/parts.rs the_next_step_follows_the_headline"),
     (Code::DataDiffers, "crates/planner/tests/plans/corruption.rs nothing_is_done_where_nobody_knows_who_is_right"),
     (Code::DataBehind, "crates/planner/tests/reached.rs data_that_is_older"),

@@ -7,6 +7,7 @@ use etcd_launch::{FORMAT, MemberId, Phase, PodIndex, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::event::TaskStatus;
 use etcd_planner::offer::{ReservationId, TaskId, VolumeId};
+use etcd_planner::commands::judging::Command;
 use etcd_planner::record::{Cluster, HowToReplace, NewPlace, VolumeFault};
 
 use super::{TaskPhase, World};
@@ -73,7 +74,7 @@ pub(super) struct HiddenFaults {
 }
 
 impl HiddenFaults {
-    /// Whether the scheduler has had the time to see the last fault, and the last start of a member.
+    /// Whether the scheduler has had the time to see the last fault, and the start of a member.
     pub(super) fn is_seen(&self, started_at: Option<u64>, tick: u64) -> bool {
         let last = self.injected_at.max(started_at).unwrap_or(0);
         tick > last.max(self.stalled_until) + SEEN_WITHIN_TICKS
@@ -94,6 +95,15 @@ impl World {
                 held.volumes.values().all(|disk| disk.guard.is_none())
             })
         });
+        // A disk may return after its pod has left it.
+        for place in &self.stored.abandoned {
+            let id = &place.placement.reservation_id;
+            if let Some(held) = self.agents.iter_mut().find_map(|agent| agent.reserved.get_mut(id))
+                && self.stored.unread_volumes.contains(id)
+            {
+                held.volumes.extend(self.hidden.unmounted.remove(id));
+            }
+        }
         for task in self
             .tasks
             .values()
@@ -111,6 +121,11 @@ impl World {
             return;
         }
         self.stall_at_times();
+        if self.faults.restarts > 0 && self.chance.once_in(self.faults.restarts) {
+            let pod = PodIndex(self.chance.below(self.model.target.members.into()).try_into().unwrap());
+            let asked = Command::RestartPod { pod }.judge(&self.model, String::new());
+            self.inbox.extend(asked.map(|(event, _)| event));
+        }
         if self.faults.blocked_schemes {
             self.switch_tls_against_a_firewall();
         }
