@@ -39,10 +39,14 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
     let mut all = asked.iter().copied();
     let begun = all.find(|index| draft.seat(*index).is_told_to_stop());
     // A healthy member may be unable to stop until one that is down has been restarted.
-    let is_healthy =
-        |index: &PodIndex| quorum::is_healthy_voter_seen(draft.model, *index);
-    let Some(chosen) = begun.or_else(|| asked.iter().copied().min_by_key(is_healthy))
-    else {
+    // Without a quorum none is healthy, and only one that hangs may stop.
+    let rank = |index: &PodIndex| {
+        (
+            quorum::is_healthy_voter_seen(draft.model, *index),
+            !stopping::is_unresponsive(draft, *index),
+        )
+    };
+    let Some(chosen) = begun.or_else(|| asked.iter().copied().min_by_key(rank)) else {
         return;
     };
     for index in asked.into_iter().filter(|index| *index != chosen) {

@@ -157,7 +157,7 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
 
 /// Whether neither the scheduler nor its executor gets an answer from a member, and no quorum depends on it.
 /// Its restart may be what everything else waits for.
-fn is_unresponsive(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn is_unresponsive(draft: &Draft<'_>, index: PodIndex) -> bool {
     let healthy = draft.record.seats.iter().filter(|(pod, seat)| {
         !seat.is_told_to_stop() && quorum::is_healthy_voter_seen(draft.model, *pod)
     });

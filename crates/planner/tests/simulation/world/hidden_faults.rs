@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
 use etcd_launch::{FORMAT, MemberId, Phase, PodIndex, TlsStage};
 use etcd_planner::Event;
+use etcd_planner::commands::judging::Command;
 use etcd_planner::event::TaskStatus;
 use etcd_planner::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::commands::judging::Command;
 use etcd_planner::record::{Cluster, HowToReplace, NewPlace, VolumeFault};
 
 use super::{TaskPhase, World};
@@ -98,7 +98,10 @@ impl World {
         // A disk may return after its pod has left it.
         for place in &self.stored.abandoned {
             let id = &place.placement.reservation_id;
-            if let Some(held) = self.agents.iter_mut().find_map(|agent| agent.reserved.get_mut(id))
+            if let Some(held) = self
+                .agents
+                .iter_mut()
+                .find_map(|agent| agent.reserved.get_mut(id))
                 && self.stored.unread_volumes.contains(id)
             {
                 held.volumes.extend(self.hidden.unmounted.remove(id));
@@ -122,7 +125,12 @@ impl World {
         }
         self.stall_at_times();
         if self.faults.restarts > 0 && self.chance.once_in(self.faults.restarts) {
-            let pod = PodIndex(self.chance.below(self.model.target.members.into()).try_into().unwrap());
+            let pod = PodIndex(
+                self.chance
+                    .below(self.model.target.members.into())
+                    .try_into()
+                    .unwrap(),
+            );
             let asked = Command::RestartPod { pod }.judge(&self.model, String::new());
             self.inbox.extend(asked.map(|(event, _)| event));
         }

@@ -394,12 +394,15 @@ impl World {
         };
         let serves = |id: &MemberId| {
             let member = cluster.members.get(id);
-            member.is_some_and(|it| !it.is_learner && it.running.is_some() && it.serving && !it.hangs)
+            member.is_some_and(|it| {
+                !it.is_learner && it.running.is_some() && it.serving && !it.hangs
+            })
         };
         let is_formed = matches!(self.stored.cluster, Cluster::Formed(_));
         // Without a leader no quorum is left to lose, and the scheduler cannot know of the last seconds.
         let started_at = cluster.members.get(&id).map(|member| member.started_at);
-        let is_stable = cluster.leader.is_some() && self.hidden.is_seen(started_at, self.tick);
+        let is_stable =
+            cluster.leader.is_some() && self.hidden.is_seen(started_at, self.tick);
         if self.faults.breakage != u64::MAX
             || self.faults.hidden > 0 && !is_stable
             || !is_formed

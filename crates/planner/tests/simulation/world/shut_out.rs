@@ -125,7 +125,9 @@ impl World {
             };
         }
         // The preview has said that no safety backup can be made. `check_deleted` protects the disks.
-        if restore.is_some_and(|restore| restore.by != OBEDIENT) && !self.hidden.unmounted.is_empty() {
+        if restore.is_some_and(|restore| restore.by != OBEDIENT)
+            && !self.hidden.unmounted.is_empty()
+        {
             return Ok(());
         }
         let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
