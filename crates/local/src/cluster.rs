@@ -213,13 +213,19 @@ impl LocalCluster {
         for host in &hosts {
             cluster.add_host(host)?;
         }
+        for agent in &mut cluster.agents {
+            // Rarely, a new agent never registers. Nothing of ours runs yet, so it is restarted, as by systemd.
+            if let Err(error) = agent.wait_until_registered(START_LIMIT).await {
+                let log = fs::read_to_string(agent.log_path()).unwrap_or_default();
+                eprintln!("restarting {}: {error}\n{log}", agent.name());
+                agent.restart().await?;
+                agent.wait_until_registered(START_LIMIT).await?;
+            }
+        }
         cluster
             .master
             .wait_until_registered(hosts.len(), START_LIMIT)
             .await?;
-        for agent in &mut cluster.agents {
-            agent.wait_until_registered(START_LIMIT).await?;
-        }
         Ok(cluster)
     }
 
