@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use etcd_admin::pages;
 use etcd_admin::pages::{Contents, Pages};
@@ -16,7 +17,8 @@ use etcd_keys::{Database, Wanted};
 use futures_util::future::OptionFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
-use sha2::{Digest, Sha256};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::FullBackups;
 use crate::controllers::errors::NoBackup;
@@ -34,6 +36,9 @@ pub struct Upload {
 /// A server that says nothing for so long has forgotten us.
 const SILENT_FOR: Duration = Duration::from_secs(60);
 
+/// Pieces that are checked and wait to be packed.
+const PIECES_AHEAD: usize = 4;
+
 const NO_CHECKSUM: &str = "the checksum at its end is missing. If it is a copy of member/snap/db \
                            that was made while etcd did not run, use `backup import --plain-copy`";
 
@@ -46,7 +51,7 @@ struct Source {
     /// Of the snapshot with its checksum.
     length: u64,
     /// Of a plain copy: what is left of the pages that were ever in use, and the checksum so far.
-    plain: Option<(u64, Sha256)>,
+    plain: Option<(u64, Context)>,
 }
 
 /// A snapshot that has arrived whole.
@@ -91,7 +96,7 @@ impl Source {
         Ok(Source {
             plain: database
                 .filter(|_| is_plain_copy)
-                .map(|database| (database, Sha256::new())),
+                .map(|database| (database, Context::new(&SHA256))),
             length: length.ok_or_else(|| broken("it is not an etcd snapshot"))?,
             upload,
             unpacker,
@@ -99,10 +104,28 @@ impl Source {
         })
     }
 
+    /// Sends each piece on, and validates the whole.
+    async fn forward(
+        mut self,
+        pieces: mpsc::Sender<Vec<u8>>,
+    ) -> Result<Contents, NoBackup> {
+        let is_plain_copy = self.plain.is_some();
+        let (mut sum, mut pages) = (SnapshotSum::default(), Pages::default());
+        while let Some(piece) = self.next().await? {
+            // The checksum of a plain copy has just been computed.
+            if !is_plain_copy {
+                sum.feed(&piece);
+            }
+            pages.feed(&piece);
+            pieces.send(piece).await.map_err(broken)?;
+        }
+        judge(sum, pages.finish(), self.length, is_plain_copy).map_err(broken)
+    }
+
     async fn next(&mut self) -> Result<Option<Vec<u8>>, NoBackup> {
         let Some(mut piece) = self.next_unpacked().await? else {
             return match self.plain.take() {
-                Some((0, sum)) => Ok(Some(sum.finalize().to_vec())),
+                Some((0, sum)) => Ok(Some(sum.finish().as_ref().to_vec())),
                 Some((left, _)) => Err(broken(format!("{left} bytes are missing"))),
                 None => Ok(None),
             };
@@ -240,11 +263,11 @@ impl FullBackups {
 
     async fn scan(
         &self,
-        mut source: Source,
+        source: Source,
         wanted: Option<Wanted>,
         mut writing: Option<&mut Writing>,
     ) -> Result<Scanned, NoBackup> {
-        let is_plain_copy = source.plain.is_some();
+        let length = source.length;
         let (sender, parser) = wanted
             .map(|wanted| {
                 spawn_parser(
@@ -255,21 +278,18 @@ impl FullBackups {
                 )
             })
             .unzip();
-        let (mut sum, mut pages) = (SnapshotSum::default(), Pages::default());
+        // The checksum takes as long as packing, so it gets a task of its own.
+        let (checked, mut pieces) = mpsc::channel(PIECES_AHEAD);
+        let contents = AbortOnDropHandle::new(tokio::spawn(source.forward(checked)));
         let mut received = 0;
-        while let Some(piece) = source.next().await? {
+        while let Some(piece) = pieces.recv().await {
             received += piece.len() as u64;
-            // The source has just computed the checksum of a plain copy.
-            if !is_plain_copy {
-                sum.feed(&piece);
-            }
-            pages.feed(&piece);
-            if received > source.length && writing.is_none() {
+            if received > length && writing.is_none() {
                 return Err(broken("it is longer than it says"));
             }
             if let Some(writing) = &mut writing {
                 writing.put(&piece).await?;
-                self.note_progress(received, source.length);
+                self.note_progress(received, length);
             }
             if let Some(sender) = &sender {
                 // What the parser does not understand is left to etcd.
@@ -278,10 +298,9 @@ impl FullBackups {
         }
         drop(sender);
         Ok(Scanned {
-            contents: judge(sum, pages.finish(), source.length, is_plain_copy)
-                .map_err(broken)?,
+            contents: contents.await.map_err(|_| NoBackup::Crashed)??,
             database: OptionFuture::from(parser).await.and_then(Result::ok),
-            bytes: source.length,
+            bytes: length,
         })
     }
 
@@ -337,6 +356,7 @@ mod tests {
     use etcd_admin::pages::sample::database;
     use etcd_backup::archive::Packer;
     use futures_util::stream;
+    use sha2::{Digest, Sha256};
 
     use super::*;
     use crate::samples;
