@@ -8,7 +8,9 @@ use std::time::Duration;
 use anyhow::Context;
 use etcd_admin::SnapshotSum;
 use etcd_backup::unpacking::Unpacker;
-use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, ExecutorKey, Opening, SealError};
+use etcd_launch::sealed_snapshot::{
+    ARCHIVE_TYPE, ExecutorKey, Opening, STREAM_KEY_HEADER, SealError,
+};
 use etcd_launch::status_labels::SNAPSHOT_KEY;
 use mesos_v1::v1;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
@@ -66,16 +68,22 @@ pub(crate) async fn download_snapshot(
     into: &Path,
     progress: impl Fn(u64),
 ) -> Result<(), String> {
-    let mut sum = SnapshotSum::default();
-    let written = write(url, into, |piece| {
-        sum.feed(piece);
-        progress(sum.length());
-    });
-    let checked = written
-        .await
-        .map_err(|error| error.to_string())
-        .and_then(|()| sum.finish());
-    checked.map_err(|why| format!("cannot download the snapshot: {why}"))
+    let attempt = async || {
+        let mut sum = SnapshotSum::default();
+        write(url, into, |piece| {
+            sum.feed(piece);
+            progress(sum.length());
+        })
+        .await?;
+        sum.finish().map_err(anyhow::Error::msg)
+    };
+    let mut result = attempt().await;
+    // The scheduler ends the stream of an executor that holds up the others.
+    if result.as_ref().is_err_and(anyhow::Error::is::<SealError>) {
+        tracing::warn!("the download has ended early; trying once more");
+        result = attempt().await;
+    }
+    result.map_err(|why| format!("cannot download the snapshot: {why}"))
 }
 
 /// An agent may have no certificate authorities, and plain HTTP must still work there. Where it has
@@ -113,6 +121,11 @@ async fn write(
     let response = request.send().await;
     let response = response.and_then(reqwest::Response::error_for_status);
     let mut response = response.map_err(reqwest::Error::without_url)?;
+    if let Some(key) = response.headers().get(STREAM_KEY_HEADER) {
+        opening = opening
+            .map(|opening| opening.with_stream_key(key.as_bytes()))
+            .transpose()?;
+    }
     let is_archive = response
         .headers()
         .get(CONTENT_TYPE)

@@ -9,6 +9,8 @@
 //! The encryption is HPKE (RFC 9180). It numbers the pieces, so one that was changed, left out or moved is
 //! noticed. An empty piece is the end.
 //!
+//! Executors that ask at the same time share one encrypted stream. Each gets its [`StreamKey`], sealed for its own key.
+//!
 //! An upload hides its secret path in the same way, and is encrypted for the scheduler's key.
 //!
 //! Executors of earlier releases take the key for a user. They ask for the secret path itself.
@@ -22,6 +24,9 @@ use rustls::crypto::hpke::{
 
 /// An executor that accepts this media type may get the backup's `tar.gz` in place of the snapshot.
 pub const ARCHIVE_TYPE: &str = "application/gzip";
+
+/// The response header with a sealed [`StreamKey`].
+pub const STREAM_KEY_HEADER: &str = "snapshot-stream-key";
 
 /// Of a public key, and of what tells its owner the key of a message.
 const KEY_BYTES: usize = 32;
@@ -134,6 +139,41 @@ impl SnapshotRequest {
         let sealer = HPKE.setup_sealer(self.path.as_bytes(), &self.reader);
         let (EncapsulatedSecret(begin), sealer) = sealer?;
         Ok((begin, Sealing(sealer)))
+    }
+}
+
+/// The secret key of one stream that several executors read.
+pub struct StreamKey(HpkePrivateKey);
+
+impl fmt::Debug for StreamKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StreamKey")
+    }
+}
+
+impl StreamKey {
+    /// Generates a key, the first bytes of its stream, and what encrypts the rest. The public half is
+    /// dropped here, so the key never gets a second stream.
+    ///
+    /// # Errors
+    ///
+    /// If the system gives no random numbers.
+    pub fn generate(path: &str) -> Result<(Self, Vec<u8>, Sealing), SealError> {
+        let (reader, secret) = HPKE.generate_key_pair()?;
+        let path = path.to_owned();
+        let (begin, sealing) = SnapshotRequest { path, reader }.answer()?;
+        Ok((StreamKey(secret), begin, sealing))
+    }
+
+    /// The value of [`STREAM_KEY_HEADER`] for whoever has asked.
+    ///
+    /// # Errors
+    ///
+    /// If the request has no good key.
+    pub fn seal_for(&self, request: &SnapshotRequest) -> Result<String, SealError> {
+        let (mut sealed, mut sealing) = request.answer()?;
+        sealed.extend(sealing.seal(self.0.secret_bytes())?);
+        Ok(hex::encode(sealed))
     }
 }
 
@@ -272,6 +312,17 @@ impl Opening {
         let (begin, hidden) = (hex::encode(begin), hex::encode(hidden));
         let opening = Opening::new(path, &key.secret);
         Ok(Some((format!("{before}/{begin}/{hidden}"), opening)))
+    }
+
+    /// What decrypts a shared stream, from the value of [`STREAM_KEY_HEADER`].
+    ///
+    /// # Errors
+    ///
+    /// If the key was not sealed for this request.
+    pub fn with_stream_key(mut self, sealed: &[u8]) -> Result<Self, SealError> {
+        let sealed = hex::decode(sealed).map_err(|_| SealError::Damaged)?;
+        let secret = self.open(&sealed)?.into();
+        Ok(Opening::new(&self.path, &secret))
     }
 
     /// Decrypts as much as there is.

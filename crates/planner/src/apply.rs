@@ -105,7 +105,18 @@ impl Model {
             Event::VerificationEnded(task_id) => {
                 verification::give_up(&mut self.observed, &task_id);
             }
+            Event::RestoreCheckBegan(from) => {
+                restore::staging::set_candidate(self, &from)
+            }
             Event::RestorePrepared { since, from } => {
+                if self
+                    .record
+                    .restore
+                    .as_ref()
+                    .is_some_and(|restore| restore.since == since)
+                {
+                    restore::staging::set_candidate(self, &from);
+                }
                 restore::note_prepared(&mut self.record, since, Ok(from))
             }
             Event::NotAtHand { programs, why } => {

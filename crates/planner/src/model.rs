@@ -80,6 +80,8 @@ pub struct Model {
     pub(crate) declined_for: Option<(TargetId, record::Seats)>,
     /// When the first pod last reported that it has lost its link to the member.
     pub(crate) links_lost: BTreeMap<(PodIndex, etcd_launch::MemberId), Timestamp>,
+    /// The backup that the scheduler is checking, and the number of its restore.
+    pub(crate) restore_candidate: Option<(u32, record::RestoreSource)>,
 }
 
 impl Model {
@@ -98,6 +100,7 @@ impl Model {
             started: None,
             declined_for: None,
             links_lost: BTreeMap::new(),
+            restore_candidate: None,
         }
     }
 

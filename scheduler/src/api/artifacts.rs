@@ -1,7 +1,6 @@
 //! `/artifacts/<path of one launch>/<file>`: programs for Mesos' fetcher, and snapshots to and from executors.
 //! Snapshots are encrypted, and so is what executors ask for ([`etcd_launch::sealed_snapshot`]).
 
-use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -9,17 +8,16 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_backup::BackupError;
-use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, SnapshotRequest};
-use etcd_planner::record::{Membership, RestoreSource};
-use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, STREAM_KEY_HEADER, SnapshotRequest};
+use etcd_planner::record::{Membership, RestoreSource, RestoreStage};
+use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
 use super::ApiState;
 use super::backups::unpacked;
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::adapters::artifacts::broadcast::seal;
 use crate::controllers::workers::Upload;
 
 /// The backup that is being restored, if its snapshot is at this path. The path is valid until all
@@ -27,9 +25,15 @@ use crate::controllers::workers::Upload;
 fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     let published = state.published();
     let restore = published.record.restore.as_ref()?;
+    let source = match restore.stage {
+        RestoreStage::Preparing if published.record.staging.is_some() => {
+            state.backups.restore.candidate()?
+        }
+        _ => restore.source()?.clone(),
+    };
     let RestoreSource::Backup {
         id, path: wanted, ..
-    } = restore.source()?
+    } = source
     else {
         return None;
     };
@@ -38,7 +42,7 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     let is_needed = published.record.staging.is_some() || pods.any(
         |pod| matches!(&pod.membership, Membership::Founder(enrolled) if !enrolled.started),
     );
-    (wanted == path && (!has_formed || is_needed)).then(|| id.clone())
+    (wanted == path && (!has_formed || is_needed)).then_some(id)
 }
 
 /// The backup that is being restored or verified. Executors before 1.3.0 cannot unpack its archive.
@@ -92,34 +96,16 @@ async fn backup(
     };
     tracing::info!(id, "sending a backup to an agent");
     if accepts_archive {
-        let body = Body::from_stream(sealed(pieces, &request)?);
-        return Some(([(header::CONTENT_TYPE, ARCHIVE_TYPE)], body).into_response());
+        let broadcaster = &state.artifacts.broadcaster;
+        let (key, pieces) = broadcaster.subscribe(&request, tasks.len(), pieces).ok()?;
+        let headers = [
+            (header::CONTENT_TYPE.as_str(), ARCHIVE_TYPE),
+            (STREAM_KEY_HEADER, &key),
+        ];
+        return Some((headers, Body::from_stream(pieces)).into_response());
     }
-    Some(Body::from_stream(sealed(unpacked(pieces), &request)?).into_response())
-}
-
-/// Encrypts a snapshot for the executor that has asked for it. `None` if its key is not a good one.
-fn sealed<Piece: AsRef<[u8]>>(
-    snapshot: BoxStream<'static, Result<Piece, BackupError>>,
-    request: &SnapshotRequest,
-) -> Option<impl Stream<Item = io::Result<Vec<u8>>> + use<Piece>> {
     let (begin, sealing) = request.answer().ok()?;
-    let pieces = stream::try_unfold(
-        (snapshot, Some(sealing)),
-        async |(mut snapshot, sealing)| {
-            let Some(mut sealing) = sealing else {
-                return Ok(None);
-            };
-            let piece = snapshot.try_next().await.map_err(io::Error::other)?;
-            let (piece, sealing) = match piece {
-                Some(piece) => (sealing.seal(piece.as_ref()), Some(sealing)),
-                None => (sealing.finish(), None),
-            };
-            let piece = piece.map_err(io::Error::other)?;
-            Ok(Some((piece, (snapshot, sealing))))
-        },
-    );
-    Some(stream::iter([Ok(begin)]).chain(pieces))
+    Some(Body::from_stream(seal(unpacked(pieces), begin, sealing)).into_response())
 }
 
 pub(crate) async fn fetch(

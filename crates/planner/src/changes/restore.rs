@@ -1,6 +1,6 @@
 //! Brings a running service back to the data of a backup.
 //!
-//! 1. The scheduler checks the backup, and the executors stage it ([`staging`]). If either fails,
+//! 1. The scheduler checks the backup while the executors stage it ([`staging`]). If either fails,
 //!    nothing has changed.
 //! 2. All members stop, and the cluster is born again ([`crate::members::birth`]): all members
 //!    begin with the backup.
@@ -81,8 +81,11 @@ impl Procedure for Plan {
 
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
         let restore = model.record.restore.as_ref()?;
-        let stages = restore.source().is_some() && model.record.cluster.is_formed();
-        let doing = match staging::progress(model, restore).filter(|_| stages) {
+        let stages = model.record.cluster.is_formed();
+        let doing = match staging::progress(model).filter(|_| stages) {
+            Some(progress) if restore.stage == RestoreStage::Preparing => {
+                format!("checking backup {}, and {progress}", restore.what)
+            }
             Some(progress) => progress,
             None if restore.stage == RestoreStage::Preparing => {
                 format!("checking backup {}", restore.what)
@@ -346,9 +349,9 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
 pub(crate) fn go_on(draft: &mut Draft<'_>) {
     reseed_if_allowed(draft);
     explain_total_loss(draft);
-    staging::forget_unneeded(&mut draft.record);
+    staging::forget_unneeded(draft);
     advance(draft);
-    staging::forget_unneeded(&mut draft.record);
+    staging::forget_unneeded(draft);
     saving::go_on(draft);
     jobs::ask(draft);
 }
@@ -360,6 +363,9 @@ fn advance(draft: &mut Draft<'_>) {
     if restore.stage == RestoreStage::Preparing {
         if let Some(why) = saving::why_all_is_fenced(&draft.record, &restore) {
             return note_prepared(&mut draft.record, restore.since, Err(why));
+        }
+        if !restore.without_saving {
+            staging::begin(draft);
         }
         let prepares = |effect: &Effect| matches!(effect, Effect::PrepareRestore { .. });
         if !draft.model.is_in_flight(prepares) {
@@ -492,7 +498,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     let verdict = match why.filter(|_| is_formed) {
         Some(why) => Verdict::Fail(why),
         // Release 1.0.0 has blocked the clients when it has saved their data.
-        None if is_kept && !restore.is_saved => staging::go_on(draft, &restore),
+        None if is_kept && !restore.is_saved => staging::go_on(draft),
         None => Verdict::Stop,
     };
     let returning = may_bring_quorum_back(draft, &restore).filter(|_| !is_safe);

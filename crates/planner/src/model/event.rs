@@ -220,6 +220,8 @@ pub enum Event {
     },
     /// Time has passed.
     Tick,
+    /// The scheduler has begun to check this backup for a restore. It can be staged meanwhile.
+    RestoreCheckBegan(RestoreSource),
 }
 
 /// The state of an operation.

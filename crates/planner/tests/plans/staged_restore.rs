@@ -13,9 +13,26 @@ use super::*;
 
 const MB: u64 = 1 << 20;
 
+fn backup(id: &str, bytes: u64) -> RestoreSource {
+    RestoreSource::Backup {
+        id: id.into(),
+        path: format!("/artifacts/{id}/x"),
+        newer_revisions: 1,
+        bytes,
+    }
+}
+
 impl Run {
     /// Three members with volumes of 5120 MB, and a checked backup of this size.
     pub(super) fn restoring(bytes: u64, change: impl FnOnce(&mut Model)) -> Self {
+        let mut run = Run::asked_to_restore(change);
+        let from = backup("1", bytes);
+        run.model
+            .apply(Event::RestorePrepared { since: NOW, from }, NOW);
+        run
+    }
+
+    fn asked_to_restore(change: impl FnOnce(&mut Model)) -> Self {
         let mut run = Run::new(|_| {});
         change(&mut run.model);
         let asked = Event::RestoreAsked {
@@ -25,15 +42,7 @@ impl Run {
             fenced: Vec::new(),
             by: "alice".into(),
         };
-        let from = RestoreSource::Backup {
-            id: "1".into(),
-            path: "/artifacts/1/x".into(),
-            newer_revisions: 1,
-            bytes,
-        };
         run.model.apply(asked, NOW);
-        run.model
-            .apply(Event::RestorePrepared { since: NOW, from }, NOW);
         run
     }
 
@@ -55,6 +64,7 @@ impl Run {
                     (0..).map(MemberId).skip(20).take(founders.len()).collect(),
                 ))
             },
+            entropy: self.now.0.into(),
             ..turn_at(self.now)
         };
         let decision = plan(&self.model, &turn);
@@ -180,6 +190,37 @@ fn members_stop_only_when_staging_has_ended_everywhere() {
             let cancels = run.requests().into_values().filter(|it| it.stage.is_none());
             assert_eq!((cancels.count(), run.model.record.oldest_format()), (3, 1));
         }
+    }
+}
+
+#[test]
+fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
+    for (passed, is_restarted, expected) in [
+        ("1", false, "stops"),
+        ("older", false, "etcd-0 starting"),
+        ("1", true, "etcd-0 starting"),
+    ] {
+        let mut run = Run::asked_to_restore(|_| {});
+        run.model
+            .apply(Event::RestoreCheckBegan(backup("1", MB)), NOW);
+        run.stages();
+        let outcome = run.outcome();
+        assert!(
+            outcome.starts_with("checking backup 1, and staging 1 MB"),
+            "{outcome}"
+        );
+        if is_restarted {
+            let old = run.model;
+            run.model = Model::new(old.target_id, old.target, old.record);
+            run.model.observed = old.observed;
+        }
+        run.wait(1);
+        let from = backup(passed, MB);
+        run.model
+            .apply(Event::RestorePrepared { since: NOW, from }, run.now);
+        assert_eq!(run.model.record.staging.is_some(), expected == "stops");
+        let outcome = run.outcome();
+        assert!(outcome.contains(expected), "{passed}: {outcome}");
     }
 }
 

@@ -704,6 +704,9 @@ impl World {
 
     /// Until when an effect takes its time.
     fn busy_until(&self, effect: &Effect) -> Option<u64> {
+        if matches!(effect, Effect::PrepareRestore { .. }) {
+            return self.end_of_check();
+        }
         let Effect::Defragment { member_id, .. } = effect else {
             return None;
         };

@@ -18,6 +18,7 @@ use etcd_launch::{SNAPSHOT_FILE, Sha256};
 use etcd_planner::programs::{Archive, ExecutorProgram, Programs};
 use sha2::Digest;
 
+pub(crate) mod broadcast;
 mod kept;
 mod program;
 mod recipients;
@@ -179,6 +180,7 @@ pub struct Artifacts {
     /// Snapshots are asked for with it.
     pub(crate) key: SchedulerKey,
     pub(crate) recipients: recipients::Recipients,
+    pub(crate) broadcaster: broadcast::Broadcaster,
 }
 
 /// What may be fetched under one path.
@@ -222,6 +224,7 @@ impl Artifacts {
             paths: Mutex::default(),
             key: SchedulerKey::new()?,
             recipients: Default::default(),
+            broadcaster: Default::default(),
         })
     }
 

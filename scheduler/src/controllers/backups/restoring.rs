@@ -1,6 +1,6 @@
 //! What comes before a restore, while all members run: the backup and the service are checked.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use etcd_admin::MemberClient;
 use etcd_admin::pages::Contents;
@@ -10,10 +10,10 @@ use etcd_api::{What, backup_id};
 use etcd_backup::Manifest;
 use etcd_backup::catalog::{Defect, Latest, RecoveryPoint};
 use etcd_launch::SNAPSHOT_FILE;
-use etcd_planner::Target;
 use etcd_planner::alarms::megabytes;
 use etcd_planner::programs::Programs;
 use etcd_planner::record::RestoreSource;
+use etcd_planner::{Event, Target};
 use futures_util::future::join_all;
 use tracing::info;
 use uuid::Uuid;
@@ -38,6 +38,8 @@ pub(crate) struct RestoreChecker {
     repository: Arc<Repository>,
     snapshots: Arc<Snapshots>,
     full: Arc<FullBackups>,
+    /// The backup whose check began last.
+    candidate: Mutex<Option<RestoreSource>>,
 }
 
 impl RestoreChecker {
@@ -51,6 +53,7 @@ impl RestoreChecker {
             repository,
             snapshots,
             full,
+            candidate: Mutex::default(),
         }
     }
 
@@ -72,28 +75,67 @@ impl RestoreChecker {
         if let Some(why) = self.full.copy_ended(backup).await.and_then(|it| it.error) {
             return Err(NoBackup::NotImported(why));
         }
-        let (manifest, passed_over) = self.check_stored(id).await?;
+        let current = current_revision(self).await;
+        let announce = |manifest: &Manifest| self.announce(manifest, current);
+        let (manifest, passed_over) = self.check_announcing(id, &announce).await?;
         info!(id = manifest.id, "the backup can be restored");
         if must_save && !without_saving {
             self.check_can_save().await?;
         }
-        let of_backups = self.repository.catalog().highest_revision();
-        let newest = of_backups.max(current_revision(self).await);
-        let newer = newest.unwrap_or_default() - manifest.revision;
         let chosen = What::RestoreBegins {
             id: manifest.id.clone(),
         };
         let chosen = NewEvent::of_service(chosen).because(passed_over);
         self.context.events.add(vec![chosen], clock::now());
+        let announced = self.candidate().filter(
+            |source| matches!(source, RestoreSource::Backup { id, .. } if *id == manifest.id),
+        );
+        Ok((
+            announced.unwrap_or_else(|| self.source(&manifest, current)),
+            false,
+        ))
+    }
+
+    fn source(
+        &self,
+        manifest: &Manifest,
+        current_revision: Option<i64>,
+    ) -> RestoreSource {
+        let newest = self
+            .repository
+            .catalog()
+            .highest_revision()
+            .max(current_revision);
+        let newer = newest.unwrap_or_default() - manifest.revision;
         // Whoever knows the path can read all data. It is valid only until all members are there.
         let secret = Uuid::new_v4().simple();
-        let source = RestoreSource::Backup {
-            id: manifest.id,
+        RestoreSource::Backup {
+            id: manifest.id.clone(),
             path: format!("{ARTIFACT_PATH}{secret}/{SNAPSHOT_FILE}"),
             newer_revisions: u64::try_from(newer).unwrap_or_default(),
             bytes: manifest.database_bytes,
-        };
-        Ok((source, false))
+        }
+    }
+
+    /// Lets executors stage a backup during its check.
+    fn announce(&self, manifest: &Manifest, current_revision: Option<i64>) {
+        let source = self.source(manifest, current_revision);
+        *self
+            .candidate
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(source.clone());
+        // If the event is lost, staging begins after the check.
+        let _ = self
+            .context
+            .results
+            .try_send(Event::RestoreCheckBegan(source));
+    }
+
+    pub(crate) fn candidate(&self) -> Option<RestoreSource> {
+        self.candidate
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Checks that the store would take a safety backup.
@@ -142,17 +184,26 @@ impl RestoreChecker {
         &self,
         id: &str,
     ) -> Result<(Manifest, Option<String>), NoBackup> {
+        self.check_announcing(id, &|_| {}).await
+    }
+
+    /// `announce` gets each backup that the ID may mean, before it is read.
+    async fn check_announcing(
+        &self,
+        id: &str,
+        announce: &(dyn Fn(&Manifest) + Sync),
+    ) -> Result<(Manifest, Option<String>), NoBackup> {
         self.repository.look().await?;
         let Intact {
             manifest,
             contents,
             skipped,
-        } = match self.read_intact(id).await {
+        } = match self.read_intact(id, announce).await {
             Err(NoBackup::Damaged {
                 id: damaged,
                 mut why,
             }) if !id.starts_with(LATEST) => {
-                if let Ok(good) = self.read_intact(LATEST).await {
+                if let Ok(good) = self.read_intact(LATEST, &|_| {}).await {
                     why += &format!(
                         ". The newest good backup is {0}. To restore it, type `restore {0}`",
                         good.manifest.id
@@ -185,11 +236,16 @@ impl RestoreChecker {
     }
 
     /// Only `latest` moves on from a damaged backup: operators have confirmed all others.
-    async fn read_intact(&self, id: &str) -> Result<Intact, NoBackup> {
+    async fn read_intact(
+        &self,
+        id: &str,
+        announce: &(dyn Fn(&Manifest) + Sync),
+    ) -> Result<Intact, NoBackup> {
         let mut attempts = 0..self.repository.catalog().listing().backups.len();
         loop {
             let read = async {
                 let manifest = self.snapshots.find(id).await?;
+                announce(&manifest);
                 Ok(Intact {
                     contents: self.repository.check(&manifest).await?,
                     skipped: self.snapshots.resolve(id).await?.skipped,

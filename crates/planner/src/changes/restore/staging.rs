@@ -2,6 +2,8 @@
 //!
 //! Staging only shortens the outage. An initial member that finds no directory with its own ids
 //! downloads and restores the backup when it starts.
+//!
+//! It begins while the scheduler still checks the backup, and starts over if the check chooses another one.
 
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use crate::health::alarms::megabytes;
 use crate::health::quorum;
 use crate::members::birth;
 use crate::model::Model;
-use crate::model::record::{Record, Restore, RestoreSource, Staging};
+use crate::model::record::{Record, Restore, RestoreSource, RestoreStage, Staging};
 use crate::turn::draft::Draft;
 
 /// An executor answers within seconds, whatever its job does.
@@ -72,24 +74,54 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
     Ok(largest)
 }
 
-/// Forgets the staged cluster of a restore that has ended or was rolled back.
-pub(super) fn forget_unneeded(record: &mut Record) {
-    let restore = record.restore.as_ref();
-    let restore =
-        restore.filter(|it| matches!(it.source(), Some(RestoreSource::Backup { .. })));
-    let number = restore.map(|it| it.number);
-    record.staging.take_if(|it| Some(it.restore) != number);
+/// Sets the backup of a restore whose check has not ended. What was staged of another one is never used.
+pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
+    let restore = model.record.restore.as_ref();
+    let Some(restore) =
+        restore.filter(|restore| restore.stage == RestoreStage::Preparing)
+    else {
+        return;
+    };
+    let candidate = Some((restore.number, from.clone()));
+    if model.restore_candidate != candidate {
+        model.restore_candidate = candidate;
+        model.record.staging = None;
+    }
 }
 
-/// Begins or follows the staging of a backup.
-pub(super) fn go_on(draft: &mut Draft<'_>, restore: &Restore) -> Verdict {
-    let Some(RestoreSource::Backup { bytes, .. }) = restore.source() else {
-        return Verdict::Stop;
-    };
-    let Some(staging) = &draft.record.staging else {
-        if !capacity(draft.model).is_ok_and(|largest| *bytes <= largest) {
-            return Verdict::Stop;
-        }
+/// The restore of a backup, as it will be if a running check passes.
+fn expected_restore(model: &Model, record: &Record) -> Option<Restore> {
+    let mut restore = record.restore.clone()?;
+    if restore.stage == RestoreStage::Preparing {
+        let (_, from) = model
+            .restore_candidate
+            .clone()
+            .filter(|(number, _)| *number == restore.number)?;
+        restore.stage = RestoreStage::Restoring {
+            replaces: None,
+            from,
+        };
+    }
+    matches!(restore.source(), Some(RestoreSource::Backup { .. })).then_some(restore)
+}
+
+/// Forgets the staged cluster of a restore that has ended or was rolled back.
+pub(super) fn forget_unneeded(draft: &mut Draft<'_>) {
+    if let Some(staging) = &draft.record.staging
+        && expected_restore(draft.model, &draft.record)
+            .is_none_or(|restore| restore.number != staging.restore)
+    {
+        draft.record.staging = None;
+    }
+}
+
+/// Begins to stage the backup, if that has not begun and all members can.
+pub(super) fn begin(draft: &mut Draft<'_>) {
+    if draft.record.staging.is_none()
+        && let Some(restore) = expected_restore(draft.model, &draft.record)
+        && let Some(RestoreSource::Backup { bytes, .. }) = restore.source()
+        && capacity(draft.model).is_ok_and(|largest| *bytes <= largest)
+    {
         let pods: Vec<PodIndex> = draft.wanted_pods().collect();
         draft.record.staging = Some(Staging {
             restore: restore.number,
@@ -98,7 +130,18 @@ pub(super) fn go_on(draft: &mut Draft<'_>, restore: &Restore) -> Verdict {
             first_raft_index: birth::first_raft_index(draft),
             token: birth::new_token(draft),
         });
-        return Verdict::Wait;
+    }
+}
+
+/// Begins or follows the staging of a backup that has passed its check.
+pub(super) fn go_on(draft: &mut Draft<'_>) -> Verdict {
+    let Some(staging) = &draft.record.staging else {
+        begin(draft);
+        return if draft.record.staging.is_some() {
+            Verdict::Wait
+        } else {
+            Verdict::Stop
+        };
     };
     let mut verdict = Verdict::Stop;
     for pod in pods(staging) {
@@ -128,7 +171,7 @@ fn pods(staging: &Staging) -> impl Iterator<Item = PodIndex> + use<> {
 
 /// A restarted scheduler serves the snapshot with another key, so its attempts have other ids.
 fn attempt(model: &Model, staging: &Staging) -> Option<String> {
-    Some(format!("{}-{}", staging.restore, model.session()?.since.0))
+    Some(format!("{}-{}", staging.token, model.session()?.since.0))
 }
 
 fn state<'m>(model: &'m Model, staging: &Staging, pod: PodIndex) -> Option<&'m JobState> {
@@ -138,10 +181,8 @@ fn state<'m>(model: &'m Model, staging: &Staging, pod: PodIndex) -> Option<&'m J
 
 /// The job that a pod's executor has to do.
 pub(super) fn job(draft: &Draft<'_>, pod: PodIndex) -> Option<Stage> {
-    let (staging, restore) = (
-        draft.record.staging.as_ref()?,
-        draft.record.restore.as_ref()?,
-    );
+    let staging = draft.record.staging.as_ref()?;
+    let restore = expected_restore(draft.model, &draft.record)?;
     let RestoreSource::Backup { path, bytes, .. } = restore.source()? else {
         return None;
     };
@@ -164,8 +205,9 @@ pub(super) fn job(draft: &Draft<'_>, pod: PodIndex) -> Option<Stage> {
 }
 
 /// How far each pod is, for operators.
-pub(super) fn progress(model: &Model, restore: &Restore) -> Option<String> {
+pub(super) fn progress(model: &Model) -> Option<String> {
     let staging = model.record.staging.as_ref()?;
+    let restore = expected_restore(model, &model.record)?;
     let RestoreSource::Backup { bytes, .. } = restore.source()? else {
         return None;
     };

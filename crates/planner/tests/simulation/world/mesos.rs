@@ -215,18 +215,35 @@ impl World {
         Ok(())
     }
 
-    /// A backup that can be restored.
+    /// A backup that can be restored. Some checks take a while, and some of those move on from a damaged backup.
     fn prepare_restore(&mut self, since: Timestamp) -> Result<(), String> {
-        self.inbox.push(Event::RestorePrepared {
+        let backup = |id: &str| RestoreSource::Backup {
+            id: id.into(),
+            path: format!("/artifacts/{id}/etcd_snapshot.tar.gz"),
+            newer_revisions: 1,
+            bytes: 1,
+        };
+        let prepared = Event::RestorePrepared {
             since,
-            from: RestoreSource::Backup {
-                id: "1".into(),
-                path: "/artifacts/1/etcd_snapshot.tar.gz".into(),
-                newer_revisions: 1,
-                bytes: 1,
-            },
-        });
+            from: backup("1"),
+        };
+        let Some(end) = self.end_of_check() else {
+            self.inbox.push(prepared);
+            return Ok(());
+        };
+        let first = if self.tick.is_multiple_of(4) {
+            "damaged"
+        } else {
+            "1"
+        };
+        self.inbox.push(Event::RestoreCheckBegan(backup(first)));
+        self.later.push((end, prepared));
         Ok(())
+    }
+
+    /// When the check of a backup that begins now ends, unless that is at once.
+    pub(super) fn end_of_check(&self) -> Option<u64> {
+        self.tick.is_multiple_of(2).then_some(self.tick + 5)
     }
 
     pub(super) fn carry_out(&mut self, effect: &Effect) -> Result<(), String> {

@@ -1,0 +1,225 @@
+//! Reads and encrypts an archive once for all executors that ask for it at the same time.
+
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_backup::BackupError;
+use etcd_launch::sealed_snapshot::{SealError, Sealing, SnapshotRequest, StreamKey};
+use futures_util::future::join_all;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tracing::warn;
+
+/// How long the first executor waits for the others. A later one gets a stream of its own.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// An executor that holds up the others for so long is dropped, and asks again. They give up after 60 s.
+const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 20 });
+/// How many pieces the quickest executor can be ahead of the slowest.
+const BUFFERED_PIECES: usize = 16;
+
+type Subscriber = mpsc::Sender<io::Result<Bytes>>;
+
+/// A stream that can be joined until it begins.
+#[derive(Debug)]
+struct Pending {
+    path: String,
+    key: StreamKey,
+    subscribers: mpsc::UnboundedSender<Subscriber>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Broadcaster(Mutex<Option<Pending>>);
+
+impl Broadcaster {
+    /// Returns the sealed key and the stream for an admitted request. `archive` is read only if there is no
+    /// stream to join. The stream begins at once when `expected` executors have asked.
+    pub(crate) fn subscribe(
+        &self,
+        request: &SnapshotRequest,
+        expected: usize,
+        archive: BoxStream<'static, Result<Bytes, BackupError>>,
+    ) -> Result<(String, impl Stream<Item = io::Result<Bytes>> + use<>), SealError> {
+        let (subscriber, mut pieces) = mpsc::channel(BUFFERED_PIECES);
+        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let sealed_key = if let Some(pending) = pending.as_ref()
+            && pending.path == request.path
+            && pending.subscribers.send(subscriber.clone()).is_ok()
+        {
+            pending.key.seal_for(request)?
+        } else {
+            let (key, begin, sealing) = StreamKey::generate(&request.path)?;
+            let sealed_key = key.seal_for(request)?;
+            let (subscribers, joining) = mpsc::unbounded_channel();
+            tokio::spawn(async move {
+                let subscribers = gather(subscriber, joining, expected).await;
+                forward(seal(archive, begin, sealing).boxed(), subscribers).await;
+            });
+            *pending = Some(Pending {
+                path: request.path.clone(),
+                key,
+                subscribers,
+            });
+            sealed_key
+        };
+        Ok((
+            sealed_key,
+            stream::poll_fn(move |context| pieces.poll_recv(context)),
+        ))
+    }
+}
+
+async fn gather(
+    first: Subscriber,
+    mut joining: mpsc::UnboundedReceiver<Subscriber>,
+    expected: usize,
+) -> Vec<Subscriber> {
+    let mut subscribers = vec![first];
+    let _ = timeout(JOIN_TIMEOUT, async {
+        while subscribers.len() < expected
+            && let Some(subscriber) = joining.recv().await
+        {
+            subscribers.push(subscriber);
+        }
+    })
+    .await;
+    joining.close();
+    while let Some(subscriber) = joining.recv().await {
+        subscribers.push(subscriber);
+    }
+    subscribers
+}
+
+async fn forward(
+    mut pieces: BoxStream<'static, io::Result<Bytes>>,
+    mut subscribers: Vec<Subscriber>,
+) {
+    while !subscribers.is_empty()
+        && let Some(piece) = pieces.next().await
+    {
+        if let Err(error) = &piece {
+            warn!(%error, "cannot send a backup to the agents");
+        }
+        let limit = if subscribers.len() > 1 {
+            STALL_TIMEOUT
+        } else {
+            Duration::MAX
+        };
+        let sent = subscribers.into_iter().map(|subscriber| {
+            let copy = piece.as_ref().cloned().map_err(|error| error.kind().into());
+            async move {
+                subscriber
+                    .send_timeout(copy, limit)
+                    .await
+                    .ok()
+                    .map(|()| subscriber)
+            }
+        });
+        subscribers = join_all(sent).await.into_iter().flatten().collect();
+    }
+}
+
+/// Encrypts data. `begin` and `sealing` belong together.
+pub(crate) fn seal<Piece: AsRef<[u8]>>(
+    data: BoxStream<'static, Result<Piece, BackupError>>,
+    begin: Vec<u8>,
+    sealing: Sealing,
+) -> impl Stream<Item = io::Result<Bytes>> + use<Piece> {
+    let pieces =
+        stream::try_unfold((data, Some(sealing)), async |(mut data, sealing)| {
+            let Some(mut sealing) = sealing else {
+                return Ok(None);
+            };
+            let (piece, sealing) =
+                match data.try_next().await.map_err(io::Error::other)? {
+                    Some(piece) => (sealing.seal(piece.as_ref()), Some(sealing)),
+                    None => (sealing.finish(), None),
+                };
+            Ok(Some((
+                piece.map_err(io::Error::other)?.into(),
+                (data, sealing),
+            )))
+        });
+    stream::iter([Ok(begin.into())]).chain(pieces)
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_launch::sealed_snapshot::{Opening, SchedulerKey};
+
+    use super::*;
+
+    const PIECES: usize = 4 * BUFFERED_PIECES;
+
+    struct Download {
+        opening: Opening,
+        sealed_key: String,
+        pieces: BoxStream<'static, io::Result<Bytes>>,
+    }
+
+    impl Download {
+        /// Asks for a path whose archive consists of this byte.
+        fn begin(broadcaster: &Broadcaster, secret: &str, byte: u8) -> Self {
+            let key = SchedulerKey::new().unwrap();
+            let url = key.add_to(&format!("http://scheduler/{secret}/file"));
+            let (url, opening) = Opening::ask(&url).unwrap().unwrap();
+            let (begin, hidden) =
+                url["http://scheduler/".len()..].split_once('/').unwrap();
+            let request = key.read(begin, hidden).unwrap();
+            let archive = stream::repeat(Bytes::from(vec![byte]))
+                .take(PIECES)
+                .map(Ok)
+                .boxed();
+            let (sealed_key, pieces) =
+                broadcaster.subscribe(&request, 3, archive).unwrap();
+            Download {
+                opening,
+                sealed_key,
+                pieces: pieces.boxed(),
+            }
+        }
+
+        async fn finish(self) -> Result<Vec<u8>, SealError> {
+            let mut opening = self.opening.with_stream_key(self.sealed_key.as_bytes())?;
+            let pieces: Vec<Bytes> = self.pieces.try_collect().await.unwrap();
+            let data = opening.open(&pieces.concat())?;
+            opening.finish().map(|()| data)
+        }
+    }
+
+    #[tokio::test]
+    async fn one_read_serves_all_and_a_stalled_executor_is_dropped() {
+        let broadcaster = Broadcaster::default();
+        let [first, second, stalled] =
+            [1, 2, 3].map(|byte| Download::begin(&broadcaster, "a", byte));
+        let (first, second) = tokio::join!(first.finish(), second.finish());
+        assert_eq!([first.unwrap(), second.unwrap()], [[1; PIECES]; 2]);
+        assert!(matches!(stalled.finish().await, Err(SealError::Damaged)));
+
+        // Alone, it holds up nobody.
+        let again = Download::begin(&broadcaster, "a", 4);
+        tokio::time::sleep(3 * STALL_TIMEOUT).await;
+        assert_eq!(again.finish().await.unwrap(), [4; PIECES]);
+    }
+
+    #[tokio::test]
+    async fn a_key_opens_one_stream_for_one_executor() {
+        let broadcaster = Broadcaster::default();
+        let [one, other] = [("a", 1), ("b", 2)]
+            .map(|(secret, byte)| Download::begin(&broadcaster, secret, byte));
+        assert_eq!(other.finish().await.unwrap(), [2; PIECES]);
+
+        let stranger = Download::begin(&broadcaster, "a", 3);
+        let with_foreign_key = Download {
+            sealed_key: one.sealed_key.clone(),
+            ..stranger
+        };
+        assert!(with_foreign_key.finish().await.is_err());
+
+        let pieces = Download::begin(&broadcaster, "a", 4).pieces;
+        assert!(Download { pieces, ..one }.finish().await.is_err());
+    }
+}
