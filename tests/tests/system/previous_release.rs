@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use etcd_api::ServiceStatus;
+use etcd_api::backups::BackupList;
+use etcd_backup::catalog::BackupKind;
 use etcd_tests::service::{is_healthy, member_ids, task_ids};
 use etcd_tests::{Service, UnderClients, etcd};
 use serde_json::json;
@@ -80,4 +82,58 @@ async fn we_end_what_it_has_begun() {
         let held = etcd::get(&after, "key").await.unwrap();
         assert_eq!(held.as_deref(), Some(change));
     }
+}
+
+/// We restore its archive while its executors still run. After a rollback, it restores our safety backup.
+#[tokio::test]
+async fn a_restore_works_during_the_upgrade() {
+    let [previous, own] = programs();
+    let mut service = Service::on_agents(3).await.unwrap();
+    let operator = service.command_line().unwrap();
+    service.use_programs_in(&previous);
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_for("all is well", is_well).await.unwrap();
+    etcd::put(&before, "key", "old").await.unwrap();
+    operator.succeed("backup create").await.unwrap();
+    etcd::put(&before, "key", "new").await.unwrap();
+
+    service.kill_scheduler().unwrap();
+    service.use_programs_in(&own);
+    service.start_scheduler(None).unwrap();
+    let is_upgrading = |status: &ServiceStatus| is_healthy(status) && !is_well(status);
+    service
+        .wait_for("the upgrade begins", is_upgrading)
+        .await
+        .unwrap();
+    operator
+        .succeed("restore latest --yes --wait")
+        .await
+        .unwrap();
+    let after = service.wait_for("all is well", is_well).await.unwrap();
+    assert_eq!(
+        etcd::get(&after, "key").await.unwrap().as_deref(),
+        Some("old")
+    );
+
+    let list: BackupList =
+        serde_json::from_str(&operator.succeed("backup list --json").await.unwrap())
+            .unwrap();
+    let safety = list
+        .backups
+        .iter()
+        .find(|backup| backup.by.starts_with(BackupKind::SAFETY_PREFIX))
+        .unwrap();
+    service.kill_scheduler().unwrap();
+    service.use_programs_in(&previous);
+    service.start_scheduler(None).unwrap();
+    service.wait_for("all is well", is_well).await.unwrap();
+    operator
+        .succeed(&format!("restore {} --yes --wait", safety.id))
+        .await
+        .unwrap();
+    let after = service.wait_for("all is well", is_well).await.unwrap();
+    assert_eq!(
+        etcd::get(&after, "key").await.unwrap().as_deref(),
+        Some("new")
+    );
 }
