@@ -77,6 +77,8 @@ async fn measure(
     for (section, option) in [("node", "mem"), ("node", "disk"), ("etcd", "quota")] {
         service.remove_option(section, option);
     }
+    // A verification would run beside the next measurement.
+    service.set_option("backup", "verify", false.into());
     service.start_scheduler(None)?;
     let urls = client_urls(&service.wait_until_healthy().await?);
     fill(&urls, values, MEGABYTES).await?;
@@ -90,7 +92,6 @@ async fn measure(
         operator.succeed("backup create").await?;
         ours.push(started.elapsed());
         cpu.push(scheduler_cpu(&service)?.saturating_sub(before));
-        wait_for_verification(&service).await?;
     }
     let gigabytes = f64::from(u32::try_from(fs::metadata(&file)?.len() >> 20)?) / 1024.0;
     fs::remove_file(file)?;
@@ -141,21 +142,6 @@ fn scheduler_cpu(service: &Service) -> Result<Duration> {
     Ok(TICK.mul_f64(ticks(
         service.scheduler_pid().context("no scheduler runs")?,
     )?))
-}
-
-/// It would run beside the next measurement.
-async fn wait_for_verification(service: &Service) -> Result<()> {
-    let operator = service.command_line()?;
-    let started = Instant::now();
-    while started.elapsed() < service::PATIENCE {
-        let backup: etcd_api::backups::Backup =
-            serde_json::from_str(&operator.succeed("backup show latest --json").await?)?;
-        if backup.verified.is_some() && !backup.is_being_verified {
-            return Ok(());
-        }
-        tokio::time::sleep(5 * RETRY_AFTER).await;
-    }
-    bail!("the backup was not verified")
 }
 
 /// Returns our time, that by hand from the same archive, and the scheduler's CPU.
