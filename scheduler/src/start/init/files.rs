@@ -204,7 +204,7 @@ impl Files {
             .find(|path| path.ends_with("api-ca.crt"))
     }
 
-    /// The secrets that an existing service has already, and that `init` would generate anew.
+    /// The secrets that an existing service has already, and that `init` would generate again.
     pub(super) fn new_irreplaceable(&self) -> Vec<String> {
         let new = self.all.iter().filter(|(_, kind, content)| {
             *kind == Kind::Irreplaceable && matches!(content, Content::New(_))
