@@ -121,9 +121,7 @@ fn of_cluster(model: &Model) -> Vec<Condition> {
             backup: "BACKUP".to_owned(),
             without_saving: false,
         };
-        let remedy = model
-            .record
-            .awaits_source()
+        let remedy = (model.record.awaits_source() && !is_restoring)
             .then(|| Remedy::command("It waits for a backup. Start", restore));
         conditions
             .push(Condition::new(Code::NoCluster, Subject::Service, cause).with(remedy));

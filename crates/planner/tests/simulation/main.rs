@@ -120,8 +120,11 @@ fn seeds(usually: u64) -> u64 {
         .unwrap_or(usually)
 }
 
-/// Seeds beyond the usual ones that have found a loss of data.
-const REGRESSIONS: [(&str, u64); 1] = [("the_state_store_is_lost", 392)];
+/// Seeds beyond the usual ones that have found a loss of data, or wrong advice.
+const REGRESSIONS: [(&str, u64); 2] = [
+    ("the_state_store_is_lost", 392),
+    ("the_scheduler_is_shut_out", 240),
+];
 
 fn check_seeds(name: &str, count: u64, each: impl Fn(u64) -> Result<Ending, String>) {
     if let Some(seed) = std::env::var("ETCD_SIMULATION_SEED")
