@@ -142,20 +142,28 @@ impl World {
             if self.hidden.expired.contains(&agent) && member.serving {
                 faults.push(of_pod(Code::CertificateExpired));
             }
-            let mut others = cluster.members.iter().filter(|(id, other)| {
-                **id != member_id && other.running.is_some() && !other.hangs
-            });
             // A link counts as failed only some time after the start of both ends.
             let is_settled = |end: &Member| end.started_at + 20 <= self.tick;
-            if is_settled(member)
-                && others.any(|(_, other)| {
-                    !other.is_learner
-                        && is_settled(other)
-                        && !other.can_dial(member, &self.etcd.blocks)
-                })
-            {
-                faults.push(of_pod(Code::PeerLinkDown));
-            }
+            let blocks = &self.etcd.blocks;
+            let cut_off = cluster.members.iter().filter(|(id, other)| {
+                **id != member_id
+                    && other.running.is_some()
+                    && !other.hangs
+                    && !other.is_learner
+                    && is_settled(member)
+                    && is_settled(other)
+                    && !other.can_dial(member, blocks)
+            });
+            // A member that has never answered, and does not complain either, looks like one that hangs.
+            let looks = cut_off.map(|(_, other)| {
+                if member.serving || member.is_learner || !member.can_dial(other, blocks)
+                {
+                    of_pod(Code::PeerLinkDown)
+                } else {
+                    Injected::Hang(pod)
+                }
+            });
+            faults.extend(looks.min());
         }
         Some(faults)
     }
