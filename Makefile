@@ -114,7 +114,7 @@ semver: protoc
 
 # Cargo's own files there are hard links, which must not be written through.
 release: protoc
-	packages/compile linux-amd64
+	packages/compile linux-amd64 $(ALSO)
 	mkdir -p $(RELEASE)
 	cp -r --remove-destination target/platforms/linux-amd64/. $(RELEASE)
 
@@ -130,7 +130,7 @@ packages: release
 	packages/build $(RELEASE) target/packages
 
 # The harness measures the binaries beside it. Unoptimised, its clients would take the CPU that etcd needs.
+bench: ALSO = --bin=etcd-bench
 bench: release build-tests
-	$(CARGO) build --release -p etcd-tests --bin etcd-bench
-	cp $(LOCAL) $(RELEASE)
+	cp $(LOCAL) target/x86_64-unknown-linux-musl/release/etcd-bench $(RELEASE)
 	env $(addprefix -u ,$(filter ETCDCTL_% ETCDFW_% DCOS_%,$(.VARIABLES))) $(RELEASE)/etcd-bench $(B)
