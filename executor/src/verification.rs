@@ -1,6 +1,7 @@
 //! Verifies a backup: restores it into an etcd of its own, on loopback ports, and looks at the
 //! data there.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use etcd_launch::SNAPSHOT_FILE;
@@ -60,6 +61,7 @@ pub async fn run(
         verified = verify(request, sandbox) => verified,
         () = asked_to_stop(events) => Err("it was asked to stop".to_owned()),
     };
+    remove_data(sandbox).await;
     report(match verified {
         Ok(verified) => v1::TaskStatus {
             // This is plain data, so creating the JSON cannot fail.
@@ -74,6 +76,19 @@ pub async fn run(
         },
         Err(why) => status(v1::TaskState::TaskFailed, why),
     });
+}
+
+/// The data is not encrypted, and Mesos keeps a sandbox for a week.
+async fn remove_data(sandbox: &Path) {
+    let removed = [
+        tokio::fs::remove_file(sandbox.join(SNAPSHOT_FILE)).await,
+        tokio::fs::remove_dir_all(sandbox.join(DIRECTORY)).await,
+    ];
+    for error in removed.into_iter().filter_map(Result::err) {
+        if error.kind() != ErrorKind::NotFound {
+            warn!(%error, "cannot delete the data of the verification");
+        }
+    }
 }
 
 async fn asked_to_stop(events: &mut mpsc::Receiver<ExecutorEvent>) {

@@ -111,6 +111,12 @@ async fn a_backup_of_a_large_database_is_verified_without_a_hash() {
         let is_verified = |it: &Backup| it.verified.is_some();
         let backup = wait_for_backup(&service, "latest", is_verified).await;
         assert_eq!(backup.verified.unwrap().error, None);
+        let left = std::process::Command::new("find")
+            .arg(service.root())
+            .args(["-name", "etcd_snapshot.db", "-o", "-name", "verification"])
+            .output()
+            .unwrap();
+        assert_eq!(String::from_utf8_lossy(&left.stdout), "");
         let content = backup.content.unwrap();
         assert_eq!(content.keys, Some(megabytes));
         assert_eq!(content.hash.is_some(), is_hashed);
