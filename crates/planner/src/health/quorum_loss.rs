@@ -295,7 +295,7 @@ impl<'a> Observation<'a> {
                 vec![repair("Repair the volume")]
             }
             Some(VolumeFault::Missing)
-                if offered.is_some_and(|volume| !volume.present) =>
+                if offered.is_some_and(|volume| volume.offers > 0 && !volume.present) =>
             {
                 // Mesos writes the slashes of a role as spaces.
                 let role = placement

@@ -92,3 +92,19 @@ fn a_full_database_does_not_hide_deleted_files() {
     assert_holds(&mut run, Code::NoSpace);
     assert_holds(&mut run, Code::DataDeleted);
 }
+
+#[test]
+fn only_an_offer_shows_that_an_agent_has_forgotten_a_reservation() {
+    for offers in [0, 1] {
+        let mut run = Run::new(|_| {});
+        run.ends(1);
+        let id = ReservationId("r-1".into());
+        run.model.observed.volumes_seen.get_mut(&id).unwrap().offers = offers;
+        run.model
+            .record
+            .volume_faults
+            .insert(id, VolumeFault::Missing);
+        let said = format!("{:?}", conditions(&mut run));
+        assert_eq!(said.contains("no longer knows"), offers > 0, "{said}");
+    }
+}
