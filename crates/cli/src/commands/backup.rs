@@ -439,7 +439,11 @@ pub(crate) fn drawn(backup: &Backup) -> String {
             mb(backup.database_bytes),
             mb(content.archive_bytes),
             content.archive_sha256,
-            content.pod,
+            if content.pod.is_empty() {
+                "elsewhere"
+            } else {
+                &content.pod
+            },
             content.etcd_version,
             content.cluster_id,
         );

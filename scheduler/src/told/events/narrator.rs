@@ -550,7 +550,7 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
         What::BackupFailed { id } => format!("backup {id} failed"),
         What::BackupVerified { id } => format!("backup {id} can be restored"),
         What::RestoreBegins { id } => {
-            format!("the members are being restored from backup {id}")
+            format!("backup {id} has passed its check for the restore")
         }
         What::PartialRestoreEnded { id } => format!("the partial restore of {id} ended"),
         What::BackupNotVerified { id } => format!("backup {id} cannot be restored"),

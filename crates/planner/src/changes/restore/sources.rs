@@ -176,7 +176,7 @@ fn command(model: &Model, volumes: &[PodIndex]) -> Result<Vec<Remedy>, Vec<Remed
         Source::Backup(ANY_BACKUP) => (
             judge(model, &[]),
             Remedy::command(
-                "The store has no backup of this cluster, so choose another one or a snapshot file:",
+                "The store has no usable backup of this cluster, so choose another one or a snapshot file:",
                 restore(ANY_BACKUP, false),
             ),
         ),

@@ -197,7 +197,7 @@ async fn damaged_ones_give_way(credentials: &str) {
     // Those before it are damaged, too. Nobody has to find that out one by one.
     let next = format!("To restore it, type `restore {}`", all[0].id);
     assert!(refused.ends_with(&next), "{refused}");
-    let begins = format!("the members are being restored from backup {}", all[0].id);
+    let begins = format!("backup {} has passed its check for the restore", all[0].id);
     let is_told = || {
         let told = backups.context.events.after(None, 20).events;
         told.iter().any(|it| it.text == begins)
