@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 
 const VALUE_BYTES: u64 = 16 * 1024;
 const WRITERS: u64 = 32;
+const RETRIES: u32 = 10;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Values {
@@ -63,7 +64,11 @@ pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Res
             let count = (megabytes << 20) / VALUE_BYTES / WRITERS;
             for (number, text) in (0..count).zip(texts.iter().cycle()) {
                 let key = format!("fill/{writer}/{number}");
-                client.put(key, text.clone(), None).await?;
+                // A disk that stalls makes etcd time out.
+                let mut retries = 0..RETRIES;
+                while let Err(error) = client.put(key.clone(), text.clone(), None).await {
+                    retries.next().ok_or(error)?;
+                }
             }
             anyhow::Ok(())
         });

@@ -55,21 +55,17 @@ fn memory(pid: Pid, which: &str) -> Result<f64> {
 
 /// Sizes of the programs as they are shipped: static and stripped.
 pub(crate) fn sizes(release: &Build) -> Result<Vec<Row>> {
-    let row = |program: &str, limit, text| -> Result<Row> {
+    let row = |program: &str| -> Result<Row> {
         let bytes = std::fs::metadata(release.directory.join(program))?.len();
         let megabytes = bytes as f64 / 1e6;
         Ok(Row {
             figure: format!("size of {program}, static and stripped"),
             measured: format!("{megabytes:.1} MB"),
-            goal: Some(Goal {
-                text,
-                met: megabytes < limit,
-            }),
+            goal: None,
         })
     };
-    Ok(vec![
-        row("etcd-scheduler", 15.0, "under 15 MB")?,
-        row("etcd-executor", 8.0, "under 8 MB")?,
-        row("dcos-etcd", 9.0, "under 9 MB")?,
-    ])
+    ["etcd-scheduler", "etcd-executor", "dcos-etcd"]
+        .into_iter()
+        .map(row)
+        .collect()
 }

@@ -21,6 +21,7 @@ use etcd_tests::witness::client_urls;
 use etcd_tests::{Service, service};
 use serde_json::json;
 
+use crate::backups::wait_until_idle;
 use crate::bare_etcd::SMALL_QUOTA_MB;
 use crate::birth::LOOK_AGAIN;
 use crate::by_hand::{self, ByHand, Replaced};
@@ -99,6 +100,7 @@ pub(crate) async fn large(way: Way) -> Result<Vec<Row>> {
     }
     drop(bare);
     start_large(&mut service, Values::Json).await?;
+    wait_until_idle(&service).await?;
     for _ in 0..LARGE_ROUNDS {
         ours.push(replace_by_service(&mut service, way).await?);
         told("large", &ours, &by_hand);

@@ -25,6 +25,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         let (mut service, leader, follower) = large_service(build, values).await?;
         rows.extend(Box::pin(restore(&service, leader, &follower, values)).await?);
         rows.push(Box::pin(migration::row(&mut service, &follower, values)).await?);
+        // The next kind of data takes minutes, and may fail.
+        rows.iter().for_each(|row| eprintln!("{row}"));
     }
     Ok(rows)
 }
