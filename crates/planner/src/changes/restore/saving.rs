@@ -103,10 +103,12 @@ pub(super) fn copies(
 }
 
 fn unsaved(cluster_id: ClusterId, voters: usize, copies: Vec<DataCopy>) -> ReplacedData {
+    // Of an even number, one may be removed before the members have stopped. Fewer then commit a write.
+    let write_quorum = voters.div_ceil(2).max(1);
     ReplacedData {
         cluster_id,
         replaced_by: None,
-        read_quorum: voters + 1 - quorum::majority(voters),
+        read_quorum: voters + 1 - write_quorum,
         copies,
         is_released: false,
         upload: None,
