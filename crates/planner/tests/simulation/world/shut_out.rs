@@ -125,9 +125,9 @@ impl World {
             };
         }
         // The preview has said that no safety backup can be made. `check_deleted` protects the disks.
-        if restore.is_some_and(|restore| restore.by != OBEDIENT)
-            && !self.hidden.unmounted.is_empty()
-        {
+        let is_unread =
+            !self.hidden.unmounted.is_empty() || !self.stored.unread_volumes.is_empty();
+        if restore.is_some_and(|restore| restore.by != OBEDIENT) && is_unread {
             return Ok(());
         }
         let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
@@ -136,6 +136,10 @@ impl World {
             RestoreSource::Member { identity, .. } => {
                 let mut own = self.logs_left(replaced);
                 let own = own.find(|it| it.identity.member_id == identity.member_id);
+                // No report can have told the scheduler yet that this data is gone.
+                if own.is_none() && !self.hidden.is_seen(None, self.restores.stopped_at) {
+                    return Ok(());
+                }
                 own.map_or(0, |wal| wal.log)
             }
         };
