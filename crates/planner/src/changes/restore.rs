@@ -519,12 +519,8 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
             }
             restore.is_saved = is_safe;
             draft.record.replaced.extend(replaced);
-            let faults = draft.record.volume_faults.iter();
-            let missing = faults.filter(|(_, fault)| **fault == VolumeFault::Missing);
-            draft
-                .record
-                .unread_volumes
-                .extend(missing.map(|(id, _)| id.clone()));
+            let empty = saving::empty_volumes(draft.model, &draft.record);
+            draft.record.unread_volumes.extend(empty);
             let why = format!("{} is restored", restore.what);
             let incarnation = old;
             draft.record.cluster = Cluster::Abandoning { incarnation, why };

@@ -121,7 +121,9 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, or wrong advice.
-const REGRESSIONS: [(&str, u64); 3] = [
+const REGRESSIONS: [(&str, u64); 5] = [
+    ("restores_meet_unmounted_disks", 799),
+    ("the_scheduler_stalls_in_a_restore", 591),
     ("backups_are_restored", 573),
     ("the_state_store_is_lost", 392),
     ("the_scheduler_is_shut_out", 240),

@@ -75,8 +75,9 @@ pub(super) fn copies(
             || record.volume_fault(*pod) == Some(VolumeFault::Missing);
         // A learner may be being promoted, or have the last copy.
         let is_started = seat.membership.enrolled().is_some_and(|it| it.started);
-        let is_member =
-            is_started || seat.votes() && (record.cluster.is_formed() || seat.runs());
+        // An initial member may have served and ended while no scheduler listened.
+        let is_member = is_started
+            || seat.votes() && (record.cluster.is_formed() || seat.launch.is_some());
         is_member && (serves || !is_gone && !is_empty)
     };
     let copies = record
@@ -100,6 +101,26 @@ pub(super) fn copies(
             })
         });
     copies.collect()
+}
+
+/// The volumes that were last seen without data. Their disks may have been mounted since.
+pub(super) fn empty_volumes(model: &Model, record: &Record) -> Vec<ReservationId> {
+    let missing = record
+        .volume_faults
+        .iter()
+        .filter(|(_, fault)| **fault == VolumeFault::Missing)
+        .map(|(id, _)| id);
+    let without_wal = record
+        .seats
+        .names()
+        .filter(|pod| {
+            model
+                .seen(*pod)
+                .disk_room
+                .is_some_and(|room| room.has_no_log)
+        })
+        .filter_map(|pod| record.reservation_of(pod));
+    missing.chain(without_wal).cloned().collect()
 }
 
 fn unsaved(cluster_id: ClusterId, voters: usize, copies: Vec<DataCopy>) -> ReplacedData {
