@@ -273,6 +273,14 @@ impl Catalog {
             .into_values()
             .filter(|other| other.last_ms > first.started_ms())
             .collect();
+        // If all backups of its last cluster are damaged, an earlier one has the newest data.
+        let has_data = |other: &&Span| {
+            other.installation() == span.installation()
+                && self
+                    .backups_of(&other.id)
+                    .any(|entry| entry.continues_data() && self.may_be_intact(entry))
+        };
+        let span = candidates.into_iter().rfind(has_data).unwrap_or(span);
         Some(Predecessor { span, concurrent })
     }
 

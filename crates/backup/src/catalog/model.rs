@@ -358,6 +358,7 @@ fn random_histories() {
         "deletion cost",
         "earlier timeline expired",
         "lost manifest",
+        "damaged timeline",
         "restored import",
         "recording off",
         "manifests of 1.1.0",

@@ -52,6 +52,22 @@ impl Catalog {
                     .is_some_and(|id| self.may_continue(id, Some(chosen)))
         });
         latest.skipped.extend(self.with_defects(newer));
+        let is_named = |entry: &Entry| {
+            latest
+                .skipped
+                .iter()
+                .any(|(point, _)| point.base.id == entry.manifest.id)
+        };
+        let damaged = self.listing.backups.iter().filter(|entry| {
+            entry.kind == BackupKind::Regular
+                && entry.manifest.begun_at_ms > at_ms
+                && entry.manifest.cluster_id != chosen
+                && self.may_continue(&entry.manifest.cluster_id, Some(chosen))
+                && !self.may_be_intact(entry)
+                && !is_named(entry)
+        });
+        let damaged = self.with_defects(damaged);
+        latest.skipped.extend(damaged);
         if self.is_current(chosen) {
             return latest;
         }

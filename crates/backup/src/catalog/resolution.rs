@@ -193,7 +193,7 @@ impl Catalog {
         })
     }
 
-    fn may_be_intact(&self, entry: &Entry) -> bool {
+    pub(super) fn may_be_intact(&self, entry: &Entry) -> bool {
         self.defect(&entry.manifest)
             .is_none_or(|defect| defect.is_repairable())
     }

@@ -169,8 +169,8 @@ impl Catalog {
         let revision = self
             .timeline(&lost.span.id, View::Stored)
             .ranges()
-            .pop()?
-            .last;
+            .pop()
+            .map_or(point.revision, |range| range.last);
         let why = if new.revision < revision {
             format!(
                 "its data ends at revision {}, and that of {point} at {}",

@@ -7,12 +7,13 @@ impl World {
         let mut branch = self.clone();
         branch.rng = self.rng.fork();
         branch.run_scheduler();
-        let check = match self.rng.u8(..8) {
+        let check = match self.rng.u8(..9) {
             0..3 => branch.lose_manifests(),
             3 => branch.restore_an_import(),
             4 => branch.stop_recording(),
             5 => branch.use_manifests_of_1_1(),
             6 => branch.list_incompletely(),
+            7 => branch.damage_a_timeline(),
             _ => branch.miss_a_key(),
         };
         self.count(check);
@@ -100,6 +101,26 @@ impl World {
         let segments = format!("of cluster {}, up to", self.current());
         self.check_preview(&[&segments]);
         "lost manifest"
+    }
+
+    /// A restored cluster has only full backups, and all of them are damaged.
+    fn damage_a_timeline(&mut self) -> &'static str {
+        self.restore(&self.catalog().newest_point(&self.current()).unwrap());
+        self.write(self.tip().1.keys + 1);
+        self.back_up(BackupKind::Regular);
+        let (current, at_ms) = (self.current(), self.now_ms);
+        Arc::make_mut(&mut self.listing.segments).remove(&current);
+        self.switch_recording_off();
+        let mut newest = String::new();
+        for entry in Arc::make_mut(&mut self.listing.backups) {
+            if entry.timeline.as_ref() == Some(&current) {
+                let error = Some("damaged".to_owned());
+                entry.manifest.verified = Some(Verified { at_ms, error });
+                newest.clone_from(&entry.manifest.id);
+            }
+        }
+        self.check_preview(&[&newest]);
+        "damaged timeline"
     }
 
     fn switch_recording_off(&mut self) {
