@@ -119,7 +119,10 @@ impl Unpacker {
         if let Some(gzip) = &mut self.gzip {
             gzip.write_all(&self.waiting)?;
             self.waiting.clear();
-            gzip.try_finish()?;
+            gzip.try_finish().map_err(|error| {
+                let why = format!("the archive is incomplete or damaged: {error}");
+                io::Error::new(error.kind(), why)
+            })?;
         }
         if matches!(self.part, Part::Beginning) && self.unpacked().len() < BLOCK {
             self.part = Part::Bare;
