@@ -38,7 +38,7 @@ use HiddenFault::{
     Hang, LockingFlag, ReadOnly, RemovedByHand, Unmounted,
 };
 
-const SEEN_WITHIN_TICKS: u64 = 15;
+pub(super) const SEEN_WITHIN_TICKS: u64 = 15;
 
 /// The heartbeat interval that stands for [`LockingFlag`].
 pub(super) const LOCKS_OUT: u64 = 15;

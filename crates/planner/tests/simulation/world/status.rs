@@ -9,6 +9,7 @@ use etcd_planner::health::tolerance;
 use etcd_planner::{WaitingReason, conditions, plans};
 
 use super::World;
+use super::hidden_faults::SEEN_WITHIN_TICKS;
 use super::injected::Injected;
 
 const READS_EVERY: u64 = 10;
@@ -124,8 +125,17 @@ impl World {
             && cluster.is_some_and(|cluster| {
                 !cluster.tolerates(claimed, &self.etcd.blocks, self.tick)
             });
+        // Links count as failed only some seconds after the start of either end.
+        let started_at = cluster.and_then(|cluster| {
+            cluster
+                .members
+                .values()
+                .map(|member| member.started_at)
+                .max()
+        });
+        let is_settled = started_at.is_none_or(|at| self.tick > at + SEEN_WITHIN_TICKS);
         self.reader.overstated = if is_wrong && hears_all {
-            self.reader.overstated + 1
+            self.reader.overstated + u32::from(is_settled)
         } else {
             0
         };
