@@ -13,7 +13,7 @@ use crate::members::{by_hand, removal};
 use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Enrolled, Membership, PlacementStage};
+use crate::model::record::{Enrolled, Fate, Membership, PlacementStage};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -348,7 +348,9 @@ fn remove(
 /// The pod without which a growing cluster would stay at two voters.
 fn missing_third(draft: &Draft<'_>, index: PodIndex) -> Option<PodIndex> {
     let record = &draft.record;
+    // The third may need the agent of an old volume, which is released only after the growth.
     let grows = !draft.seat(index).deployed
+        && record.abandoned.iter().all(|old| old.fate != Fate::Keep)
         && quorum::voter_count(record) == 1
         && !record.seats.names().any(PodIndex::is_leaving);
     let mut others = draft
