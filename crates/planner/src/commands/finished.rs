@@ -33,12 +33,14 @@ fn note_restarted(draft: &mut Draft<'_>) {
         changes::is_done(draft.model, &draft.record, plan, index)
             && quorum::is_healthy_voter_seen(draft.model, index)
     };
-    // A scale-down can be taken back until its members are removed.
+    // A scale-down or a move can be taken back until its members are removed.
+    let is_moving = draft.record.seats.names().any(PodIndex::is_leaving);
     let surplus = decommission::surplus(&draft.record, &draft.model.target);
     let asked = draft.record.rolling_restart.as_ref();
     if asked.is_some_and(|asked| !asked.is_complete)
         && draft.wanted_pods().all(is_done)
         && surplus.is_empty()
+        && !is_moving
         && let Some(asked) = &mut draft.record.rolling_restart
     {
         asked.is_complete = true;

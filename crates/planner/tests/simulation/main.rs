@@ -120,8 +120,10 @@ fn seeds(usually: u64) -> u64 {
         .unwrap_or(usually)
 }
 
-/// Seeds beyond the usual ones that have found a loss of data, or wrong advice.
-const REGRESSIONS: [(&str, u64); 5] = [
+/// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
+const REGRESSIONS: [(&str, u64); 7] = [
+    ("every_plan_is_told_everything", 992),
+    ("the_framework_is_torn_down", 666),
     ("restores_meet_unmounted_disks", 799),
     ("the_scheduler_stalls_in_a_restore", 591),
     ("backups_are_restored", 573),
