@@ -51,9 +51,11 @@ impl Encoder {
         Ok(())
     }
 
-    /// What is ready.
+    /// What is ready, without spare capacity: an upload holds thousands of these pieces.
     pub(crate) fn take(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.output)
+        let ready = self.output.clone();
+        self.output.clear();
+        ready
     }
 
     pub(crate) fn finish(&mut self) -> io::Result<Vec<u8>> {
@@ -132,7 +134,9 @@ mod tests {
             let mut packed = Vec::new();
             for piece in data.chunks(32 << 10) {
                 encoder.write(piece).unwrap();
-                packed.extend(encoder.take());
+                let ready = encoder.take();
+                assert_eq!(ready.capacity(), ready.len());
+                packed.extend(ready);
             }
             packed.extend(encoder.finish().unwrap());
             let mut file = tempfile::tempfile().unwrap();
