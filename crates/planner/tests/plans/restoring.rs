@@ -10,7 +10,6 @@ use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::effect::Outcome;
 use etcd_planner::offer::Bundle;
-use etcd_planner::plans::Status;
 use etcd_planner::record::{
     EndKind, Enrolled, Incarnation, LaunchEnd, Membership, RestoreSource, RestoreStage,
 };
@@ -229,10 +228,6 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     run.model.apply(Event::EffectDone { id, outcome }, NOW);
     let decision = plan(&run.model, &turn_at(NOW));
     assert_eq!(decision.record.cluster, run.model.record.cluster);
-    let plans = etcd_planner::plans::plans(&run.model, &decision.waiting);
-    let shown = plans.iter().find(|plan| plan.name == "restore").unwrap();
-    let steps = shown.phases[0].steps.iter().map(|step| step.status);
-    assert_eq!(Vec::from_iter(steps), [Status::Pending; 3]);
     let stage = decision.record.restore.unwrap().stage;
     assert_eq!(
         stage,

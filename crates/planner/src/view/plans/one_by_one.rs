@@ -13,7 +13,7 @@ use crate::health::quorum;
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::record::{RestoreStage, Seat};
+use crate::model::record::Seat;
 use crate::procedure::rolling;
 use crate::view::kept_volumes;
 use crate::words::WaitingReason;
@@ -61,12 +61,7 @@ fn rolling_step(
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
     let is_due = changes::is_due(model, record, plan, index)
         && !seat.is_some_and(rolling::is_stopping);
-    let is_refused = plan == PlanName::Restore
-        && record
-            .restore
-            .as_ref()
-            .is_some_and(|restore| matches!(restore.stage, RestoreStage::Failed { .. }));
-    let idle = is_refused || not_started(model, plan).is_some();
+    let idle = not_started(model, plan).is_some();
     let (status, said) = if let (Some(kept), false) = (kept_back, is_forced) {
         let reason = WaitingReason::UpdateFailed {
             why: kept.why.clone(),
