@@ -215,6 +215,17 @@ impl Rclone {
         Ok(files.boxed())
     }
 
+    /// From a listing of its folder, since `lsjson --stat` takes a missing file in a bucket for a directory.
+    async fn metadata(&self, location: &Path) -> Result<ObjectMeta> {
+        let folder = location.parent().unwrap_or_default();
+        let files: Vec<ObjectMeta> = self.found(&folder)?.try_collect().await?;
+        let file = files.into_iter().find(|file| file.location == *location);
+        file.ok_or_else(|| Error::NotFound {
+            path: location.to_string(),
+            source: "no such file".into(),
+        })
+    }
+
     fn upload(&self, path: &Path) -> Result<Upload> {
         let (mut child, place) = self.start(&["rcat"], path)?;
         let mut stdin = child.stdin.take().ok_or_else(|| failed("no pipe"))?;
@@ -324,6 +335,15 @@ impl ObjectStore for Rclone {
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        if options.head {
+            return Ok(GetResult {
+                payload: GetResultPayload::Stream(stream::empty().boxed()),
+                range: 0..0,
+                meta: self.metadata(location).await?,
+                attributes: Default::default(),
+                extensions: Default::default(),
+            });
+        }
         let from = match options.range {
             None => 0,
             Some(GetRange::Offset(from)) => from,
