@@ -96,13 +96,9 @@ async fn a_store_says_what_is_wrong_with_it() {
     );
     assert_eq!(ids(&operator).await.len(), 3);
 
-    // With a wrong name for the key, there is no backup that anybody can read.
+    // With a wrong name for the key, the previous credentials stay in force.
     write(&rclone(), "AGE_KEY=something");
-    let refused = operator.run("backup create").await.unwrap();
-    assert!(
-        refused.error.contains("Did you mean AGE_SECRET_KEY?"),
-        "{refused:?}"
-    );
+    assert_eq!(create(&operator).await.verified, None);
     wait_for_warning(&mut service, "Did you mean AGE_SECRET_KEY?").await;
 
     // The lock is gone, and so are the old ones.
