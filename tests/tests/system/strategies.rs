@@ -75,14 +75,15 @@ async fn one_member_then_growth() {
 async fn a_late_agent() {
     let mut service = serial(2).await;
     let status = service
-        .wait_for(
-            "two members serve, and the third explains itself",
-            |status| {
-                let third = status.pods[2].waiting.as_ref();
-                roles(status) == [Role::Voter, Role::Voter, Role::Absent]
-                    && third.is_some_and(|why| why.text.contains("hostname UNIQUE"))
-            },
-        )
+        .wait_for("one member serves, and the others say why not", |status| {
+            let says = |pod: usize, text: &str| {
+                let waiting = status.pods[pod].waiting.as_ref();
+                waiting.is_some_and(|why| why.text.contains(text))
+            };
+            roles(status) == [Role::Voter, Role::Absent, Role::Absent]
+                && says(1, "etcd-2 needs an agent first")
+                && says(2, "allows 2 members")
+        })
         .await
         .unwrap();
     assert_eq!(status.cluster.state, ClusterState::Formed);
