@@ -81,7 +81,7 @@ async fn a_careless_script_deletes_one_host_and_no_more() {
             service.cluster.agents()[agent].host_reboot().unwrap();
             deleted.push(Some(host));
         } else {
-            let why = "Drain one host after the other";
+            let why = "Hosts are drained one at a time";
             assert!(ended.error.contains(why), "{ended:?}");
         }
     }
