@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use etcd_conditions::{Code, Condition};
+use etcd_conditions::{Code, Condition, explanation};
 
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
@@ -34,7 +34,9 @@ pub(crate) async fn health(
         .conditions
         .iter()
         .filter(|condition| condition.is_fault());
-    reasons.extend(faults.map(Condition::labelled_cause));
+    reasons.extend(
+        faults.map(|fault| explanation(&fault.labelled_cause(), &fault.remedies)),
+    );
     let body = Health {
         value: code.number(),
         reasons: verbose.then_some(reasons),
