@@ -1,6 +1,6 @@
 //! The cluster that is migrated. Nothing here changes its data.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_admin::external::{Access, Trust};
 use etcd_admin::member::ClientIdentity;
@@ -19,6 +19,9 @@ use crate::commands::{backup, variable};
 use crate::failure::Failure;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(300);
+/// Reads fail while the source elects a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const PIECES_IN_FLIGHT: usize = 64;
 
 /// One member.
@@ -96,8 +99,16 @@ impl Source {
     /// The member has applied every acknowledged write when this returns.
     pub(super) async fn connect(&self) -> Result<MemberClient, Failure> {
         let member = Box::pin(self.0.connect()).await?;
-        member.linearizable_read().await?;
-        Ok(member)
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
+        loop {
+            match member.linearizable_read().await {
+                Ok(_) => return Ok(member),
+                Err(EtcdError::NoQuorum { .. }) if Instant::now() < deadline => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
 
     pub(super) async fn snapshot(
