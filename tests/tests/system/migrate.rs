@@ -115,7 +115,7 @@ async fn from_etcd_3_3_with_v2_keys() {
         "Keys: 2 (1 leased)",
         "Leases: 1",
         "Users: 1",
-        "v2 keys: 2",
+        "v2 keys: 2, and this service has no v2 API",
         "--v2-prefix",
     ] {
         assert!(preview.contains(fact), "{preview}");
@@ -248,8 +248,9 @@ async fn from_diverged_members_of_etcd_3_3() {
     }
     drop(stopped);
     let migrate = format!("{migrate},{second}:2379 --skip-members s0");
-    let is_down = |refusal: &str| refusal.contains("Member s2 was not compared");
-    shell.wait_for(&format!("! {migrate} --dry-run 2>&1"), is_down);
+    // If s2 was the leader, the others are electing one now.
+    let refusal = shell.run(&format!("! {migrate} --dry-run 2>&1"));
+    assert!(refusal.contains("Member s2 was not compared"), "{refusal}");
 
     let migrate = format!("{migrate},s2");
     let interrupted = shell.run(&format!(

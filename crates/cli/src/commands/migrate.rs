@@ -103,7 +103,7 @@ pub(crate) async fn run(
         _ = tokio::signal::ctrl_c() => return Err(Failure::GaveUp(INTERRUPTED.to_owned())),
         migrated = async {
             restore(client, &snapshot.import.id, &destination.service, waiting, output).await?;
-            Box::pin(compare(client, &members, snapshot, given)).await
+            Box::pin(compare(client, &members, &destination, snapshot, given)).await
         } => migrated?,
     };
     output.data(&migrated, describe)?;
@@ -162,11 +162,8 @@ async fn show_preview(
         destination,
     )?;
     preview.required.extend(
-        v2.obstacle(
-            &source.connect().await?,
-            destination.options["enable_v2"] == true,
-        )
-        .await?,
+        v2.obstacle(&source.connect().await?, destination.has_v2())
+            .await?,
     );
     if given.is_set(arg::DRY_RUN) || !preview.required.is_empty() {
         output.data(&preview, |preview| {
@@ -203,9 +200,7 @@ async fn import(
         v2::Keys::read(source, given).await?,
         source.connect().await?,
     );
-    let v2_obstacle = v2
-        .obstacle(&member, destination.options["enable_v2"] == true)
-        .await?;
+    let v2_obstacle = v2.obstacle(&member, destination.has_v2()).await?;
     if let Some(obstacle) = preview::member_obstacle(&report).or(v2_obstacle) {
         return Err(Failure::NotDone(obstacle));
     }
@@ -279,6 +274,7 @@ async fn restore(
 async fn compare(
     client: &Client,
     members: &Members,
+    destination: &Destination,
     snapshot: Snapshot,
     given: &Given,
 ) -> Result<Migrated, Failure> {
@@ -339,7 +335,7 @@ async fn compare(
         backup: import.id,
         revision,
         comparison,
-        v2: v2.to_string(),
+        v2: v2.describe(destination.has_v2()),
         members: report,
         safety_backup: safety_backup.map(|backup| backup.id),
         endpoints: service

@@ -39,6 +39,12 @@ pub(super) struct Destination {
     pub(super) contents: Option<Contents>,
 }
 
+impl Destination {
+    pub(super) fn has_v2(&self) -> bool {
+        self.options["enable_v2"] == true
+    }
+}
+
 #[derive(Clone, Copy, Serialize)]
 pub(super) struct Contents {
     pub(super) revision: i64,
@@ -98,12 +104,13 @@ pub(super) fn of(
     version: String,
     v2: &v2::Keys,
     members: MemberReport,
-    Destination {
+    destination: &Destination,
+) -> io::Result<Preview> {
+    let Destination {
         service,
         options,
         contents,
-    }: &Destination,
-) -> io::Result<Preview> {
+    } = destination;
     let minor = |version: &str| version.split('.').nth(1)?.parse::<u32>().ok();
     let (mut required, mut advised) = (Vec::new(), Vec::new());
     let oldest = service
@@ -153,7 +160,7 @@ pub(super) fn of(
         counts: looks::counts(database)?,
         auth_enabled: database.has_auth(),
         v2_keys: v2.count(),
-        v2: v2.to_string(),
+        v2: v2.describe(destination.has_v2()),
         members,
         replaces: *contents,
         required,

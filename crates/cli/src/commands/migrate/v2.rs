@@ -1,7 +1,6 @@
 //! The source's keys of the v2 API, which no snapshot has.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Instant;
 
 use etcd_admin::MemberClient;
@@ -198,18 +197,16 @@ impl Keys {
             .chain(deleted)
             .for_each(|(key, _)| findings.add(format!("{key} (v2)")));
     }
-}
 
-impl fmt::Display for Keys {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(super) fn describe(&self, service_has_v2: bool) -> String {
         let destination = match &self.destination {
-            Destination::NotServed => return formatter.write_str("none are served. Before 3.6, etcd may keep some until it runs with --enable-v2"),
-            Destination::Skipped => return formatter.write_str("skipped"),
-            Destination::V2 => "to the v2 API".to_owned(),
+            Destination::NotServed => return "none are served. Before 3.6, etcd may keep some until it runs with --enable-v2".to_owned(),
+            Destination::Skipped => return "skipped".to_owned(),
+            Destination::V2 if service_has_v2 => "to the v2 API".to_owned(),
+            Destination::V2 => "and this service has no v2 API".to_owned(),
             Destination::V3Prefix(prefix) => format!("to v3 keys below {prefix}, without empty directories"),
         };
-        write!(
-            formatter,
+        format!(
             "{}, {destination}. Hidden keys (_NAME) cannot be listed, and are not copied",
             self.count()
         )
