@@ -15,6 +15,7 @@ use crate::floor::plan_order;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
+use crate::model::record::RestoreStage;
 use crate::words::WaitingReason;
 
 pub(crate) mod left_undone;
@@ -193,6 +194,8 @@ pub(crate) fn plan(
             one_by_one::decommissioning(model, waiting),
         ),
         PlanName::Maintenance => (Strategy::Serial, maintenance::phases(model, waiting)),
+        // No member was touched, and the plan's errors say why.
+        PlanName::Restore if has_failed_restore(model) => (Strategy::Serial, Vec::new()),
         _ => {
             let phase = one_by_one::restarting(model, waiting, name);
             (Strategy::Serial, vec![phase])
@@ -218,6 +221,11 @@ pub(crate) fn plan(
         errors: procedure.errors(model),
         left_undone: left_undone::by(model, name),
     }
+}
+
+fn has_failed_restore(model: &Model) -> bool {
+    let restore = model.record.restore.as_ref();
+    restore.is_some_and(|restore| matches!(restore.stage, RestoreStage::Failed { .. }))
 }
 
 /// Why this part waits for an operator. Wider or narrower parts do not count.

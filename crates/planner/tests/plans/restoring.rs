@@ -145,7 +145,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
     assert_eq!(with_log(Some(LogPosition { term: 2, index: 8 })), Ok(()));
 }
 
-fn asked(backup: &str) -> Event {
+pub(super) fn asked(backup: &str) -> Event {
     Event::RestoreAsked {
         backup: backup.into(),
         deletes_old: false,
@@ -228,6 +228,9 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     run.model.apply(Event::EffectDone { id, outcome }, NOW);
     let decision = plan(&run.model, &turn_at(NOW));
     assert_eq!(decision.record.cluster, run.model.record.cluster);
+    let plans = etcd_planner::plans::plans(&run.model, &decision.waiting);
+    let shown = plans.iter().find(|plan| plan.name == "restore").unwrap();
+    assert_eq!((shown.phases.len(), shown.errors.len()), (0, 1));
     let stage = decision.record.restore.unwrap().stage;
     assert_eq!(
         stage,
