@@ -294,6 +294,9 @@ impl<'a> Observation<'a> {
             Some(VolumeFault::Unwritable | VolumeFault::Unusable) => {
                 vec![repair("Repair the volume")]
             }
+            Some(VolumeFault::Missing) if self.is_being_restored() => {
+                vec![Remedy::manual(format!("The restore gives {pod} new data"))]
+            }
             Some(VolumeFault::Missing)
                 if offered.is_some_and(|volume| volume.offers > 0 && !volume.present) =>
             {

@@ -1,6 +1,7 @@
 //! Conditions that the simulation does not trigger.
 
 use etcd_conditions::{Code, Condition};
+use etcd_planner::observed::NewestBackup;
 use etcd_planner::offer::Bundle;
 use etcd_planner::record::{AbandonedPlacement, Fate, VolumeFault};
 
@@ -107,4 +108,33 @@ fn only_an_offer_shows_that_an_agent_has_forgotten_a_reservation() {
         let said = format!("{:?}", conditions(&mut run));
         assert_eq!(said.contains("no longer knows"), offers > 0, "{said}");
     }
+}
+
+#[test]
+fn no_disk_is_to_be_mounted_during_a_restore() {
+    let mut run = Run::new(|_| {});
+    run.ends(1);
+    let faults = &mut run.model.record.volume_faults;
+    faults.insert(ReservationId("r-1".into()), VolumeFault::Missing);
+    let said = format!("{:?}", conditions(&mut run));
+    assert!(said.to_lowercase().contains("mount"), "{said}");
+    run.wait(1);
+    run.model.apply(restoring::asked("latest"), run.now);
+    let said = format!("{:?}", conditions(&mut run));
+    assert!(said.contains("The restore gives etcd-1 new data"), "{said}");
+}
+
+#[test]
+fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
+    let mut run = Run::new(|_| {});
+    for index in 0..3 {
+        run.ends(index);
+        let faults = &mut run.model.record.volume_faults;
+        faults.insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
+    }
+    let newest = NewestBackup::Unreadable("timeout".into());
+    run.model.apply(Event::NewestBackup(newest), run.now);
+    let said = format!("{:?}", conditions(&mut run));
+    let advice = "cannot be read: timeout. Repair that, then run `restore latest`";
+    assert!(said.contains(advice), "{said}");
 }

@@ -180,10 +180,20 @@ fn command(model: &Model, volumes: &[PodIndex]) -> Result<Vec<Remedy>, Vec<Remed
                 restore(ANY_BACKUP, false),
             ),
         ),
-        Source::Backup(id) if volumes.is_empty() => (
-            judge(model, &[]),
-            Remedy::command("Restore the newest backup:", restore(id, false)),
-        ),
+        Source::Backup(id) if volumes.is_empty() => {
+            let introduction = match &model.observed.newest_backup {
+                NewestBackup::Unreadable(why) => {
+                    format!(
+                        "The newest backup cannot be read: {why}. Repair that, then run"
+                    )
+                }
+                _ => "Restore the newest backup:".to_owned(),
+            };
+            (
+                judge(model, &[]),
+                Remedy::command(introduction, restore(id, false)),
+            )
+        }
         // A member that was started without a quorum gives no snapshot.
         Source::Backup(id) => (
             judge_unsaved(model, &[]),
