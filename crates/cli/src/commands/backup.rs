@@ -46,9 +46,7 @@ pub(crate) async fn run(
         }
         Some(CommandId::BackupVerify) => verify(client, given).await?,
         _ if given.is_set(arg::VERIFY) => {
-            let created =
-                follow(client, start_when_free(client, &Request::of(given)).await?)
-                    .await?;
+            let created = create(client).await?;
             let command = Given::to(CommandId::BackupVerify.ask());
             verify(client, &command.with_value(arg::ID, &created.id)).await?
         }
@@ -192,11 +190,8 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
 
 /// Begins a backup, and waits for its end.
 async fn create(client: &Client) -> Result<Backup, Failure> {
-    follow(
-        client,
-        client.read(&Request::post(&["v1", "backups"])).await?,
-    )
-    .await
+    let request = Request::post(&["v1", "backups"]);
+    follow(client, start_when_free(client, &request).await?).await
 }
 
 async fn follow(client: &Client, mut backup: Backup) -> Result<Backup, Failure> {

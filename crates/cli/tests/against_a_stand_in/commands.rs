@@ -357,6 +357,7 @@ fn backup_create_waits_for_a_takeover_and_reports_the_interruption() {
     let unknown = r#"{"code": "not_found", "message": "there is no complete backup b1"}"#;
     let stand_in = StandIn::answering(&[
         &standing_by,
+        &refused("busy", "backup b0 is in progress"),
         &response("202 Accepted", JSON, running),
         "",
         &standing_by,
