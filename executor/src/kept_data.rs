@@ -5,8 +5,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use etcd_admin::data_dir::{self, DataDir};
+use etcd_admin::pages::Pages;
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{ClusterId, LaunchSpec, LogPosition, SupersededIdentity};
+
+use crate::volume;
 
 const MARKER: &str = "kept.json";
 
@@ -27,13 +31,33 @@ pub(crate) fn wanted(
         return Ok(None);
     }
     // An export or a rollback appends to the WAL later.
+    let log_end = last_entry(data)?;
+    // Entries of term 1 come from the bootstrap. Only an elected leader acknowledges writes.
+    Ok((log_end.term > 1).then_some(KeptData { owner, log_end }))
+}
+
+/// The end of the WAL. If only the WAL is lost, the last entry that the database has applied.
+fn last_entry(data: &Path) -> io::Result<LogPosition> {
+    let database = data.join(volume::DATABASE);
+    if lacks_wal(data)? && database.try_exists()? {
+        // A database that cannot be parsed cannot be saved either.
+        let contents = Pages::read(File::open(database)?)?
+            .finish()
+            .unwrap_or_default();
+        return Ok(LogPosition {
+            term: contents.applied_term,
+            index: contents.applied_index,
+        });
+    }
     let end = etcd_admin::log_end(data).map_err(io::Error::other)?;
-    let log_end = LogPosition {
+    Ok(LogPosition {
         term: end.term,
         index: end.index,
-    };
-    // Entries of term 1 come from the bootstrap. Only an elected leader acknowledges writes.
-    Ok((end.term > 1).then_some(KeptData { owner, log_end }))
+    })
+}
+
+pub(crate) fn lacks_wal(data: &Path) -> io::Result<bool> {
+    Ok(data_dir::inspect(data).map_err(io::Error::other)? == DataDir::NoWal)
 }
 
 /// Marks a directory before the data is moved there.

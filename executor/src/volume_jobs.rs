@@ -193,6 +193,8 @@ impl Worker<'_> {
         })?;
         let revision = match self.applied.get() {
             Some((owner, revision)) if owner == job.owner => revision,
+            // There is nothing to apply. With revision 0, the scheduler reads it from the database.
+            _ if kept_data::lacks_wal(&former).is_ok_and(|lacks| lacks) => 0,
             _ => {
                 let applying = restoring::finish(self.spec, &former, self.sandbox);
                 headroom::guarded(

@@ -4,12 +4,14 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use etcd_api::backups::BackupState;
+use etcd_api::backups::{Backup, BackupList, BackupState};
 use etcd_api::status::{PodStatus, ServiceStatus};
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
 use etcd_tests::service::{is_healthy, task_ids};
 use etcd_tests::under_clients::has_another_member;
 use etcd_tests::{Service, UnderClients, etcd};
 use rustix::process::Signal;
+use serde_json::json;
 
 use crate::backups::wait_for_backup;
 use crate::hidden_faults::wait_for_advice;
@@ -135,4 +137,43 @@ async fn without_any_data_nothing_is_called_healthy() {
         assert_eq!(task_ids(&status), tasks);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+}
+
+#[tokio::test]
+async fn a_database_that_has_lost_its_wal_is_saved_by_a_restore() {
+    let mut service = Service::on_agents(1).await.unwrap();
+    service.set_option("node", "count", json!(1));
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_until_healthy().await.unwrap();
+    let operator = service.command_line().unwrap();
+    operator.succeed("backup create").await.unwrap();
+    etcd::put(&before, "newer", "in no backup").await.unwrap();
+    // etcd commits its database for a snapshot.
+    let mut client = etcd::client(&before).await.unwrap();
+    client.snapshot().await.unwrap().message().await.unwrap();
+    let process = service.process_on("etcd", 0).unwrap();
+    service.signal(process, Signal::STOP).unwrap();
+    fs::remove_dir_all(service.volume_on(0).unwrap().join("member/wal")).unwrap();
+    service.signal(process, Signal::KILL).unwrap();
+    wait_for_advice(&mut service, "Restore the newest backup").await;
+
+    operator
+        .succeed("restore latest --yes --wait")
+        .await
+        .unwrap();
+    let started = Instant::now();
+    let safety_backup = loop {
+        let list = operator.succeed("backup list --json").await.unwrap();
+        let list: BackupList = serde_json::from_str(&list).unwrap();
+        let is_safety = |backup: &Backup| {
+            backup.content.is_some() && backup.by.starts_with("the restore of")
+        };
+        if let Some(backup) = list.backups.into_iter().find(is_safety) {
+            break backup.id;
+        }
+        assert!(started.elapsed() < PATIENCE, "{}", service.end_of_log());
+        tokio::time::sleep(LOOK_AGAIN).await;
+    };
+    let get = format!("backup get {safety_backup} newer");
+    assert_eq!(operator.succeed(&get).await.unwrap().trim(), "in no backup");
 }

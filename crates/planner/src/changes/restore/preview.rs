@@ -97,8 +97,8 @@ pub(crate) fn remarks(
     });
     let data = match safety_backup(model, fenced) {
         SafetyBackup::Impossible => Some(
-            "NO SAFETY BACKUP CAN BE MADE: no volume that Mesos knows has the current data. If `status` names \
-             directories that may still have it, save those first.",
+            "NO SAFETY BACKUP IS EXPECTED: no volume was last seen with complete data. What the new members still \
+             find there is saved, see `backup list`. If `status` names other directories, save those first.",
         ),
         _ if without_saving => None,
         SafetyBackup::Partial => Some(

@@ -124,7 +124,7 @@ impl World {
                 false => Ok(()),
             };
         }
-        // The preview has said that no safety backup can be made. `check_deleted` protects the disks.
+        // The preview has said that no safety backup is expected. `check_deleted` protects the disks.
         let is_unread =
             !self.hidden.unmounted.is_empty() || !self.stored.unread_volumes.is_empty();
         if restore.is_some_and(|restore| restore.by != OBEDIENT) && is_unread {

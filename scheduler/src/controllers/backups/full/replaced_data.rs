@@ -53,7 +53,9 @@ impl FullBackups {
                 by: format!(
                     "{} {}",
                     BackupKind::SAFETY_PREFIX,
-                    data.replaced_by.as_deref().unwrap_or("an unknown backup")
+                    data.replaced_by
+                        .as_deref()
+                        .unwrap_or("other data, which found this on a volume")
                 ),
                 ..Manifest::default()
             },
