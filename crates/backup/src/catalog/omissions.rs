@@ -46,12 +46,14 @@ impl Catalog {
         let (chosen, at_ms) = (&*latest.point.base.cluster_id, time_of(&latest.point));
         let newer = self.placeholders().filter(|entry| {
             entry.manifest.begun_at_ms + SECOND_MS > at_ms
+                && entry.manifest.id != latest.point.base.id
                 && entry
                     .timeline
                     .as_ref()
                     .is_some_and(|id| self.may_continue(id, Some(chosen)))
         });
-        latest.skipped.extend(self.with_defects(newer));
+        let newer = self.with_defects(newer);
+        latest.skipped.extend(newer);
         let is_named = |entry: &Entry| {
             latest
                 .skipped

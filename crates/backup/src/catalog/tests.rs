@@ -279,3 +279,10 @@ fn changes_that_wait_for_their_upload_are_no_permanent_gap() {
         .with(|listing, _, _| listing.heads = [(TimelineId::new("new"), head)].into());
     assert_eq!(gap(&recording), "Revisions 1201 to 1299 are not stored yet");
 }
+
+#[test]
+fn a_backup_without_a_manifest_does_not_skip_itself() {
+    let damaged = Manifest::placeholder("b1500", "new", 1500, "damaged".into());
+    let latest = catalog(vec![damaged], &[], Origin::Empty).latest().unwrap();
+    assert_eq!((&*latest.point.base.id, latest.skipped.len()), ("b1500", 0));
+}

@@ -445,6 +445,8 @@ pub(crate) fn drawn(backup: &Backup) -> String {
         if let Some(keys) = content.keys {
             text += &format!("keys: {keys}\n");
         }
+    }
+    if backup.content.is_some() || backup.unrestorable.is_some() {
         text += &format!("verified: {}\n", verified(backup));
     }
     if let Some(moment) = &backup.verified_moment {
