@@ -20,6 +20,9 @@ use crate::words::WaitingReason;
 /// Members with the largest databases start and elect a leader within this time.
 const DEADLOCKED_AFTER: Duration = Duration::from_secs(300);
 
+/// After a task has ended, its agent's first offers may still lack the volume.
+const VOLUME_IS_OFFERED_WITHIN: Duration = Duration::from_secs(10);
+
 /// Advises what to do if too few voters can come back.
 type Recovery = fn(&Model) -> Vec<Remedy>;
 
@@ -298,7 +301,10 @@ impl<'a> Observation<'a> {
                 vec![Remedy::manual(format!("The restore gives {pod} new data"))]
             }
             Some(VolumeFault::Missing)
-                if offered.is_some_and(|volume| volume.offers > 0 && !volume.present) =>
+                if offered.is_some_and(|volume| {
+                    !volume.present
+                        && volume.newest.since(volume.since) >= VOLUME_IS_OFFERED_WITHIN
+                }) =>
             {
                 // Mesos writes the slashes of a role as spaces.
                 let role = placement
@@ -435,9 +441,9 @@ pub(crate) fn is_deadlocked(model: &Model) -> bool {
         let is_reachable = model
             .task(pod)
             .is_some_and(|task| !task.state.is_out_of_reach());
-        let launch = model.record.seats[pod]
-            .running()
-            .filter(|launch| !launch.paused);
+        let launch = model.record.seats[pod].running().filter(|launch| {
+            !launch.paused && model.clock.since(launch.issued) >= DEADLOCKED_AFTER
+        });
         // One that has been silent since before may hang.
         is_reachable
             && launch.is_some_and(|launch| {

@@ -1,5 +1,7 @@
 //! Conditions that the simulation does not trigger.
 
+use std::time::Duration;
+
 use etcd_conditions::{Code, Condition};
 use etcd_planner::observed::NewestBackup;
 use etcd_planner::offer::Bundle;
@@ -95,18 +97,20 @@ fn a_full_database_does_not_hide_deleted_files() {
 }
 
 #[test]
-fn only_an_offer_shows_that_an_agent_has_forgotten_a_reservation() {
-    for offers in [0, 1] {
+fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
+    for (offers, seconds) in [(0, 0), (1, 0), (2, 1), (2, 10)] {
         let mut run = Run::new(|_| {});
         run.ends(1);
         let id = ReservationId("r-1".into());
-        run.model.observed.volumes_seen.get_mut(&id).unwrap().offers = offers;
+        let seen = run.model.observed.volumes_seen.get_mut(&id).unwrap();
+        seen.offers = offers;
+        seen.newest = seen.since.plus(Duration::from_secs(seconds));
         run.model
             .record
             .volume_faults
             .insert(id, VolumeFault::Missing);
         let said = format!("{:?}", conditions(&mut run));
-        assert_eq!(said.contains("no longer knows"), offers > 0, "{said}");
+        assert_eq!(said.contains("no longer knows"), seconds == 10, "{said}");
     }
 }
 

@@ -196,3 +196,22 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         );
     }
 }
+
+#[test]
+fn members_that_return_after_a_long_outage_get_time_for_an_election() {
+    let mut run = Run::new(|_| {});
+    (0..3).for_each(|pod| silence(&mut run, pod, false));
+    pass(&mut run, 600);
+    for seat in run.model.record.seats.values_mut() {
+        seat.launch.as_mut().unwrap().issued = run.now;
+    }
+    for (seconds, is_deadlocked) in [(5, false), (300, true)] {
+        pass(&mut run, seconds);
+        for pod in 0..3 {
+            silence(&mut run, pod, false);
+            tell(&mut run, pod, false);
+        }
+        let said = format!("{:?}", plan(&run.model, &turn_at(run.now)).service_waiting);
+        assert_eq!(said.contains("for minutes"), is_deadlocked, "{said}");
+    }
+}
