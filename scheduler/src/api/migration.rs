@@ -25,7 +25,7 @@ async fn record(State(state): State<ApiState>, is_incomplete: bool) -> Answer {
     let message = if is_incomplete {
         "A migration is incomplete."
     } else {
-        "The warning about an incomplete migration has ended."
+        "There is no warning about an incomplete migration now."
     };
     Ok(answer::ok(&Message {
         message: message.to_owned(),
