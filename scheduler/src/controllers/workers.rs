@@ -384,7 +384,12 @@ impl Backups {
 
     /// When the newest backup was begun, as far as that is known.
     pub fn newest(&self) -> Option<u64> {
-        Some(self.repository.catalog().newest_backup()?.begun_at_ms)
+        Some(
+            self.repository
+                .catalog()
+                .newest_intact_backup()?
+                .begun_at_ms,
+        )
     }
 
     /// Whether a test could restore the newest backup, if there was one.

@@ -95,11 +95,12 @@ fn safety(
         Verdict::Down => ("bad", "Down"),
     };
     let backup = match (status.newest_backup_at_ms, backups.is_newest_verified()) {
+        (None, Some(false)) => "no backup that can be restored".to_owned(),
         (None, _) => "no backup yet".to_owned(),
         (Some(at), verified) => {
             let verified = match verified {
                 Some(true) => ", verified",
-                Some(false) => ", which cannot be restored",
+                Some(false) => ", a newer one cannot be restored",
                 None => "",
             };
             format!("last backup {} ago{verified}", since(at, status.at_ms))

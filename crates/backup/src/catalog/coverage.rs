@@ -7,7 +7,7 @@ use std::time::Duration;
 use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_api::backups::RecoveryRange;
 
-use super::{BackupId, Catalog, TimelineId, View};
+use super::{BackupId, Catalog, Entry, TimelineId, View};
 use crate::Manifest;
 use crate::manifest::Auth;
 use crate::order::is_ahead;
@@ -192,9 +192,20 @@ impl Catalog {
     /// reads all data of a member, and may fail alike. A restored cluster needs one of its own.
     #[must_use]
     pub fn newest_backup(&self) -> Option<&Manifest> {
+        self.newest_where(|_| true)
+    }
+
+    /// The same without those that are known to be damaged.
+    #[must_use]
+    pub fn newest_intact_backup(&self) -> Option<&Manifest> {
+        self.newest_where(Entry::is_intact)
+    }
+
+    fn newest_where(&self, accepts: fn(&Entry) -> bool) -> Option<&Manifest> {
         let newest = self.lineage_backups().into_iter().rfind(|entry| {
             let is_locked = entry.is_intact() && !self.includes(View::Restorable, entry);
             entry.is_base()
+                && accepts(entry)
                 && (!self.is_restored() || self.is_current(&entry.manifest.cluster_id))
                 && !is_locked
                 && !is_ahead(entry.manifest.begun_at_ms, self.now_ms)

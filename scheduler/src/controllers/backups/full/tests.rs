@@ -493,6 +493,7 @@ async fn list_and_status_follow_the_store() {
         assert!(backup.verified.unwrap().error.unwrap().contains("missing"));
     }
     assert!(backups.warnings()[0].contains("missing"));
+    assert_eq!(backups.newest(), Some(older.begun_at_ms));
     let latest = backups.show(LATEST).await.unwrap();
     assert_eq!(latest.id, older.id);
     assert!(latest.notes[0].starts_with(&newest.id), "{latest:?}");
