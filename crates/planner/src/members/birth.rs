@@ -114,8 +114,10 @@ pub(crate) fn as_founders(draft: &Draft<'_>, pods: &[PodIndex]) -> Vec<Founder> 
 
 pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
     let target = &draft.model.target;
-    let is_restored =
-        draft.record.restore_source().is_some() || target.restore_from.is_some();
+    // Staging begins before the source has passed its check.
+    let restore = draft.record.restore.as_ref();
+    let is_restored = restore.is_some_and(|restore| restore.is_under_way())
+        || target.restore_from.is_some();
     // Authentication needs client certificates.
     let may_have_tokens = is_restored && target.tuning.client_cert_auth;
     may_have_tokens.then_some(draft.now().0 * RAFT_ENTRIES_PER_MS)

@@ -225,6 +225,23 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
 }
 
 #[test]
+fn what_is_staged_during_the_check_rejects_old_auth_tokens() {
+    let mut run = Run::asked_to_restore(|model| {
+        model.target.tuning.client_cert_auth = true;
+        for seat in model.record.seats.values_mut() {
+            seat.wish.recipe = Some(model.target.recipe(model.target.tls));
+        }
+    });
+    run.model
+        .apply(Event::RestoreCheckBegan(backup("1", MB)), NOW);
+    let requests = run.requests();
+    assert_eq!(requests.len(), 3);
+    for (_, request) in requests {
+        assert!(request.stage.unwrap().first_raft_index.is_some());
+    }
+}
+
+#[test]
 fn a_silent_or_ended_executor_ends_the_restore() {
     let mut run = Run::restoring(MB, |_| {});
     drop(run.decides());
