@@ -432,17 +432,21 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
 /// Whether all voters with data run and reach each other, and still elect no leader. Then etcd has other
 /// voters than the scheduler knows: the last change of the members came just before the quorum was lost.
 pub(crate) fn is_deadlocked(model: &Model) -> bool {
+    let is_long_ago = |since: Timestamp| model.clock.since(since) >= DEADLOCKED_AFTER;
+    let cluster = model.record.cluster.incarnation();
     let since = model.observed.without_quorum_since;
-    let Some(since) = since.filter(|since| model.clock.since(*since) >= DEADLOCKED_AFTER)
-    else {
+    let Some(since) = since.filter(|since| {
+        is_long_ago(*since) && cluster.is_none_or(|cluster| is_long_ago(cluster.since))
+    }) else {
         return false;
     };
     let takes_part = |pod: PodIndex| {
         let is_reachable = model
             .task(pod)
             .is_some_and(|task| !task.state.is_out_of_reach());
+        // A member that has come back needs time. Restarts that an operator tries must not put off the advice.
         let launch = model.record.seats[pod].running().filter(|launch| {
-            !launch.paused && model.clock.since(launch.issued) >= DEADLOCKED_AFTER
+            !launch.paused && (launch.follows_stop || is_long_ago(launch.issued))
         });
         // One that has been silent since before may hang.
         is_reachable
