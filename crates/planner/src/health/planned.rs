@@ -112,9 +112,8 @@ pub(crate) fn explains_unhealthy(model: &Model, pod: PodIndex) -> bool {
     match task.and_then(|task| Some(&task.report.as_ref()?.phase)) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
         Some(Phase::Answering { .. }) => {
-            let has_served =
-                !is_starting || task.is_some_and(|task| seat.down_since > Some(task.at));
-            is_briefly_silent(model, pod) && !(has_served && seat.down_since.is_some())
+            // A slow start counts as down, too, until the scheduler has its first answer.
+            is_briefly_silent(model, pod) && (is_starting || seat.down_since.is_none())
         }
         _ => is_starting || is_briefly_silent(model, pod),
     }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition};
-use etcd_planner::observed::NewestBackup;
+use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::observed::{NewestBackup, NoAnswer};
 use etcd_planner::offer::Bundle;
 use etcd_planner::record::{AbandonedPlacement, Fate, VolumeFault};
 
@@ -141,4 +143,56 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
     let said = format!("{:?}", conditions(&mut run));
     let advice = "cannot be read: timeout. Repair that, then run `restore latest`";
     assert!(said.contains(advice), "{said}");
+}
+
+fn report_phase(run: &mut Run, pod: PodIndex, phase: Phase) {
+    let launch = run.model.record.seats[pod].launch.as_ref().unwrap();
+    let status = TaskStatus {
+        task_id: launch.task_id.clone(),
+        agent_id: None,
+        verdict: TaskVerdict::Alive(TaskState::Running),
+        words: "TASK_RUNNING".into(),
+        report: Some(Report {
+            format: FORMAT,
+            pod,
+            generation: PodGeneration::default(),
+            phase,
+        }),
+    };
+    run.model.apply(Event::TaskStatus(status), run.now);
+}
+
+/// The first executor reports an answer, which forms the cluster, before the scheduler asks again.
+#[test]
+fn a_slow_bootstrap_is_no_fault() {
+    let mut run = Run::new(|_| {});
+    let mut incarnation = run.model.record.cluster.incarnation().unwrap().clone();
+    incarnation.since = run.now;
+    let cluster_id = incarnation.cluster_id;
+    run.model.record.cluster = Cluster::Forming(incarnation);
+    for pod in (0..3).map(PodIndex) {
+        let seat = run.model.record.seats.get_mut(pod).unwrap();
+        seat.deployed = false;
+        seat.launch.as_mut().unwrap().issued = run.now;
+        report_phase(&mut run, pod, Phase::EtcdStarted);
+        let probe = Probe {
+            at: run.now,
+            answer: Err(NoAnswer::from("connection refused".to_owned())),
+        };
+        run.model.apply(Event::Probed { pod, probe }, run.now);
+    }
+    run.wait(12);
+    let answering = Phase::Answering {
+        cluster_id,
+        member_id: member_id(2),
+        version: "3.7.4".into(),
+    };
+    report_phase(&mut run, PodIndex(2), answering);
+    let mut faults_after = |seconds| {
+        run.wait(seconds);
+        let faults = conditions(&mut run).into_iter().filter(Condition::is_fault);
+        faults.map(|fault| fault.code).collect::<Vec<_>>()
+    };
+    assert_eq!(faults_after(1), []);
+    assert!(faults_after(5).contains(&Code::Degraded));
 }
