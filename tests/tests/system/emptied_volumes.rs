@@ -157,17 +157,11 @@ async fn a_database_that_has_lost_its_wal_is_saved_by_a_restore() {
     service.signal(process, Signal::KILL).unwrap();
     wait_for_advice(&mut service, "Restore the newest backup").await;
 
+    operator
+        .succeed("restore latest --yes --wait")
+        .await
+        .unwrap();
     let started = Instant::now();
-    loop {
-        let ended = operator.run("restore latest --yes --wait").await.unwrap();
-        if ended.code == 0 {
-            break;
-        }
-        // The pod is launched now and then, to check its volume again.
-        assert!(ended.error.contains("may serve clients"), "{ended:?}");
-        assert!(started.elapsed() < PATIENCE, "{ended:?}");
-        tokio::time::sleep(LOOK_AGAIN).await;
-    }
     let safety_backup = loop {
         let list = operator.succeed("backup list --json").await.unwrap();
         let list: BackupList = serde_json::from_str(&list).unwrap();

@@ -21,7 +21,10 @@ pub mod staging;
 
 use crate::health::quorum_loss;
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
-use judging::{may_bring_quorum_back, nobody_is_served, who_serves, why_unreachable};
+use judging::{
+    awaiting_volume_check, may_bring_quorum_back, nobody_is_served, who_serves,
+    why_unreachable,
+};
 use staging::Verdict;
 
 use std::cmp::Reverse;
@@ -487,6 +490,10 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     let is_safe = is_kept || restore.is_saved;
     // Staged data takes the space that the disks report as missing.
     let has_room = draft.record.staging.is_some();
+    let may_serve = why_not_lost(draft.model, &restore).filter(|_| is_formed && !is_safe);
+    let awaited = awaiting_volume_check(draft.model)
+        .pop()
+        .filter(|_| may_serve.is_some() && who_serves(draft.model).is_none());
     let why = why_unreachable(draft.model, &[])
         .or_else(|| preview::options_obstacle(draft.model))
         .or_else(|| why_no_room(draft.model, &restore).filter(|_| !has_room))
@@ -494,7 +501,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
             saving::obstacle(draft, replaced.as_ref()?)
                 .filter(|_| is_kept && !restore.is_saved)
         })
-        .or_else(|| why_not_lost(draft.model, &restore).filter(|_| !is_safe));
+        .or(may_serve.filter(|_| awaited.is_none()));
     let verdict = match why.filter(|_| is_formed) {
         Some(why) => Verdict::Fail(why),
         // Release 1.0.0 has blocked the clients when it has saved their data.
@@ -502,7 +509,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         None => Verdict::Stop,
     };
     let returning = may_bring_quorum_back(draft, &restore).filter(|_| !is_safe);
-    match (verdict, returning) {
+    match (verdict, returning.or(awaited)) {
         (Verdict::Fail(why), _) => restore.stage = RestoreStage::Failed { why },
         (Verdict::Wait, _) => {}
         (Verdict::Stop, Some(pod)) => {

@@ -12,6 +12,7 @@ use etcd_planner::effect::Outcome;
 use etcd_planner::offer::Bundle;
 use etcd_planner::record::{
     EndKind, Enrolled, Incarnation, LaunchEnd, Membership, RestoreSource, RestoreStage,
+    VolumeFault,
 };
 
 use super::resizing::Run;
@@ -204,6 +205,41 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         "goes on",
         "launches may fail for ever"
     );
+}
+
+/// All volumes are empty, and two pods are launched to check theirs again.
+#[test]
+fn a_restore_waits_for_pods_that_check_their_volumes() {
+    let outcome = |seconds: u64, have_ended: bool| {
+        let mut run = Run::new(|_| {});
+        run.model.apply(asked("latest"), NOW);
+        run.model.apply(prepared(NOW), NOW);
+        run.wait(100);
+        for pod in (0..3).map(PodIndex) {
+            let id = run.model.record.reservation_of(pod).unwrap().clone();
+            let faults = &mut run.model.record.volume_faults;
+            faults.insert(id, VolumeFault::Missing);
+            run.model.see(pod, |seen| seen.probe = None);
+            let seat = run.model.record.seats.get_mut(pod).unwrap();
+            seat.launch.as_mut().unwrap().issued = run.now;
+        }
+        (0..if have_ended { 3 } else { 1 }).for_each(|pod| run.ends(pod));
+        run.wait(seconds);
+        let mut before_request = run.model.clone();
+        before_request.record.restore = None;
+        let is_accepted = restore::judge_unsaved(&before_request, &[]).is_ok();
+        assert_eq!(is_accepted, seconds < 60);
+        let decision = plan(&run.model, &turn_at(run.now));
+        let stage = decision.record.restore.unwrap().stage;
+        match (decision.record.cluster, stage) {
+            (Cluster::Formed(_), RestoreStage::Failed { .. }) => "fails",
+            (Cluster::Formed(_), _) => decision.service_waiting.unwrap().code(),
+            _ => "continues",
+        }
+    };
+    assert_eq!(outcome(15, false), "quorum_may_return");
+    assert_eq!(outcome(15, true), "continues");
+    assert_eq!(outcome(60, false), "fails");
 }
 
 #[test]

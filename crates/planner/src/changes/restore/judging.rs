@@ -102,9 +102,11 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
 /// The members that may serve.
 pub fn judge_unsaved(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
     judge(model, fenced)?;
+    // The restore waits for these before it stops a member.
+    let ignored = [fenced, &awaiting_volume_check(model)].concat();
     match model.record.cluster.is_formed() {
         true => {
-            nobody_is_served(model, fenced).map_err(|members| may_serve(model, members))
+            nobody_is_served(model, &ignored).map_err(|members| may_serve(model, members))
         }
         false => Ok(()),
     }
@@ -164,6 +166,19 @@ pub(super) fn may_bring_quorum_back(
     };
     let new = voters.iter().find(is_new).copied();
     new.filter(|_| voters.len() >= majority)
+}
+
+/// Voters without usable data that were just launched to check their volumes again. Their
+/// executors will soon report whether they can serve.
+pub(super) fn awaiting_volume_check(model: &Model) -> Vec<PodIndex> {
+    let mut voters = quorum::voters(&model.record);
+    voters.retain(|voter| {
+        let launch = model.record.seats[*voter].running();
+        model.record.volume_fault(*voter).is_some()
+            && launch.is_some_and(|launch| model.clock.since(launch.issued) < USUAL_START)
+            && matches!(serving::of_member(model, *voter), Serving::NotKnown(_))
+    });
+    voters
 }
 
 /// Members that serve clients while the scheduler cannot save their data.
