@@ -75,6 +75,9 @@ pub(crate) enum Failure {
         /// What became of it.
         why: String,
     },
+    /// A restore has ended before it changed anything.
+    #[error("{0}")]
+    NotRestored(String),
     /// A file cannot be written.
     #[error("cannot write {file}: {why}")]
     File {
@@ -124,6 +127,7 @@ impl Failure {
             | Failure::NotHealthy
             | Failure::PlanHasErrors(_)
             | Failure::NotDone(_)
+            | Failure::NotRestored(_)
             | Failure::NoBackup { .. } => exit::REFUSED,
             Failure::NotUnderstood { .. } => exit::NOT_UNDERSTOOD,
             Failure::GaveUp(_) => exit::GAVE_UP,
@@ -179,7 +183,7 @@ impl Failure {
             Failure::NotHealthy => "not_healthy",
             Failure::PlanHasErrors(_) => "plan_has_errors",
             Failure::NotDone(_) => "not_done",
-            Failure::NoBackup { .. } => "no_backup",
+            Failure::NoBackup { .. } | Failure::NotRestored(_) => "no_backup",
             Failure::File { .. } => "file",
             Failure::Output(_) => "output",
         }

@@ -257,7 +257,7 @@ async fn restore(
         .iter()
         .any(|condition| condition.code == Code::MigrationIncomplete);
     if !was_incomplete
-        && matches!(started, Err(Failure::Refused(_) | Failure::NoBackup { .. }))
+        && matches!(started, Err(Failure::Refused(_) | Failure::NotRestored(_)))
     {
         // Nothing has changed.
         report_progress(

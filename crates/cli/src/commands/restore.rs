@@ -188,13 +188,7 @@ pub(crate) async fn start(
     {
         eprintln!("warning: {remarks}");
     }
-    until_members_stop(
-        client,
-        given.required(arg::BACKUP),
-        waiting.operation.clone(),
-        output,
-    )
-    .await?;
+    until_members_stop(client, waiting.operation.clone(), output).await?;
     Ok(told)
 }
 
@@ -298,7 +292,6 @@ fn leased_keys(counts: Option<&KeyCounts>, drops: bool) -> String {
 /// changed, and the command has failed.
 async fn until_members_stop(
     client: &Client,
-    id: &str,
     mut operation: Option<Operation>,
     output: &Output,
 ) -> Result<(), Failure> {
@@ -342,12 +335,7 @@ async fn until_members_stop(
     if plan.errors.is_empty() {
         return Ok(());
     }
-    let why = plan.errors.join("; ");
-    let why = why.strip_prefix(id).unwrap_or(&why).trim().to_owned();
-    Err(Failure::NoBackup {
-        id: id.to_owned(),
-        why,
-    })
+    Err(Failure::NotRestored(plan.errors.join("; ")))
 }
 
 /// Whether the backup is still checked or staged.
