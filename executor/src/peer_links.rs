@@ -45,8 +45,10 @@ pub(crate) fn apply_log_line(links: &mut PeerLinks, line: &[u8]) -> bool {
         "lost TCP streaming connection with remote peer" if is_outgoing => {
             LinkState::Down(error)
         }
-        // The prober lags some seconds behind the stream.
-        "prober detected unhealthy status" if was_up != Some(true) => {
+        // The prober lags some seconds behind the stream. It has no error until its first probe has ended.
+        "prober detected unhealthy status"
+            if was_up != Some(true) && !error.is_empty() =>
+        {
             LinkState::Down(error)
         }
         _ => return false,
@@ -73,10 +75,13 @@ mod tests {
         let prober = json!({
             "msg": "prober detected unhealthy status", "remote-peer-id": "b1", "error": "refused",
         });
+        let not_probed =
+            json!({"msg": "prober detected unhealthy status", "remote-peer-id": "b1"});
         let down = |error: &str| Some(LinkState::Down(error.to_owned()));
         let mut links = PeerLinks::default();
         for (line, changes, expected) in [
             (stream("established", "writer"), false, None),
+            (not_probed, false, None),
             (prober.clone(), true, down("refused")),
             (stream("established", "reader"), true, Some(LinkState::Up)),
             (prober.clone(), false, Some(LinkState::Up)),
