@@ -12,10 +12,17 @@ const FLAG: &str = "--client-crl-file=/missing.crl";
 
 /// The remarks of the preview, or the refusal.
 fn restore(model: &Model) -> Result<Option<String>, String> {
+    request_restore(model, false)
+}
+
+fn request_restore(
+    model: &Model,
+    without_saving: bool,
+) -> Result<Option<String>, String> {
     let command = Command::Restore {
         backup: "1".into(),
         deletes_old: false,
-        without_saving: false,
+        without_saving,
         fenced: Vec::new(),
     };
     command
@@ -71,13 +78,15 @@ fn a_safety_backup_is_promised_only_if_the_volumes_have_it() {
             .record
             .volume_faults
             .insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
-        let remarks = restore(&model).unwrap();
-        assert!(
-            remark.map_or(remarks.is_none(), |remark| remarks
-                .unwrap()
-                .contains(remark)),
-            "{index}"
-        );
+        for without_saving in [false, true] {
+            let remarks = request_restore(&model, without_saving).unwrap();
+            assert!(
+                remark.map_or(remarks.is_none(), |remark| remarks
+                    .unwrap()
+                    .contains(remark)),
+                "{index} {without_saving}"
+            );
+        }
     }
 }
 

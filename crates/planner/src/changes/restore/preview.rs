@@ -100,7 +100,10 @@ pub(crate) fn remarks(
             "NO SAFETY BACKUP IS EXPECTED: no volume was last seen with complete data. What the new members still \
              find there is saved, see `backup list`. If `status` names other directories, save those first.",
         ),
-        _ if without_saving => None,
+        SafetyBackup::Partial if without_saving => Some(
+            "A SAFETY BACKUP MAY LACK THE NEWEST WRITES: most volumes are lost or damaged.",
+        ),
+        SafetyBackup::Complete if without_saving => None,
         SafetyBackup::Partial => Some(
             "THE SAFETY BACKUP MAY LACK THE NEWEST WRITES: most volumes are lost or damaged. What the others have \
              stays there until it is saved.",
