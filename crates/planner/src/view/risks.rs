@@ -66,7 +66,9 @@ fn deleted_data(model: &Model, pod: PodIndex) -> Condition {
     let cause =
         format!("{pod} runs on deleted data files, and would not survive a restart");
     let condition = Condition::new(Code::DataDeleted, pod, cause);
-    if pod.is_leaving() || model.record.seats[pod].is_to_be_replaced() {
+    // The data has gone with a process that has ended.
+    let answers = quorum::fresh_answer(model, pod).is_some();
+    if !answers || pod.is_leaving() || model.record.seats[pod].is_to_be_replaced() {
         return condition;
     }
     let validate = |place| {

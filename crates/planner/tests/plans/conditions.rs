@@ -86,6 +86,12 @@ fn a_full_database_does_not_hide_deleted_files() {
         (answer.db_size_bytes, answer.db_size_in_use_bytes) = (3 << 30, 3 << 30);
         answer.errors = vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
     }
+    report_deleted_files(&mut run);
+    assert_holds(&mut run, Code::NoSpace);
+    assert_holds(&mut run, Code::DataDeleted);
+}
+
+fn report_deleted_files(run: &mut Run) {
     let report = etcd_launch::health::HealthReport {
         format: etcd_launch::FORMAT,
         pod: PodIndex(1),
@@ -94,8 +100,17 @@ fn a_full_database_does_not_hide_deleted_files() {
         is_data_deleted: true,
     };
     run.model.apply(Event::HealthReported(report), run.now);
-    assert_holds(&mut run, Code::NoSpace);
-    assert_holds(&mut run, Code::DataDeleted);
+}
+
+#[test]
+fn deleted_files_can_be_copied_only_from_a_member_that_answers() {
+    let mut run = Run::new(|_| {});
+    report_deleted_files(&mut run);
+    let advises_copy =
+        |run: &mut Run| format!("{:?}", conditions(run)).contains("can still be copied");
+    assert!(advises_copy(&mut run));
+    run.model.see(PodIndex(1), |seen| seen.probe = None);
+    assert!(!advises_copy(&mut run));
 }
 
 #[test]
