@@ -3,6 +3,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use etcd_backup::BackupError;
 use etcd_planner::changes::agents::AgentRefusal;
 use etcd_planner::plan_commands::PlanRefusal;
 
@@ -158,7 +159,7 @@ pub(crate) enum Refusal {
     #[error(transparent)]
     Log(#[from] NoLog),
 
-    #[error("{0}.")]
+    #[error("{subject}{0}.", subject = name_backup_store(.0))]
     Backup(#[from] NoBackup),
     #[error("{0}.")]
     Keys(#[from] NoKeys),
@@ -274,6 +275,16 @@ impl Refusal {
     }
 }
 
+/// These errors name only a path or URL.
+fn name_backup_store(error: &NoBackup) -> &'static str {
+    match error {
+        NoBackup::Store(BackupError::Store(_) | BackupError::Silent(..)) => {
+            "The backup store has failed: "
+        }
+        _ => "",
+    }
+}
+
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         if let Some(status) = self.status_of_sdk() {
@@ -285,5 +296,19 @@ impl IntoResponse for Refusal {
             message: self.to_string(),
         };
         answer::json(status, &problem)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_of_the_backup_store_names_it() {
+        let error = BackupError::Store("/backups: Not a directory".to_owned());
+        assert_eq!(
+            Refusal::Backup(error.into()).to_string(),
+            "The backup store has failed: /backups: Not a directory."
+        );
     }
 }
