@@ -281,6 +281,7 @@ fn name_backup_store(error: &NoBackup) -> &'static str {
         NoBackup::Store(BackupError::Store(_) | BackupError::Silent(..)) => {
             "The backup store has failed: "
         }
+        NoBackup::Disk { .. } => "The scheduler cannot use a directory for backups: ",
         _ => "",
     }
 }
@@ -309,6 +310,14 @@ mod tests {
         assert_eq!(
             Refusal::Backup(error.into()).to_string(),
             "The backup store has failed: /backups: Not a directory."
+        );
+        let error = NoBackup::Disk {
+            directory: "/backups".into(),
+            source: std::io::ErrorKind::NotADirectory.into(),
+        };
+        assert_eq!(
+            Refusal::Backup(error).to_string(),
+            "The scheduler cannot use a directory for backups: /backups: not a directory."
         );
     }
 }
