@@ -27,7 +27,7 @@ use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 use crate::adapters::secrets;
 use crate::controllers::certificates;
-use crate::controllers::workers::Backups;
+use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
 use crate::told::metrics::Metrics;
 
@@ -430,7 +430,16 @@ pub async fn ask_backups(
         }
         Err(why) => {
             warn!(%effect, %why, "the backups did not do it");
-            let why = why.to_string();
+            let why = match (&effect, why) {
+                // The plan's error names the backup.
+                (
+                    Effect::PrepareRestore { backup, .. },
+                    NoBackup::Damaged { id, why },
+                ) if id == *backup => {
+                    format!("the backup has failed its check: {why}")
+                }
+                (_, why) => why.to_string(),
+            };
             Outcome::Failed { why }
         }
     };
