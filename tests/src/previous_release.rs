@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Release 1.2.0.
-const COMMIT: &str = "1857619b";
+/// Release 1.3.0.
+const COMMIT: &str = "7d8b32d0";
 
 /// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
 /// dependencies of this checkout: naming a test gives them the same features.
