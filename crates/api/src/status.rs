@@ -259,6 +259,47 @@ pub struct PodStatus {
     /// From when on another member takes its place by itself if it stays down
     /// (`service.replace_after`), and the others can do without it.
     pub replaced_from_ms: Option<u64>,
+    /// The state of its member. Absent in 1.3.0 and before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<MemberHealth>,
+}
+
+/// Whether a member serves, and how well.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemberHealth {
+    /// Its state.
+    pub state: MemberState,
+    /// Since when it does not serve.
+    pub since_ms: Option<u64>,
+    /// Unplanned restarts of its etcd.
+    pub restarts: u32,
+    /// When the last of them was.
+    pub last_restart_ms: Option<u64>,
+    /// How many Raft entries it is behind.
+    pub lag_entries: Option<u64>,
+}
+
+/// Whether a member serves.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MemberState {
+    /// It was recently seen to serve.
+    Serving,
+    /// Planned work has taken it out of service.
+    OutOfService,
+    /// It does not serve, and no planned work explains that.
+    Failing,
+    /// There is no recent observation. It may be serving.
+    Unobserved,
+    /// A state of another release.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// A pod's part in the cluster.

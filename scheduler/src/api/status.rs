@@ -193,6 +193,7 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
             .down_since
             .zip(published.target.replace_after_ms)
             .map(|(since, after)| since.0.saturating_add(after)),
+        member: None,
     }
 }
 
