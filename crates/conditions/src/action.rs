@@ -18,6 +18,10 @@ pub enum PlanCommand {
     Resume,
     /// `plan force-restart`
     ForceRestart,
+    /// One of a later release. The scheduler never sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A command that only shows something.
@@ -35,6 +39,10 @@ pub enum Report {
     Authority,
     /// `usage`
     Usage,
+    /// One of a later release. The scheduler never sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// Something that an operator does.
@@ -183,6 +191,7 @@ impl Action {
                 Report::Certificates => "tls status",
                 Report::Authority => "tls authority",
                 Report::Usage => "usage",
+                Report::Unknown => return Manual,
             }
             .to_owned()),
             Action::AgentGone { host } => Cli(format!("agent gone {host}")),
@@ -208,6 +217,7 @@ impl Action {
                     PlanCommand::Start => "start",
                     PlanCommand::Resume => "resume",
                     PlanCommand::ForceRestart => "force-restart",
+                    PlanCommand::Unknown => return Manual,
                 };
                 let phase = phase.iter().map(|phase| format!(" {phase}"));
                 let step = step.iter().map(|pod| format!(" {pod}:[node]"));

@@ -4,7 +4,8 @@ use std::fmt;
 
 use etcd_launch::PodIndex;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{Category, Code, Pod, Remedy, explanation};
 
@@ -20,6 +21,8 @@ pub enum Severity {
     /// Something does not work, or a failure would cost more than it has to.
     Warning,
     /// Clients are affected, data can be lost or exposed, or an outage is a matter of time.
+    // Also the fallback for a severity of a later release.
+    #[serde(other)]
     Serious,
 }
 
@@ -36,9 +39,7 @@ impl Severity {
 }
 
 /// The state of the service in one word, the best first.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// Clients can write, and every member works.
@@ -51,6 +52,19 @@ pub enum Verdict {
     Degraded,
     /// Clients cannot write.
     Down,
+}
+
+/// A verdict of a later release reads as `Degraded`, which fails `health` but claims no outage.
+impl<'de> Deserialize<'de> for Verdict {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(match String::deserialize(deserializer)?.as_str() {
+            "healthy" => Verdict::Healthy,
+            "changing" => Verdict::Changing,
+            "attention" => Verdict::Attention,
+            "down" => Verdict::Down,
+            _ => Verdict::Degraded,
+        })
+    }
 }
 
 impl Verdict {
@@ -73,9 +87,7 @@ impl Verdict {
 }
 
 /// What a condition is about.
-#[derive(
-    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Subject {
@@ -87,6 +99,27 @@ pub enum Subject {
     Member(String),
     /// A plan.
     Plan(String),
+}
+
+/// A subject of a later release reads as the whole service.
+impl<'de> Deserialize<'de> for Subject {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        enum Wire {
+            Pod(Pod),
+            Member(String),
+            Plan(String),
+            #[serde(untagged)]
+            Other(IgnoredAny),
+        }
+        Ok(match Wire::deserialize(deserializer)? {
+            Wire::Pod(pod) => Subject::Pod(pod),
+            Wire::Member(id) => Subject::Member(id),
+            Wire::Plan(plan) => Subject::Plan(plan),
+            Wire::Other(_) => Subject::Service,
+        })
+    }
 }
 
 impl From<PodIndex> for Subject {
@@ -241,10 +274,66 @@ impl fmt::Display for Condition {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::Action;
+    use crate::{Action, PlanCommand, Report};
+
+    /// The CLI of 1.3.0 fails on a status with any other value of these types.
+    #[test]
+    fn no_value_is_new_to_the_cli_of_1_3_0() {
+        #[track_caller]
+        fn check<T: JsonSchema + Serialize + DeserializeOwned>(values: Value) {
+            let values = values.as_array().unwrap();
+            let schema = json!(schemars::schema_for!(T));
+            assert_eq!(schema["oneOf"].as_array().unwrap().len(), values.len());
+            for value in values {
+                assert_eq!(json!(T::deserialize(value).unwrap()), *value);
+            }
+        }
+        check::<Severity>(json!(["info", "warning", "serious"]));
+        check::<Verdict>(json!([
+            "healthy",
+            "changing",
+            "attention",
+            "degraded",
+            "down"
+        ]));
+        check::<Subject>(
+            json!(["service", {"pod": "etcd-0"}, {"member": "a1"}, {"plan": "update"}]),
+        );
+        check::<PlanCommand>(json!(["start", "resume", "force_restart"]));
+        check::<Report>(json!([
+            "status",
+            "offers",
+            "certificates",
+            "authority",
+            "usage"
+        ]));
+    }
+
+    #[test]
+    fn unknown_values_are_read_cautiously() {
+        for subject in [json!("later"), json!({"zone": {"name": "a"}})] {
+            let condition: Condition = serde_json::from_value(json!({
+                "code": "no_quorum", "subject": subject, "severity": "later", "impact": "later",
+                "cause": "new", "remedies": [{"text": "Act", "actions": [
+                    {"kind": "show", "report": "later"},
+                    {"kind": "plan", "command": "later", "plan": "update"},
+                ]}],
+            }))
+            .unwrap();
+            assert_eq!(condition.subject, Subject::Service);
+            assert_eq!(condition.severity, Severity::Serious);
+            assert_eq!(condition.impact, Verdict::Degraded);
+            for action in &condition.remedies[0].actions {
+                assert_eq!(action.command_line("dcos-etcd"), None);
+            }
+            // `health --json` prints it again.
+            assert!(serde_json::to_string(&condition).is_ok());
+        }
+    }
 
     #[test]
     fn a_condition_of_a_later_release_still_counts() {
