@@ -100,17 +100,40 @@ groups:
           summary: "{{ $labels.service }} refuses writes: etcd has raised the alarm {{ $labels.kind }}."
           description: Run `dcos-etcd status` for the cause and the next step.
 
-      # Serious faults, except those with an alert of their own.
+      # Serious faults, unless an alert of their own is pending or firing.
       - alert: EtcdAtRisk
         expr: |
           max by (service, reason) (last_over_time(etcd_scheduler_condition{
-            category=~"waiting|health", severity="serious", reason!~"no_quorum|no_space|corrupt_alarm|data_differs"}[3m]))
+            category=~"waiting|health", severity="serious", reason!="data_differs"}[3m]))
+          unless on (service, reason) (
+            label_replace(ALERTS{alertname="EtcdNoQuorum"}, "reason", "no_quorum", "", "")
+            or label_replace(ALERTS{alertname="EtcdAlarm", kind="NOSPACE"}, "reason", "no_space", "", "")
+            or label_replace(ALERTS{alertname="EtcdAlarm", kind="CORRUPT"}, "reason", "corrupt_alarm", "", "")
+          )
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.service }} has a serious fault: {{ $labels.reason }}."
           description: Run `dcos-etcd status` for the cause and the next step.
+
+      # Serious warnings of `status`, such as an expiring certificate, unless an alert of their own is pending or firing.
+      - alert: EtcdSeriousWarning
+        expr: |
+          max by (service, reason) (last_over_time(etcd_scheduler_condition{category="notice", severity="serious"}[3m]))
+          unless on (service, reason) (
+            label_replace(ALERTS{alertname="EtcdCAUnusable"}, "reason", "ca_unusable", "", "")
+            or label_replace(ALERTS{alertname="EtcdNoReadyStandby"}, "reason", "standby_not_ready", "", "")
+            or label_replace(
+              ALERTS{alertname=~"EtcdBackupFailing|EtcdBackupNotVerified|EtcdContinuousBackupBehind"},
+              "reason", "backups_fail", "", "")
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.service }} has a serious warning: {{ $labels.reason }}."
+          description: Run `dcos-etcd status` for the cause and the remedy.
 
       - alert: EtcdNeedsAttention
         expr: |

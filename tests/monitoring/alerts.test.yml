@@ -126,6 +126,57 @@ tests:
           - {labels: '{alertname="EtcdAtRisk", severity="critical", reason="peer_link_down"}', value: 1}
           - {labels: '{alertname="EtcdNeedsAttention", severity="warning", reason="agent_unreachable"}', value: 1}
 
+  - name: each serious condition outside the production check alerts, even without another metric
+    interval: 1m
+    input_series:
+      - {series: 'etcd_scheduler_condition{service="s", reason="no_quorum", severity="serious", category="waiting"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="no_space", severity="serious", category="waiting"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="corrupt_alarm", severity="serious", category="health"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="ca_unusable", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="standby_not_ready", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="backups_fail", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="api_certificate_expires", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="credentials_unusable", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="no_standby", severity="warning", category="notice"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (alertname, reason) (ALERTS{reason!="", alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="EtcdAtRisk", reason="no_quorum"}', value: 1}
+          - {labels: '{alertname="EtcdAtRisk", reason="no_space"}', value: 1}
+          - {labels: '{alertname="EtcdAtRisk", reason="corrupt_alarm"}', value: 1}
+          - {labels: '{alertname="EtcdSeriousWarning", reason="ca_unusable"}', value: 1}
+          - {labels: '{alertname="EtcdSeriousWarning", reason="standby_not_ready"}', value: 1}
+          - {labels: '{alertname="EtcdSeriousWarning", reason="backups_fail"}', value: 1}
+          - {labels: '{alertname="EtcdSeriousWarning", reason="api_certificate_expires"}', value: 1}
+          - {labels: '{alertname="EtcdSeriousWarning", reason="credentials_unusable"}', value: 1}
+
+  - name: a serious condition with an alert of its own alerts once
+    interval: 1m
+    input_series:
+      - {series: 'etcd_scheduler_condition{service="s", reason="no_quorum", severity="serious", category="waiting"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="no_space", severity="serious", category="waiting"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="corrupt_alarm", severity="serious", category="health"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="ca_unusable", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="standby_not_ready", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_scheduler_condition{service="s", reason="backups_fail", severity="serious", category="notice"}', values: 1x30}
+      - {series: 'etcd_server_has_leader{service="s"}', values: 0x30}
+      - {series: 'etcd_scheduler_alarm{service="s", kind="NOSPACE"}', values: 1x30}
+      - {series: 'etcd_scheduler_alarm{service="s", kind="CORRUPT"}', values: 1x30}
+      - {series: 'etcd_scheduler_ca_unusable{service="s"}', values: 1x30}
+      - {series: 'etcd_scheduler_standby_enabled{service="s"}', values: 1x30}
+      - {series: 'etcd_scheduler_ready_standbys{service="s"}', values: 0x30}
+      - {series: 'etcd_scheduler_backup_trouble{service="s", kind="failed"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (alertname) (count_over_time(ALERTS{service="s", alertstate="firing"}[1h]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="EtcdNoQuorum"}', value: 1}
+          - {labels: '{alertname="EtcdAlarm"}', value: 2}
+          - {labels: '{alertname="EtcdCAUnusable"}', value: 1}
+          - {labels: '{alertname="EtcdNoReadyStandby"}', value: 1}
+          - {labels: '{alertname="EtcdBackupFailing"}', value: 1}
+
   - name: the other kinds of backup trouble
     interval: 1m
     input_series:
