@@ -1,9 +1,15 @@
 //! A status in few words, for `dcos-etcd status` and `make status`.
 
+mod details;
+mod first_line;
+
 use std::collections::BTreeMap;
 
-use etcd_conditions::{Category, Code, Condition, Progress, Subject, Verdict};
+use etcd_conditions::{Category, Code, Condition, Progress, Severity, Subject, Verdict};
 
+pub use self::details::{duration, notice_text};
+pub use self::first_line::FirstLine;
+use self::first_line::is_planned;
 use crate::status::{ClusterState, PlanSummary, PodStatus, Role, ServiceStatus, Waiting};
 
 /// Characters of a cause in the first line.
@@ -113,7 +119,9 @@ impl ServiceStatus {
                 "No cluster yet"
             }
             .to_owned()
-        } else if healthy >= needed && verdict == Verdict::Down {
+        } else if verdict == Verdict::Down
+            && (healthy >= needed || is_planned(&conditions))
+        {
             format!("Clients cannot write; {count}")
         } else if healthy >= needed {
             format!("{count}; {}", self.tolerance(spare))
@@ -224,8 +232,7 @@ impl ServiceStatus {
                 None => (Some(activity), None),
             };
         }
-        let mut plans = self.plans.iter();
-        let moving = plans.find(|plan| plan.name != "recovery" && plan.is_moving());
+        let moving = self.moving_plan();
         let activity = moving.filter(|_| is_formed).map(|plan| {
             let (done, all, unit) = plan.progress();
             format!("Plan {}: {done} of {all} {unit} complete", plan.name)
@@ -242,6 +249,11 @@ impl ServiceStatus {
             activity,
             fault.map(described).or(of_service).or(of_pod).or(of_plan),
         )
+    }
+
+    fn moving_plan(&self) -> Option<&PlanSummary> {
+        let mut plans = self.plans.iter();
+        plans.find(|plan| plan.name != "recovery" && plan.is_moving())
     }
 
     pub(crate) fn voters(&self) -> Voters {
@@ -284,12 +296,9 @@ impl ServiceStatus {
         let Some(since) = pod.down_since_ms else {
             return String::new();
         };
-        let seconds = self.at_ms.saturating_sub(since) / 1000;
-        match seconds {
-            0 => String::new(),
-            1..120 => format!(", down for {seconds} s"),
-            120..7200 => format!(", down for {} min", seconds / 60),
-            _ => format!(", down for {} h", seconds / 3600),
+        match self.at_ms.saturating_sub(since) {
+            0..1000 => String::new(),
+            milliseconds => format!(", down for {}", duration(milliseconds)),
         }
     }
 
@@ -322,26 +331,14 @@ impl ServiceStatus {
     /// The warnings, with one line for all known bugs of one etcd version. `details`
     /// says how to see them all.
     pub fn warnings_in_short(&self, details: &str) -> Vec<String> {
-        let Some(conditions) = &self.conditions else {
+        if self.conditions.is_none() {
             return self.warnings.clone();
+        }
+        let line = |notice: &Condition| match notice.severity {
+            Severity::Serious => format!("[serious] {}", notice_text(notice, details)),
+            _ => notice_text(notice, details),
         };
-        // The fault names the alarm.
-        let is_told = conditions.iter().any(|condition| {
-            [Code::NoSpace, Code::CorruptAlarm].contains(&condition.code)
-        });
-        let notices = conditions
-            .iter()
-            .filter(|condition| condition.code.category() == Category::Notice);
-        notices
-            .filter(|notice| !(is_told && notice.code == Code::Alarm))
-            .map(|notice| {
-                if notice.details.is_empty() {
-                    notice.to_string()
-                } else {
-                    format!("{}. Details: {details}", notice.cause)
-                }
-            })
-            .collect()
+        self.notices().iter().map(line).collect()
     }
 
     /// The faults, and then what else the service, its pods and its plans wait for. Each with its advice.

@@ -19,6 +19,7 @@ mod plain;
 mod reservations;
 mod restore;
 mod snapshot;
+mod status;
 mod tls;
 pub(crate) mod update;
 mod usage;
@@ -85,7 +86,11 @@ pub(crate) async fn carry_out(
         }
     };
     match id {
-        Id::Status => show_status(&client()?, output, common.verbose).await,
+        Id::Status if given.is_set(arg::WATCH) => status::watch(&client()?, output).await,
+        Id::Status => status::show(&client()?, output).await,
+        Id::PlanStatus if given.optional(arg::PLAN).is_none() => {
+            status::active_plans(&client()?, output).await
+        }
         Id::Health => show_health(&client()?, output).await,
         Id::MemberList => {
             let status = client()?.read(&status_request()).await?;
@@ -202,17 +207,6 @@ pub(crate) async fn carry_out(
         | Id::DebugPlans
         | Id::DebugTaskStatuses => plain::run(&client()?, given, &waiting, output).await,
     }
-}
-
-async fn show_status(
-    client: &Client,
-    output: &Output,
-    verbose: bool,
-) -> Result<(), Failure> {
-    let answer = client.ask(&status_request()).await?;
-    output.answer(&answer, |status| {
-        overview::status(&status, output.paint, verbose)
-    })
 }
 
 async fn show_health(client: &Client, output: &Output) -> Result<(), Failure> {

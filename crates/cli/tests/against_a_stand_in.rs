@@ -402,7 +402,7 @@ fn wrong_arguments() {
     assert!(bare.out.contains("Usage: dcos-etcd"), "{}", bare.out);
     assert_eq!((bare.code, bare.error.as_str()), (64, ""));
     check("plna list", 64, "unrecognized subcommand 'plna'");
-    check("plan show", 64, "<PLAN>");
+    check("plan watch", 64, "<PLAN>");
     check("status", 64, "no scheduler address");
     check("etcd plna list", 1, "Usage: dcos etcd");
     check("status --url h --token-file /nowhere", 64, "cannot read");

@@ -1,4 +1,4 @@
-//! `plan watch` ends when there is nothing to wait for, and not earlier.
+//! `plan watch` ends when there is nothing to wait for, and not earlier. `status --watch` prints changes.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -51,4 +51,54 @@ fn a_scheduler_that_restarts_is_waited_for() {
     assert_eq!(ended.code, 0, "{}", ended.error);
     let told = ended.error.matches("Waiting up to 120s for the scheduler");
     assert_eq!(told.count(), 1, "{}", ended.error);
+}
+
+fn status(at_ms: u64, plan_status: &str, complete_steps: u8) -> String {
+    let body = format!(
+        r#"{{"service": "etcd", "version": "", "at_ms": {at_ms}, "mesos": {{"state": "connected"}},
+            "cluster": {{"state": "formed"}}, "pods": [], "warnings": [], "later": 1,
+            "plans": [{{"name": "update", "status": "{plan_status}", "complete_steps": {complete_steps},
+                        "total_steps": 3}}]}}"#
+    );
+    response("200 OK", JSON, &body)
+}
+
+#[test]
+fn a_pipe_gets_the_status_again_only_after_a_change() {
+    let watch = |flags: &str| {
+        let stand_in = StandIn::answering(&[
+            status(1, "IN_PROGRESS", 0),
+            status(2, "IN_PROGRESS", 0),
+            status(3, "IN_PROGRESS", 1),
+            // Ends the test.
+            response("401 Unauthorized", "text/plain", ""),
+        ]);
+        let ended = run(
+            &format!("status --watch {flags} --url {}", stand_in.url()),
+            &[],
+        );
+        assert_eq!(ended.code, 77, "{}", ended.error);
+        ended.out
+    };
+    assert_eq!(watch("").matches("Newest backup").count(), 2);
+    let documents: Vec<serde_json::Value> = watch("--json")
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let times: Vec<_> = documents.iter().map(|status| &status["at_ms"]).collect();
+    assert_eq!(times, [1, 3]);
+    assert_eq!(documents[0]["later"], 1);
+}
+
+#[test]
+fn plan_status_without_a_name_shows_the_plans_that_have_work() {
+    let shown = |answers: &[String]| {
+        let stand_in = StandIn::answering(answers);
+        run(&format!("plan status --url {}", stand_in.url()), &[]).out
+    };
+    assert_eq!(shown(&[status(1, "COMPLETE", 3)]), "No plan has work.\n");
+    assert_eq!(
+        shown(&[status(1, "IN_PROGRESS", 0), plan("IN_PROGRESS", "null")]),
+        "update (serial strategy) (IN_PROGRESS)\n"
+    );
 }

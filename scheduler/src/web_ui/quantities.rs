@@ -1,6 +1,7 @@
 //! Times, sizes and commands, as operators read them.
 
 pub(super) use etcd_api::summary::bytes;
+use etcd_api::summary::duration;
 use maud::{Markup, html};
 use time::OffsetDateTime;
 
@@ -25,13 +26,7 @@ pub(super) fn moment(at_ms: u64, now_ms: u64) -> Markup {
 
 /// The time since a moment, in one unit.
 pub(super) fn since(at_ms: u64, now_ms: u64) -> String {
-    let seconds = now_ms.saturating_sub(at_ms) / 1000;
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        7200..172_800 => format!("{} h", seconds / 3600),
-        _ => format!("{} days", seconds / SECONDS_A_DAY),
-    }
+    duration(now_ms.saturating_sub(at_ms))
 }
 
 /// A command or an address with a button that copies it.

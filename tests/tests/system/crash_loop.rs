@@ -135,7 +135,7 @@ async fn an_executor_that_ends_at_once() {
             assert!(waiting.text.contains(&failed), "{waiting:?}");
         }
     }
-    let shown = service.dcos_etcd("status").await.unwrap();
+    let shown = service.dcos_etcd("status --verbose").await.unwrap();
     let counted = format!("etcd-1: {FAILURES} in a row, last: ");
     assert!(shown.contains(&counted), "{shown}");
     assert!(shown.contains("next launch not before "), "{shown}");

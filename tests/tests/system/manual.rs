@@ -167,7 +167,7 @@ impl Recording {
         self.shell.wait_for("dcos-etcd status", |status| {
             status.contains("reseed etcd-0")
         });
-        self.screen("status-no-quorum", "dcos-etcd status", "No quorum");
+        self.screen("status-no-quorum", "dcos-etcd status", "Down: no quorum");
         self.screen("reseed", "dcos-etcd reseed etcd-0 --yes", "has started");
         let watched = in_terminal(&self.shell, 80, "dcos-etcd plan watch restore");
         assert!(

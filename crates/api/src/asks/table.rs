@@ -66,6 +66,8 @@ pub static ASKS: &[Ask] = {
     const REPLACED: &str = "The data of the old member is deleted once the new member votes.";
 &[
     ask("status", "Show the cluster's health, its pods, and what they wait for.")
+        .with(&[flag("watch", "Keep showing the status. A terminal is redrawn every second; a pipe gets the status \
+            again after each change. Stop with Ctrl-C.").local()])
         .reads("/v1/status", &[gives::<ServiceStatus>("200", "The service.")]),
     ask("health", "Check each member and the cluster. Exit code 1 if not healthy."),
     ask("doctor", "Check whether the service is fit for production. Exit code 1 for serious findings.")
@@ -78,7 +80,8 @@ pub static ASKS: &[Ask] = {
     ask("plan", "Show and control plans: deploy, recovery, update and others.").alias("plans"),
     ask("plan list", "List the names of the plans.").reads("/v1/plans", NAMES),
     ask("plan status", "Show a plan with its phases and steps, and what they wait for.").shown_alias("show")
-        .reads("/v1/plans/{plan}", A_PLAN).with(&[PLAN]),
+        .reads("/v1/plans/{plan}", A_PLAN).with(&[word("plan", "PLAN", "A plan, for example deploy. Without it, \
+            the command line shows all plans that have work.").required(false)]),
     ask("plan watch", "Show the progress of a plan until it is complete.").at(Get, "/v1/plans/{plan}", Readers)
         .with(&[PLAN, option("for", "SECONDS", "Stop watching after this many seconds (exit code 75). \
             Without it, watch until the plan is complete.").of(Seconds).local()]),

@@ -20,6 +20,7 @@ const GROUPS: [(&str, &str); 6] = [
 /// Each is shown in the help of its command, and of the command's group.
 const EXAMPLES: &[&str] = &[
     "status",
+    "status --watch",
     "status --json",
     "events --since 1h --follow",
     "logs etcd-0 --follow",

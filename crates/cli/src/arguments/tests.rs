@@ -170,7 +170,7 @@ fn what_cannot_be_meant_is_refused() {
         assert!(error.contains(expected), "{typed:?}: {error}");
     }
     check(&["plna", "list"], "unrecognized subcommand 'plna'");
-    check(&["plan", "show"], "<PLAN>");
+    check(&["plan", "watch"], "<PLAN>");
     check(
         &["pod", "replace", "x", "--wait", "--dry-run"],
         "cannot be used",

@@ -1,77 +1,158 @@
 //! `status` and `member list`: the service as tables.
 
+mod rows;
+#[cfg(test)]
+mod tests;
+
 use etcd_api::ServiceStatus;
 use etcd_api::next_step::most_urgent;
-use etcd_api::status::{ClusterState, MesosState, PodStatus, Role};
-use etcd_api::summary::{Safety, bytes};
-use etcd_conditions::{Condition, explanation};
+use etcd_api::status::{ClusterState, MesosState, PlanSummary, PodStatus, Role};
+use etcd_api::summary::Safety;
+use etcd_conditions::{Condition, Subject, Verdict, advice, explanation};
 
 use crate::output::table::{self, Cell};
 use crate::output::tree;
 use crate::output::utc;
 use crate::output::{Paint, Tone, one_line};
 
-/// The whole service on one page, after one line that says how the cluster is.
-pub(crate) fn status(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
+/// The verdict and the next step, a row for each member, and then what else holds.
+///
+/// Each fact appears once. `verbose` adds the full lists. `columns` is the width of the terminal.
+pub(crate) fn status(
+    status: &ServiceStatus,
+    paint: Paint,
+    verbose: bool,
+    columns: Option<usize>,
+) -> String {
     let tone = match status.summary().safety {
         Safety::Safe => Tone::Good,
         Safety::AtRisk => Tone::Busy,
         Safety::Down => Tone::Bad,
     };
-    let next = status
-        .next_step()
-        .map(|it| format!("Next step: {}\n", one_line(&it.advice)));
-    let mut text = format!(
-        "{}\n{}\n{} (scheduler {})\n{}{}\n{}\n{}\n\n{}{}",
-        paint.tone(tone, &one_line(&status.headline())),
-        next.unwrap_or_default(),
-        status.service,
-        status.version,
+    let conditions = status.all_conditions();
+    let first_line = status.first_line();
+    let mut text = format!("{}\n", paint.tone(tone, &one_line(&first_line.text)));
+    let mut said = Said {
+        conditions: Vec::from_iter(first_line.condition.clone()),
+        advice: Vec::new(),
+        has_outage: false,
+    };
+    if let Some(next) = most_urgent(&conditions) {
+        let advice = advice(&next.remedies);
+        text.push_str(&format!("Next step: {}\n", one_line(&advice)));
+        said.advice.push(advice);
+        said.has_outage = next.is_fault()
+            && next.subject == Subject::Service
+            && (next.impact == Verdict::Down || said.conditions.contains(next));
+    }
+    if !status.pods.is_empty() {
+        text.push_str(&format!(
+            "\n{}",
+            rows::drawn(status, &mut said, paint, columns)
+        ));
+    }
+
+    // The rows and the first line show the progress of the others.
+    let is_shown = |plan: &&PlanSummary| {
+        let is_elsewhere =
+            plan.name == "recovery" || first_line.plan.as_ref() == Some(&plan.name);
+        verbose || plan.status == "ERROR" || plan.has_work() && !is_elsewhere
+    };
+    text.push_str(&plans(status.plans.iter().filter(is_shown), paint));
+    text.push_str(&lists(status, said, verbose));
+
+    text.push('\n');
+    // During trouble the screen is needed for its causes, a lost Mesos master included.
+    if verbose || Verdict::of(&conditions) == Verdict::Healthy {
+        text.push_str(&format!(
+            "{} (scheduler {})\n{}\n{}\n",
+            status.service,
+            status.version,
+            mesos(status, paint),
+            cluster(status, paint, verbose),
+        ));
+    }
+    text.push_str(&format!(
+        "{}{}\n",
         standbys(status, paint),
-        mesos(status, paint),
-        cluster(status, paint),
-        newest_backup(status),
-        pods(status, paint),
-        plans(status, paint, verbose),
-    );
-    let warnings = match verbose {
-        true => status.warnings.clone(),
-        false => status.warnings_in_short("--verbose"),
-    };
-    let warnings: Vec<String> = warnings.iter().map(|line| one_line(line)).collect();
-    let (faults, waits) = status.faults_and_waits();
-    let next = most_urgent(&faults).or(most_urgent(&waits));
-    let line = |condition: &Condition| {
-        // The next step is at the top.
-        let remedies = if next == Some(condition) {
-            &[][..]
-        } else {
-            &condition.remedies
-        };
-        one_line(&explanation(&condition.labelled_cause(), remedies))
-    };
-    let fault_line =
-        |fault: &Condition| format!("[{}] {}", fault.severity.name(), line(fault));
-    text.push_str(&tree::listed(
-        "Faults",
-        &Vec::from_iter(faults.iter().map(fault_line)),
+        newest_backup(status)
     ));
-    text.push_str(&tree::listed(
-        "Waiting",
-        &Vec::from_iter(waits.iter().map(line)),
-    ));
-    text.push_str(&tree::listed("Failed launches", &failures(status)));
-    text.push_str(&tree::listed("Down", &down(status)));
-    text.push_str(&tree::listed("Warnings", &warnings));
     if let Some(snapshot) = &status.update_snapshot {
         text.push_str(&format!(
-            "\nSnapshot from before the last etcd upgrade: revision {}, {}, taken {}\n",
+            "Snapshot from before the last etcd upgrade: revision {}, {}, taken {}\n",
             snapshot.revision,
             one_line(&snapshot.path),
             utc::text(snapshot.taken_at_ms)
         ));
     }
     text
+}
+
+/// What the lines above have said.
+#[derive(Default)]
+struct Said {
+    conditions: Vec<Condition>,
+    advice: Vec<String>,
+    /// The next step is about an outage, so it includes what to do for each member.
+    has_outage: bool,
+}
+
+impl Said {
+    /// The cause, with the condition's advice if that is new.
+    fn explain(&mut self, condition: &Condition, cause: &str) -> String {
+        self.conditions.push(condition.clone());
+        let advice = advice(&condition.remedies);
+        if self.advice.contains(&advice) || self.has_outage && condition.pod().is_some() {
+            return one_line(cause);
+        }
+        self.advice.push(advice);
+        one_line(&explanation(cause, &condition.remedies))
+    }
+
+    /// A line for each condition that is new.
+    fn lines(&mut self, conditions: &[Condition]) -> Vec<String> {
+        let mut lines = Vec::new();
+        for condition in conditions {
+            if self.covers(condition) {
+                continue;
+            }
+            let line = self.explain(condition, &condition.labelled_cause());
+            lines.push(if condition.is_fault() {
+                format!("[{}] {line}", condition.severity.name())
+            } else {
+                line
+            });
+        }
+        lines
+    }
+
+    /// A wait without advice adds nothing to the row of its pod, or to the same words about another subject.
+    fn covers(&self, condition: &Condition) -> bool {
+        let is_minor = !condition.is_fault() && condition.remedies.is_empty();
+        self.conditions.iter().any(|said| {
+            let is_same_pod = said.pod().is_some() && said.pod() == condition.pod();
+            said == condition
+                || is_minor && (is_same_pod || said.cause == condition.cause)
+        })
+    }
+}
+
+fn lists(status: &ServiceStatus, mut said: Said, verbose: bool) -> String {
+    let (faults, waits) = status.faults_and_waits();
+    let warnings = if verbose {
+        said = Said::default();
+        status.warnings.clone()
+    } else {
+        status.warnings_in_short("--verbose")
+    };
+    let mut text = tree::listed("Faults", &said.lines(&faults));
+    text.push_str(&tree::listed("Waiting", &said.lines(&waits)));
+    if verbose {
+        text.push_str(&tree::listed("Failed launches", &failures(status)));
+        text.push_str(&tree::listed("Down", &down(status)));
+    }
+    let warnings: Vec<String> = warnings.iter().map(|line| one_line(line)).collect();
+    text + &tree::listed("Warnings", &warnings)
 }
 
 fn standbys(status: &ServiceStatus, paint: Paint) -> String {
@@ -89,7 +170,12 @@ fn standbys(status: &ServiceStatus, paint: Paint) -> String {
 /// How much would be lost with all members.
 fn newest_backup(status: &ServiceStatus) -> String {
     let Some(at) = status.newest_backup_at_ms else {
-        return "Newest backup: none".to_owned();
+        let since = if status.was_restored() {
+            " since the restore"
+        } else {
+            ""
+        };
+        return format!("Newest backup: none{since}");
     };
     let seconds = status.at_ms.saturating_sub(at) / 1000;
     let continuous = status.recovery_point_ms.map(|point| {
@@ -121,7 +207,7 @@ fn mesos(status: &ServiceStatus, paint: Paint) -> String {
     }
 }
 
-fn cluster(status: &ServiceStatus, paint: Paint) -> String {
+fn cluster(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
     let cluster = &status.cluster;
     let state = match cluster.state {
         ClusterState::Unborn => paint.tone(Tone::Busy, "not created yet"),
@@ -135,33 +221,21 @@ fn cluster(status: &ServiceStatus, paint: Paint) -> String {
     if let Some(id) = &cluster.cluster_id {
         line.push_str(&format!(", id {id}"));
     }
+    let was_asked = status.pods.iter().any(|pod| pod.probed_at_ms.is_some());
     match &status.leader {
+        // Its row says so.
+        Some(leader) if leader.pod.is_some() && !verbose => {}
         Some(leader) => {
             let pod = leader.pod.as_deref().unwrap_or("outside this service");
             line.push_str(&format!(", leader {pod} ({})", leader.member_id));
         }
-        None => line.push_str(", no leader"),
+        None if was_asked => line.push_str(", no leader"),
+        None => line.push_str(", leader ?"),
     }
     if let Some(why) = &cluster.why {
         line.push_str(&format!(": {}", one_line(why)));
     }
     line
-}
-
-fn pods(status: &ServiceStatus, paint: Paint) -> String {
-    let heads = ["POD", "ROLE", "HEALTHY", "HOST", "TASK", "ETCD", "DATABASE"];
-    let rows = status.pods.iter().map(|pod| {
-        [
-            Cell::plain(&pod.name),
-            Cell::plain(role(pod)),
-            healthy(pod.healthy),
-            Cell::maybe(pod.host.as_deref()),
-            Cell::maybe(pod.task_state.as_deref()),
-            Cell::maybe(pod.etcd_version.as_deref()),
-            Cell::maybe(pod.db_size_bytes.map(bytes).as_deref()),
-        ]
-    });
-    table::drawn(heads, rows, paint)
 }
 
 /// The members as `etcdctl member list` shows them, with their pods.
@@ -223,10 +297,8 @@ pub(crate) fn member_list(status: &ServiceStatus) -> serde_json::Value {
     members.chain(unmanaged).collect()
 }
 
-/// Plans without work are shown only with `--verbose`.
-fn plans(status: &ServiceStatus, paint: Paint, verbose: bool) -> String {
-    let plans = status.plans.iter();
-    let mut plans = plans.filter(|plan| verbose || plan.has_work()).peekable();
+fn plans<'a>(plans: impl Iterator<Item = &'a PlanSummary>, paint: Paint) -> String {
+    let mut plans = plans.peekable();
     if plans.peek().is_none() {
         return String::new();
     }
@@ -297,105 +369,5 @@ fn healthy(is_healthy: bool) -> Cell {
         Cell::toned(Tone::Good, "yes")
     } else {
         Cell::toned(Tone::Bad, "no")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use etcd_api::status::Waiting;
-    use etcd_conditions::{Action, Code, Pod, Remedy, Subject};
-
-    use super::*;
-    use crate::samples;
-
-    #[test]
-    fn a_page() {
-        let mut service = samples::status();
-        service.pods[2].healthy = false;
-        service.pods[2].failures.in_a_row = 2;
-        service.pods[2].failures.last = Some("exit\ncode 1".to_owned());
-        service.pods[2].failures.retry_at_ms = Some(1_700_000_009_000);
-        service.pods[2].down_since_ms = Some(1_700_000_000_000);
-        service.pods[2].replaced_from_ms = Some(1_700_000_060_000);
-        service.pods[2].waiting = Some(Waiting {
-            code: "back_off".to_owned(),
-            text: "launches failed".to_owned(),
-        });
-        let known_bug = "etcd 3.5.30 has a known data bug: etcd#1";
-        service.warnings.push(known_bug.to_owned());
-        let pod = Pod::try_from("etcd-2".to_owned()).unwrap();
-        let mut bugs =
-            Condition::of_service(Code::EtcdBugs, "etcd 3.5.30 has 1 known bug");
-        bugs.details.push(known_bug.to_owned());
-        service.conditions = Some(vec![
-            Condition::new(Code::BackOff, pod.0, "launches failed")
-                .with([Remedy::command("Run", Action::RestartPod { pod })]),
-            Condition::new(Code::Degraded, pod.0, "does not run"),
-            Condition::of_service(Code::DataDeleted, "etcd-0 runs on deleted files")
-                .with([Remedy::manual("Reset it")]),
-            Condition::new(
-                Code::Maintenance,
-                Subject::Plan("maintenance".to_owned()),
-                "it is not its turn",
-            ),
-            bugs,
-        ]);
-        assert_eq!(
-            status(&service, Paint::Plain, false),
-            "\
-2 of 3 voters healthy; cannot tolerate another failure (etcd-2: launches failed)
-Next step: Run `pod restart etcd-2`
-
-etcd (scheduler 0.1.0)
-Mesos: connected since 2023-11-14T21:56:40.000Z, framework f-1
-Cluster: created, id c0, leader etcd-1 (a1)
-Newest backup: none
-
-POD     ROLE    HEALTHY  HOST     TASK          ETCD    DATABASE
-etcd-0  voter   yes      agent-0  TASK_RUNNING  3.5.30  1 MB
-etcd-1  leader  yes      agent-1  TASK_RUNNING  3.5.30  1 MB
-etcd-2  voter   no       agent-2  TASK_RUNNING  3.5.30  1 MB
-
-Faults:
-- [warning] etcd-2: launches failed
-- [serious] etcd-0 runs on deleted files. Reset it
-
-Waiting:
-- plan maintenance: it is not its turn
-
-Failed launches:
-- etcd-2: 2 in a row, last: exit code 1; next launch not before 2023-11-14T22:13:29.000Z
-
-Down:
-- etcd-2: since 2023-11-14T22:13:20.000Z; if still down at 2023-11-14T22:14:20.000Z, it is replaced
-
-Warnings:
-- etcd 3.5.30 has 1 known bug. Details: --verbose
-"
-        );
-        let all = status(&service, Paint::Plain, true);
-        assert!(all.contains("recovery  COMPLETE  0 of 0"), "{all}");
-        assert!(all.contains(known_bug), "{all}");
-    }
-
-    #[test]
-    fn a_table_of_members() {
-        let mut service = samples::status();
-        service.pods[0].member_id = None;
-        assert_eq!(
-            members(&service, Paint::Plain),
-            "\
-MEMBER  POD     ROLE    HEALTHY  CLIENT URL            ETCD
-a1      etcd-1  leader  yes      http://10.0.0.2:2379  3.5.30
-a2      etcd-2  voter   yes      http://10.0.0.3:2379  3.5.30
-"
-        );
-    }
-
-    #[test]
-    fn sizes() {
-        assert_eq!(bytes(0), "0 MB");
-        assert_eq!(bytes(24_576), "1 MB");
-        assert_eq!(bytes(2048 << 20), "2048 MB");
     }
 }

@@ -53,18 +53,37 @@ pub(crate) fn drawn<const COLUMNS: usize>(
     rows: impl IntoIterator<Item = [Cell; COLUMNS]>,
     paint: Paint,
 ) -> String {
+    drawn_within(heads, rows, paint, None)
+}
+
+/// The same, but if the last column would end beyond `columns`, its cells go below their rows.
+pub(crate) fn drawn_within<const COLUMNS: usize>(
+    heads: [&str; COLUMNS],
+    rows: impl IntoIterator<Item = [Cell; COLUMNS]>,
+    paint: Paint,
+    columns: Option<usize>,
+) -> String {
     let heads = std::iter::once(heads.map(Cell::plain));
     let all: Vec<[Cell; COLUMNS]> = heads.chain(rows).collect();
     let widths: [usize; COLUMNS] = std::array::from_fn(|column| {
         all.iter().map(|row| row[column].width()).max().unwrap_or(0)
     });
     let mut text = String::new();
-    for row in &all {
-        let mut line = String::new();
-        for (cell, width) in row.iter().zip(widths) {
+    for (number, row) in all.iter().enumerate() {
+        let (mut line, mut start) = (String::new(), 0);
+        for (column, (cell, width)) in row.iter().zip(widths).enumerate() {
+            let overflows = columns.is_some_and(|columns| start + width > columns);
+            if column + 1 == COLUMNS && overflows {
+                // A head on a line of its own would look like a row.
+                if number > 0 {
+                    line = format!("{}\n{GAP}{}", line.trim_end(), cell.drawn(paint));
+                }
+                break;
+            }
             line.push_str(&cell.drawn(paint));
             line.push_str(&" ".repeat(width.saturating_sub(cell.width())));
             line.push_str(GAP);
+            start += width + GAP.len();
         }
         text.push_str(line.trim_end());
         text.push('\n');

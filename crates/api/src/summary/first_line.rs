@@ -1,0 +1,187 @@
+//! The first line of `status`: the verdict, without what the lines below it say.
+
+use etcd_conditions::{Condition, Subject, Verdict};
+
+use super::{LEAVING, LONGEST_REASON, SAYS_ALL, Summary};
+use crate::status::{ClusterState, ServiceStatus};
+
+/// The first line of `status`, and what it covers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FirstLine {
+    /// The verdict and its reason. For a healthy service, [`ServiceStatus::headline`].
+    pub text: String,
+    /// The condition whose whole cause is in the text.
+    pub condition: Option<Condition>,
+    /// The plan whose progress is in the text.
+    pub plan: Option<String>,
+}
+
+impl ServiceStatus {
+    /// The first line of `status`.
+    #[must_use]
+    pub fn first_line(&self) -> FirstLine {
+        let conditions = self.all_conditions();
+        let verdict = Verdict::of(&conditions);
+        let Summary {
+            health, activity, ..
+        } = self.summary();
+        let replaced = self
+            .slowest()
+            .filter(|(pod, waiting)| self.is_being_replaced(pod, waiting));
+        let plan = self
+            .moving_plan()
+            .filter(|_| activity.is_some() && replaced.is_none());
+        let mut line = FirstLine {
+            text: String::new(),
+            condition: None,
+            plan: plan.map(|plan| plan.name.clone()),
+        };
+        let word = match verdict {
+            Verdict::Healthy => {
+                line.text = self.headline();
+                return line;
+            }
+            Verdict::Changing => "Changing",
+            Verdict::Attention => "Needs attention",
+            Verdict::Degraded => "Degraded",
+            Verdict::Down => "Down",
+        };
+
+        line.condition = outage(&conditions).cloned();
+        let voters = self.voters();
+        let is_down =
+            verdict == Verdict::Down && self.cluster.state == ClusterState::Formed;
+        let stopped = self.pods.iter().find(|pod| !pod.healthy);
+        let reason = if let Some(condition) = &line.condition {
+            condition.cause.clone()
+        } else if let Some(pod) = stopped.filter(|_| is_down && is_planned(&conditions)) {
+            format!(
+                "clients cannot write while {} is out of service for planned work",
+                pod.name
+            )
+        } else if is_down && voters.healthy >= voters.needed() {
+            "clients cannot write".to_owned()
+        } else {
+            let mut health = health;
+            if let Some(first) = health.get_mut(..1) {
+                first.make_ascii_lowercase();
+            }
+            health
+        };
+        line.text = format!("{word}: {reason}");
+
+        if let Some(activity) = activity {
+            // The summary's text for a replacement has causes, which belong to the rows.
+            let activity = replaced.map_or(activity, |(pod, _)| {
+                let name = pod.name.trim_end_matches(LEAVING);
+                let step = self.replacement_step(name);
+                format!("{name} is being replaced (step {step} of 4)")
+            });
+            line.text = format!("{}. {activity}", line.text);
+        }
+        line
+    }
+}
+
+/// Whether planned work explains all that holds.
+pub(super) fn is_planned(conditions: &[Condition]) -> bool {
+    !conditions.iter().any(Condition::is_fault)
+}
+
+/// The condition of the service that says more than a count of voters. A long cause stays in the list of faults.
+fn outage(conditions: &[Condition]) -> Option<&Condition> {
+    conditions.iter().find(|condition| {
+        let is_brief = condition.cause.chars().count() <= LONGEST_REASON;
+        let says_down =
+            condition.impact == Verdict::Down && (is_brief || !condition.is_fault());
+        condition.subject == Subject::Service
+            && (says_down || SAYS_ALL.contains(&condition.code))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_conditions::{Code, Pod};
+
+    use super::*;
+    use crate::status::{Role, Waiting};
+    use crate::summary::tests::status;
+
+    fn of_pod(code: Code, impact: Verdict) -> Condition {
+        let pod = Pod::try_from("etcd-0".to_owned()).unwrap();
+        let mut condition = Condition::new(code, pod.0, "the pod's cause");
+        condition.impact = impact;
+        condition
+    }
+
+    fn stop_etcd_0(status: &mut ServiceStatus, impact: Verdict) {
+        status.pods[0].healthy = false;
+        status.pods[0].waiting = Some(Waiting {
+            code: "stopping".to_owned(),
+            text: "etcd is stopping".to_owned(),
+        });
+        status.conditions = Some(vec![of_pod(Code::MemberChanging, impact)]);
+    }
+
+    #[test]
+    fn the_verdict_comes_first_unless_it_is_healthy() {
+        #[track_caller]
+        fn check(change: impl FnOnce(&mut ServiceStatus), expected: &str) {
+            assert_eq!(status(change).first_line().text, expected);
+        }
+        check(|_| {}, "3 of 3 voters healthy; tolerates 1 failure");
+        check(
+            |status| {
+                stop_etcd_0(status, Verdict::Changing);
+                status.pods[0].role = Role::Learner;
+            },
+            "Changing: 2 of 2 voters healthy; cannot tolerate another failure. \
+             etcd-0 is being replaced (step 4 of 4)",
+        );
+        check(
+            |status| {
+                status.conditions = Some(vec![of_pod(Code::Degraded, Verdict::Down)])
+            },
+            "Down: clients cannot write",
+        );
+        check(
+            |status| {
+                let cause = "the database is full; ".repeat(9);
+                status.conditions =
+                    Some(vec![Condition::of_service(Code::NoSpace, cause)]);
+            },
+            "Down: clients cannot write",
+        );
+        check(
+            |status| {
+                status.pods.iter_mut().for_each(|pod| pod.healthy = false);
+                let cause = "the only member that answers has no leader";
+                let mut shut_out = Condition::of_service(Code::ShutOut, cause);
+                shut_out.impact = Verdict::Down;
+                status.conditions = Some(vec![shut_out]);
+            },
+            "Down: the only member that answers has no leader",
+        );
+    }
+
+    #[test]
+    fn a_planned_outage_names_the_work() {
+        let status = status(|status| {
+            status.pods.truncate(1);
+            stop_etcd_0(status, Verdict::Down);
+            status.plans[2].status = "IN_PROGRESS".to_owned();
+            (status.plans[2].complete_steps, status.plans[2].total_steps) = (0, 1);
+        });
+        assert_eq!(
+            status.first_line().text,
+            "Down: clients cannot write while etcd-0 is out of service for planned work. \
+             Plan update: 0 of 1 steps complete"
+        );
+        assert_eq!(
+            status.headline(),
+            "Clients cannot write; 0 of 1 voters healthy. \
+             Plan update: 0 of 1 steps complete (etcd-0: etcd is stopping)"
+        );
+    }
+}

@@ -1,0 +1,121 @@
+//! `status`, once or with `--watch`, and `plan status` without a name.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use console::Term;
+use etcd_api::{PlanInfo, ServiceStatus};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::client::request::{Request, status_request};
+use crate::failure::Failure;
+use crate::output::{Output, one_line, overview, tree, utc, wrap};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Moves the cursor to the top left corner, and erases the screen from there.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+
+pub(crate) async fn show(client: &Client, output: &Output) -> Result<(), Failure> {
+    let answer = client.ask(&status_request()).await?;
+    output.answer(&answer, |status| page(&status, output))
+}
+
+fn page(status: &ServiceStatus, output: &Output) -> String {
+    let columns = wrap::columns(&Term::stdout());
+    overview::status(status, output.paint, output.verbose, columns)
+}
+
+/// Redraws a terminal. Anything else gets the status again after each change.
+pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failure> {
+    let redraws = output.redraws && !output.json;
+    let (mut printed, mut is_waiting) = (Value::Null, false);
+    while !output.is_closed() {
+        match client.ask(&status_request()).await {
+            Ok(answer) => {
+                let status: ServiceStatus = answer.parse()?;
+                let current = fingerprint(&status);
+                if redraws {
+                    redraw(output, &page(&status, output))?;
+                } else if current != printed && output.json {
+                    output.print(&answer.parse::<Value>()?.to_string())?;
+                } else if current != printed {
+                    let now = utc::text(utc::now());
+                    output.prose(&format!("-- {now} --\n{}", page(&status, output)))?;
+                }
+                (printed, is_waiting) = (current, false);
+            }
+            Err(why) if why.may_pass() => {
+                let text = format!("Waiting: {}", one_line(&why.to_string()));
+                if redraws {
+                    redraw(output, &text)?;
+                } else if !is_waiting {
+                    eprintln!("{text}");
+                }
+                (printed, is_waiting) = (Value::Null, true);
+            }
+            Err(why) => return Err(why),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// What counts as a change. Texts, ages, sizes and lag differ all the time.
+fn fingerprint(status: &ServiceStatus) -> Value {
+    let conditions = status.all_conditions();
+    let conditions = conditions.iter().map(|condition| {
+        json!([
+            condition.code,
+            condition.subject,
+            condition.impact,
+            condition.remedies.len()
+        ])
+    });
+    let pods = status.pods.iter().map(|pod| {
+        let member = pod
+            .member
+            .as_ref()
+            .map(|member| (member.state, member.restarts));
+        json!([pod.name, pod.role, pod.healthy, pod.leader, member])
+    });
+    let plans = status
+        .plans
+        .iter()
+        .map(|plan| json!([plan.name, plan.progress()]));
+    conditions.chain(pods).chain(plans).collect()
+}
+
+/// The last line has the time, which shows that a screen is outdated while a request hangs.
+fn redraw(output: &Output, text: &str) -> Result<(), Failure> {
+    let terminal = Term::stdout();
+    let text = wrap::to_fit(&terminal, text);
+    // More rows would scroll the verdict out of sight.
+    let height = usize::from(terminal.size().0).saturating_sub(1);
+    let rows: Vec<&str> = text.lines().take(height).collect();
+    let now = utc::text(utc::now());
+    output.write(&format!("{CLEAR_SCREEN}{}\n-- {now} -- ", rows.join("\n")))
+}
+
+/// The tree of each plan that has work.
+pub(crate) async fn active_plans(
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let status: ServiceStatus = client.read(&status_request()).await?;
+    let mut plans: BTreeMap<&str, PlanInfo> = BTreeMap::new();
+    for plan in status.plans.iter().filter(|plan| plan.has_work()) {
+        let request = Request::get(&["v1", "plans", &plan.name]);
+        plans.insert(&plan.name, client.read(&request).await?);
+    }
+    output.data(&plans, |plans| {
+        if plans.is_empty() {
+            return "No plan has work.".to_owned();
+        }
+        let trees = plans
+            .iter()
+            .map(|(name, plan)| tree::plan(name, plan, output.paint));
+        trees.collect::<Vec<_>>().join("\n")
+    })
+}

@@ -1,0 +1,126 @@
+//! The table of `status`: a row for each member, with its restarts, lag and cause.
+
+use etcd_api::ServiceStatus;
+use etcd_api::status::{MemberState, PodStatus, Role};
+use etcd_api::summary::{bytes, duration};
+use etcd_conditions::{Code, Condition};
+
+use super::{Said, role};
+use crate::output::table::{self, Cell};
+use crate::output::{Paint, Tone, one_line};
+
+/// `columns` is the width of the terminal, if there is one.
+pub(super) fn drawn(
+    status: &ServiceStatus,
+    said: &mut Said,
+    paint: Paint,
+    columns: Option<usize>,
+) -> String {
+    let heads = [
+        "POD", "ROLE", "STATE", "HOST", "ETCD", "DB SIZE", "RESTARTS", "LAG", "CAUSE",
+    ];
+    let mut causes: Vec<(&str, String)> = Vec::new();
+    let mut rows = Vec::new();
+    for pod in &status.pods {
+        let condition = status.condition_of(pod);
+        let cause = cause(pod, condition.as_ref(), said);
+        let same = causes
+            .iter()
+            .find(|(_, earlier)| *earlier == cause)
+            .map(|(name, _)| format!("same as {name}"))
+            .filter(|reference| reference.len() < cause.len());
+        let mut text = same.unwrap_or_else(|| cause.clone());
+        if !text.is_empty() {
+            text.push_str(&timing(status, pod));
+        }
+        causes.push((&pod.name, cause));
+        let lag = pod.member.as_ref().and_then(|member| member.lag_entries);
+        rows.push([
+            Cell::plain(&pod.name),
+            Cell::plain(role(pod)),
+            state(status, pod, condition.as_ref()),
+            Cell::maybe(pod.host.as_deref()),
+            Cell::maybe(pod.etcd_version.as_deref()),
+            Cell::maybe(pod.db_size_bytes.map(bytes).as_deref()),
+            Cell::maybe(restarts(status, pod).as_deref()),
+            Cell::maybe(lag.map(|entries| entries.to_string()).as_deref()),
+            Cell::plain(one_line(&text)),
+        ]);
+    }
+    table::drawn_within(heads, rows, paint, columns)
+}
+
+fn cause(pod: &PodStatus, condition: Option<&Condition>, said: &mut Said) -> String {
+    let Some(condition) = condition else {
+        let waiting = pod.waiting.as_ref();
+        return waiting
+            .map(|waiting| waiting.text.clone())
+            .unwrap_or_default();
+    };
+    let text = said.explain(condition, &condition.cause);
+    // The outage already says why the scheduler gets no answer.
+    let repeats = said.has_outage
+        && condition.code == Code::NotHealthy
+        && pod.probe_error.is_some();
+    if repeats { String::new() } else { text }
+}
+
+fn state(status: &ServiceStatus, pod: &PodStatus, condition: Option<&Condition>) -> Cell {
+    let has_fault = condition.is_some_and(Condition::is_fault);
+    let is_unhealthy_voter = pod.role == Role::Voter && !pod.healthy;
+    let reported = pod.member.as_ref().map(|member| member.state);
+    let is_planned = reported == Some(MemberState::OutOfService);
+    if is_unhealthy_voter && !is_planned {
+        if pod.probed_at_ms.is_none() && !has_fault {
+            return Cell::toned(Tone::Busy, "?");
+        }
+        // It has survived a loss of quorum.
+        if pod.raft_index.is_some() && !status.pods.iter().any(|other| other.healthy) {
+            return Cell::toned(Tone::Busy, "up");
+        }
+    }
+    match reported {
+        Some(MemberState::Serving) => Cell::toned(Tone::Good, "serving"),
+        Some(MemberState::OutOfService) => Cell::toned(Tone::Busy, "changing"),
+        Some(MemberState::Failing) => Cell::toned(Tone::Bad, "failing"),
+        Some(_) => Cell::toned(Tone::Busy, "unknown"),
+        // The scheduler is 1.3.0 or older.
+        None if pod.healthy => Cell::toned(Tone::Good, "serving"),
+        None if has_fault => Cell::toned(Tone::Bad, "failing"),
+        None if pod.probe_error.is_some() => Cell::toned(Tone::Busy, "unknown"),
+        None => Cell::toned(Tone::Busy, "changing"),
+    }
+}
+
+fn restarts(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
+    let member = pod.member.as_ref()?;
+    Some(match member.last_restart_ms {
+        Some(at) if member.restarts > 0 => {
+            let age = duration(status.at_ms.saturating_sub(at));
+            format!("{} ({age} ago)", member.restarts)
+        }
+        _ => member.restarts.to_string(),
+    })
+}
+
+/// For how long the member has not served, and what the scheduler does next.
+fn timing(status: &ServiceStatus, pod: &PodStatus) -> String {
+    let now = status.at_ms;
+    let mut parts = Vec::new();
+    let since = pod.member.as_ref().and_then(|member| member.since_ms);
+    if let Some(since) = since.or(pod.down_since_ms).filter(|since| *since < now) {
+        parts.push(format!("for {}", duration(now.saturating_sub(since))));
+    }
+    for (at, event) in [
+        (pod.failures.retry_at_ms, "next launch"),
+        (pod.replaced_from_ms, "replacement"),
+    ] {
+        if let Some(at) = at.filter(|at| *at > now) {
+            parts.push(format!("{event} in {}", duration(at - now)));
+        }
+    }
+    if parts.is_empty() {
+        return String::new();
+    }
+    format!(" ({})", parts.join("; "))
+}
