@@ -5,6 +5,8 @@
 
 #[path = "against_a_stand_in/commands.rs"]
 mod commands;
+#[path = "against_a_stand_in/events.rs"]
+mod events;
 #[path = "against_a_stand_in/logs.rs"]
 mod logs;
 #[path = "against_a_stand_in/snapshot_save.rs"]
@@ -552,10 +554,10 @@ fn followed_events_go_on_behind_the_last_one() {
     ]);
     let words = format!("events --follow --pod etcd-0 --url {}", stand_in.url());
     let ended = run(&words, &[]);
-    let at = "1970-01-01T00:00:00.000Z  etcd-0 ";
+    let at = "1970-01-01T00:00:00.000Z";
     let expected = format!(
         "{at}  number 1\n{at}  number 2\n\
-         -- missed: events between 2 and 9 are no longer stored --\n{at}  number 9\n"
+         -- missed: some events after {at} may be lost --\n{at}  number 9\n"
     );
     assert_eq!(ended.out, expected);
     assert_eq!(ended.code, 77, "{}", ended.error);

@@ -51,6 +51,10 @@ const BATCH: usize = 100;
 /// them.
 const SEQUENCES_A_MILLISECOND: u64 = 1000;
 
+/// The events of a turn have the time of its start, and so precede the requests that it has answered. An
+/// event that goes back further follows a change of the clock. Milliseconds.
+const LONGEST_TURN_MS: u64 = 10_000;
+
 /// The newest events.
 #[derive(Debug)]
 pub struct EventLog {
@@ -116,6 +120,7 @@ impl EventLog {
             .map_or(0, |event| event.sequence.saturating_add(1));
         let first = now.0.saturating_mul(SEQUENCES_A_MILLISECOND);
         let first = first.max(after_last);
+        let has_crashed = whole_from.is_none() && !told.is_empty();
         let log = EventLog {
             kept: Mutex::new(Kept {
                 events: told.into_iter().map(Arc::new).collect(),
@@ -128,7 +133,9 @@ impl EventLog {
         let what = What::SchedulerStarted {
             version: version.to_owned(),
         };
-        log.add(vec![NewEvent::of_service(what)], now);
+        let why =
+            has_crashed.then_some("the previous scheduler did not shut down cleanly");
+        log.add(vec![NewEvent::of_service(what).because(why)], now);
         log
     }
 
@@ -142,6 +149,12 @@ impl EventLog {
     /// The same. Returns the sequence of the newest event.
     fn number(&self, told: Vec<NewEvent>, at: Timestamp) -> u64 {
         let mut kept = self.kept();
+        let at = match kept.events.back() {
+            Some(last) if last.at_ms.abs_diff(at.0) <= LONGEST_TURN_MS => {
+                Timestamp(last.at_ms.max(at.0))
+            }
+            _ => at,
+        };
         for told in told {
             if kept.knows(&told) {
                 continue;
@@ -310,7 +323,15 @@ impl Follower {
     pub async fn next(&mut self) -> Page {
         loop {
             self.newest.borrow_and_update();
-            let page = self.log.after(self.after, BATCH);
+            let mut page = self.log.after(self.after, BATCH);
+            // A gap is reported before its page, so the page has to begin there.
+            let whole_from = self.log.kept().whole_from;
+            let before_gap = page
+                .events
+                .partition_point(|event| event.sequence < whole_from);
+            if page.missed && before_gap > 0 {
+                page = self.log.after(self.after, before_gap);
+            }
             if let Some(last) = page.events.last() {
                 self.after = Some(last.sequence);
                 return page;
@@ -519,6 +540,25 @@ mod tests {
         check(false, 4, 9, &[NEXT], true);
         check(false, 7, 9, &[NEXT], true);
         check(false, NEXT, 9, &[], false);
+    }
+
+    #[tokio::test]
+    async fn a_follower_learns_of_a_crash_at_its_place() {
+        let mut follower = Arc::new(restarted(false)).follow(Some(FIRST + 2)).unwrap();
+        let page = follower.next().await;
+        assert_eq!((sequences(&page), page.missed), (vec![3, 4], false));
+        let page = follower.next().await;
+        assert!(page.missed && page.events[0].why.is_some(), "{page:?}");
+    }
+
+    #[test]
+    fn no_event_is_older_than_its_request_unless_the_clock_was_set_back() {
+        let log = log_of(1);
+        for (earlier_ms, expected) in [(20, START.0), (60_000, START.0 - 60_000)] {
+            let event = NewEvent::of_service(What::SubscriptionLost);
+            log.add(vec![event], Timestamp(START.0 - earlier_ms));
+            assert_eq!(log.all().0.last().unwrap().at_ms, expected);
+        }
     }
 
     #[test]

@@ -61,8 +61,8 @@ async fn an_operator_looks_pauses_restarts_and_watches() {
     let told = end(follower).await.unwrap();
     println!("{watched}{told}");
     for text in [
-        "etcd-0   ",
-        "etcd-2   ",
+        "Z  etcd-0",
+        "Z  etcd-2",
         "request accepted: interrupt plan deploy [asked by token-on-line-1]",
         "request accepted: continue plan deploy",
         "restart etcd-1 in place",
@@ -76,7 +76,7 @@ async fn an_operator_looks_pauses_restarts_and_watches() {
     );
     let of_pod = operator.succeed("events --pod etcd-1").await.unwrap();
     assert!(
-        of_pod.lines().all(|line| line.contains("  etcd-1   ")),
+        of_pod.lines().all(|line| line.contains(" etcd-1")),
         "{of_pod}"
     );
 }

@@ -149,6 +149,7 @@ args! {
     SKIP_LOST_AGENTS: Switch = "skip-lost-agents",
     SKIP_MEMBERS: Text = "skip-members",
     SKIP_V2: Switch = "skip-v2",
+    TAIL: Count = "tail",
     UNCHANGED_SINCE: Count = "unchanged-since",
     USER: Text = "user",
     V2_PREFIX: Text = "v2-prefix",

@@ -200,6 +200,7 @@ pub static ASKS: &[Ask] = {
         .with(&[option("pod", "POD", "Show only events of this pod, for example etcd-0."),
             option("since", "SEQUENCE|TIME", "Show only events after this sequence number. The command line \
                 also takes a time, for example 5m.").of(Since),
+            option("tail", "COUNT", "Show only the last COUNT events. With --follow, start with them.").of(Count).local(),
             flag("follow", "Show new events as they happen.").short('f')]),
     ask("logs", "Show the log of a pod's etcd, wherever the pod runs.\n\n\
             Tokens, and the keys of clients, are left out.").alias("log").reads("/v1/pod/{pod}/logs", LOG)

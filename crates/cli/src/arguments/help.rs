@@ -22,6 +22,7 @@ const EXAMPLES: &[&str] = &[
     "status",
     "status --watch",
     "status --json",
+    "events --tail 20",
     "events --since 1h --follow",
     "logs etcd-0 --follow",
     "update start --options=options.json --dry-run",

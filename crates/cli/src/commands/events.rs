@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use etcd_api::asks::{Given, arg};
-use etcd_api::events::{Event, EventList, Missed};
+use etcd_api::events::{Event, EventList, What};
 use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
 
@@ -46,32 +46,64 @@ pub(crate) async fn list(
         return output.print(&laid_out(&answer));
     }
     let list: EventList = answer.parse()?;
-    let gone = list.missed.then(|| {
-        gap(&Missed {
-            after: after.unwrap_or_default(),
-            next: list.oldest,
-        })
-    });
-    let lines = list.events.iter().map(|event| line(event, output.paint));
-    let text: String = gone
-        .into_iter()
-        .chain(lines)
-        .map(|line| line + "\n")
+    let mut lines: Vec<String> = list
+        .events
+        .iter()
+        .map(|event| line(event, output.paint))
         .collect();
-    output.write(&text)
+    if list.missed {
+        let place = place_of_gap(&list, after.unwrap_or_default());
+        let (before, behind) = list.events.split_at(place.unwrap_or_default());
+        let time = |event: Option<&Event>| place.and(event).map(|event| event.at_ms);
+        lines.insert(before.len(), gap(time(before.last()), time(behind.first())));
+    }
+    if lines.is_empty() {
+        return Ok(());
+    }
+    output.prose(&lines.join("\n"))
+}
+
+/// The index of the event before which others are missing. `None` if `--pod` hides it.
+fn place_of_gap(list: &EventList, after: u64) -> Option<usize> {
+    if list.oldest.is_some_and(|oldest| after < oldest) {
+        return Some(0);
+    }
+    // They were lost with a scheduler. The next one gives that as the reason of its start, unless it is 1.3.0 or older.
+    let is_start = |event: &Event| matches!(event.what, What::SchedulerStarted { .. });
+    let events = &list.events;
+    let after_crash = events
+        .iter()
+        .rposition(|event| is_start(event) && event.why.is_some());
+    after_crash.or_else(|| events.iter().rposition(is_start))
 }
 
 /// The event after which others are shown.
 async fn after(client: &Client, given: &Given) -> Result<Option<u64>, Failure> {
-    let seconds = match given.optional(arg::SINCE).and_then(|it| since(it).ok()) {
-        Some(Since::Seconds(seconds)) => seconds,
-        Some(Since::Sequence(sequence)) => return Ok(Some(sequence)),
-        None => return Ok(None),
-    };
-    let from = utc::now().saturating_sub(seconds.saturating_mul(1000));
+    let (sequence, seconds) =
+        match given.optional(arg::SINCE).and_then(|it| since(it).ok()) {
+            Some(Since::Seconds(seconds)) => (None, Some(seconds)),
+            Some(Since::Sequence(sequence)) => (Some(sequence), None),
+            None => (None, None),
+        };
+    let tail = given.number(arg::TAIL);
+    if seconds.is_none() && tail.is_none() {
+        return Ok(sequence);
+    }
     let all: EventList = client.read(&Request::get(&["v1", "events"])).await?;
-    let older = all.events.iter().filter(|event| event.at_ms < from);
-    Ok(older.map(|event| event.sequence).max())
+    let too_old = seconds.and_then(|seconds| {
+        let from = utc::now().saturating_sub(seconds.saturating_mul(1000));
+        all.events.iter().rfind(|event| event.at_ms < from)
+    });
+    let before_tail = tail.and_then(|count| {
+        let pod = given.optional(arg::POD);
+        let mut wanted = all
+            .events
+            .iter()
+            .filter(|event| pod.is_none() || event.pod.as_deref() == pod);
+        wanted.nth_back(count.try_into().ok()?)
+    });
+    let skipped = too_old.into_iter().chain(before_tail);
+    Ok(skipped.map(|event| event.sequence).chain(sequence).max())
 }
 
 /// Shows new events until the scheduler is away for too long, or refuses.
@@ -90,6 +122,7 @@ pub(crate) async fn follow(
         .with_header(ACCEPT, "text/event-stream");
     let mut reader = Reader {
         last_event_id: None,
+        last_at_ms: None,
         output,
     };
     let mut heard: Option<Instant> = None;
@@ -127,6 +160,8 @@ pub(crate) async fn follow(
 
 struct Reader<'a> {
     last_event_id: Option<String>,
+    /// The time of the last event that was shown.
+    last_at_ms: Option<u64>,
     output: &'a Output,
 }
 
@@ -159,7 +194,8 @@ impl Reader<'_> {
             })?;
             for event in events {
                 let Output { json, paint, .. } = *self.output;
-                self.output.print(&shown(&event, json, paint))?;
+                self.output
+                    .prose(&shown(&event, json, paint, &mut self.last_at_ms))?;
                 // Only after it was shown, so that no event is skipped.
                 self.last_event_id = event.id.or(self.last_event_id.take());
             }
@@ -168,7 +204,7 @@ impl Reader<'_> {
 }
 
 /// One event as one line.
-fn shown(sent: &Sent, json: bool, paint: Paint) -> String {
+fn shown(sent: &Sent, json: bool, paint: Paint, last_at_ms: &mut Option<u64>) -> String {
     let is_missed = sent.name.as_deref() == Some(MISSED);
     if json {
         // One line each, so that programs can read them as they come.
@@ -179,37 +215,31 @@ fn shown(sent: &Sent, json: bool, paint: Paint) -> String {
             data
         };
     }
-    let raw = || one_line(&sent.data);
     if is_missed {
-        serde_json::from_str(&sent.data).map_or_else(|_| raw(), |missed| gap(&missed))
-    } else {
-        serde_json::from_str(&sent.data)
-            .map_or_else(|_| raw(), |event| line(&event, paint))
+        return gap(*last_at_ms, None);
     }
+    let Ok(event) = serde_json::from_str::<Event>(&sent.data) else {
+        return one_line(&sent.data);
+    };
+    *last_at_ms = Some(event.at_ms);
+    line(&event, paint)
 }
 
-fn gap(missed: &Missed) -> String {
-    match missed.next {
-        Some(next) => {
-            format!(
-                "-- missed: events between {} and {next} are no longer stored --",
-                missed.after
-            )
-        }
-        None => format!(
-            "-- missed: events after {} are no longer stored --",
-            missed.after
-        ),
-    }
+/// The line for missing events, with the times of their neighbours.
+fn gap(from_ms: Option<u64>, to_ms: Option<u64>) -> String {
+    let when = match (from_ms.map(utc::text), to_ms.map(utc::text)) {
+        (Some(from), Some(to)) => format!(" between {from} and {to}"),
+        (Some(from), None) => format!(" after {from}"),
+        (None, Some(to)) => format!(" before {to}"),
+        (None, None) => String::new(),
+    };
+    format!("-- missed: some events{when} may be lost --")
 }
 
-/// `etcd-10` and shorter names stand in one column.
-const POD_WIDTH: usize = 7;
-
+/// The text names the pod.
 fn line(event: &Event, paint: Paint) -> String {
     let at = paint.tone(Tone::Faint, &utc::text(event.at_ms));
-    let pod = event.pod.as_deref().unwrap_or("-");
-    let mut line = format!("{at}  {pod:<POD_WIDTH$}  {}", one_line(&event.text));
+    let mut line = format!("{at}  {}", one_line(&event.text));
     if let Some(why) = &event.why {
         line.push_str(&format!(" ({})", one_line(why)));
     }
@@ -235,7 +265,10 @@ mod tests {
     fn lines() {
         #[track_caller]
         fn check(name: Option<&str>, data: &str, expected: &str) {
-            assert_eq!(shown(&sent(name, data), false, Paint::Plain), expected);
+            assert_eq!(
+                shown(&sent(name, data), false, Paint::Plain, &mut None),
+                expected
+            );
         }
         check(
             None,
@@ -243,30 +276,30 @@ mod tests {
                 "what": {"kind": "stop_asked", "task_id": "t"},
                 "text": "etcd-1 is to stop", "why": "a restart was\nasked for",
                 "asked_by": "alice"}"#,
-            "1970-01-01T00:00:00.000Z  etcd-1   etcd-1 is to stop (a restart was asked for) [asked by alice]",
+            "1970-01-01T00:00:00.000Z  etcd-1 is to stop (a restart was asked for) [asked by alice]",
         );
         check(
             None,
             r#"{"sequence": 8, "at_ms": 1, "pod": null, "what": {"kind": "of_later"},
                 "text": "something new", "why": null, "asked_by": null}"#,
-            "1970-01-01T00:00:00.001Z  -        something new",
+            "1970-01-01T00:00:00.001Z  something new",
         );
         check(
             Some("missed"),
             r#"{"after": 3, "next": 9}"#,
-            "-- missed: events between 3 and 9 are no longer stored --",
+            "-- missed: some events may be lost --",
         );
         check(
             Some("missed"),
             r#"{"after": 3, "next": null}"#,
-            "-- missed: events after 3 are no longer stored --",
+            "-- missed: some events may be lost --",
         );
         check(None, "no\njson", "no json");
     }
 
     #[test]
     fn lines_of_json() {
-        let shown = |name, data| shown(&sent(name, data), true, Paint::Plain);
+        let shown = |name, data| shown(&sent(name, data), true, Paint::Plain, &mut None);
         assert_eq!(shown(None, "{\n}"), "{ }");
         assert_eq!(
             shown(Some("missed"), r#"{"after":3,"next":9}"#),

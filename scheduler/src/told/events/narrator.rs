@@ -10,7 +10,7 @@ use etcd_planner::alarms::megabytes;
 use etcd_planner::observed::{MesosLink, TaskSeen};
 use etcd_planner::quorum;
 use etcd_planner::record::{
-    Cluster, Launch, Membership, Placement, PlacementStage, Record, Seat, Stage,
+    Cluster, EndKind, Launch, Membership, Placement, PlacementStage, Record, Seat, Stage,
     StopCause,
 };
 
@@ -436,7 +436,9 @@ impl PodChange<'_> {
                 state: after.task_state(self.index).unwrap_or_default().to_owned(),
                 reported: None,
             });
-            let ended = ended.because(said(&end.why, None));
+            // The signal that has ended a requested stop would read like a crash.
+            let why = said(&end.why, None).filter(|_| end.kind != EndKind::Asked);
+            let ended = ended.because(why);
             events.push(ended.by(self.asker_of_stop(launch)));
         }
         events
@@ -591,6 +593,9 @@ fn sentence_about(subject: &str, what: &What) -> String {
         What::Launched { host, .. } => format!("{subject} is launched on agent {host}"),
         What::StopAsked { .. } => format!("{subject} is being stopped"),
         What::EtcdRestarted => format!("the executor of {subject} restarts etcd"),
+        What::TaskStatus { state, .. } if state == "TASK_KILLED" => {
+            format!("{subject} has stopped")
+        }
         What::TaskStatus {
             state,
             reported: Some(reported),

@@ -323,7 +323,7 @@ fn a_restart_and_who_asked_for_it() {
             "request refused: restart etcd-7 in place (alice)",
             "request accepted: restart etcd-1 in place (alice)",
             "etcd-1 is being stopped (alice)",
-            "etcd-1: TASK_KILLED (alice)",
+            "etcd-1 has stopped (alice)",
             "etcd-1 is launched on agent agent-1.example (alice)",
             "etcd-1: TASK_RUNNING (nobody)",
             "etcd-1 is being stopped (nobody)",
