@@ -1,6 +1,6 @@
 //! `/v1/doctor`: what makes the service unfit for production.
 
-use etcd_conditions::{Action, Condition, Remedy, Report, explanation};
+use etcd_conditions::{Action, Code, Condition, Remedy, Report, explanation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,14 @@ impl DoctorReport {
                 .collect(),
             conditions: Some(conditions),
         }
+    }
+
+    /// The findings as people read them: what does not work now comes before the risks.
+    #[must_use]
+    pub fn faults_first(&self) -> Vec<&Finding> {
+        let mut findings: Vec<&Finding> = self.findings.iter().collect();
+        findings.sort_by_key(|finding| !Code::named(&finding.code).is_fault());
+        findings
     }
 
     /// The number of serious findings.
@@ -110,4 +118,30 @@ pub enum Severity {
     Serious,
     /// A failure would cost more than it has to.
     Warning,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_come_before_risks() {
+        let conditions = [
+            Code::NoQuorum,
+            Code::NoStore,
+            Code::AgentUnreachable,
+            Code::NoTls,
+        ]
+        .map(|code| Condition::of_service(code, ""));
+        let report = DoctorReport::of(conditions.to_vec(), "dcos-etcd");
+        let codes: Vec<_> = report
+            .faults_first()
+            .into_iter()
+            .map(|finding| &finding.code)
+            .collect();
+        assert_eq!(
+            codes,
+            ["no_quorum", "no_state_store", "agent_unreachable", "no_tls"]
+        );
+    }
 }

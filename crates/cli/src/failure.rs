@@ -67,6 +67,9 @@ pub(crate) enum Failure {
     /// The scheduler has ended its work, and what was asked for is not so.
     #[error("{0}")]
     NotDone(String),
+    /// The plan has paused as planned, and waits for an operator.
+    #[error("{0}")]
+    Paused(String),
     /// There is no complete backup.
     #[error("backup {id} {why}")]
     NoBackup {
@@ -127,12 +130,21 @@ impl Failure {
             | Failure::NotHealthy
             | Failure::PlanHasErrors(_)
             | Failure::NotDone(_)
+            | Failure::Paused(_)
             | Failure::NotRestored(_)
             | Failure::NoBackup { .. } => exit::REFUSED,
             Failure::NotUnderstood { .. } => exit::NOT_UNDERSTOOD,
             Failure::GaveUp(_) => exit::GAVE_UP,
             Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
             Failure::File { .. } | Failure::Output(_) => exit::OUTPUT,
+        }
+    }
+
+    /// The word before the message.
+    pub(crate) fn label(&self) -> &'static str {
+        match self {
+            Failure::Paused(_) => "paused",
+            _ => "error",
         }
     }
 
@@ -182,7 +194,7 @@ impl Failure {
             Failure::GaveUp(_) => "gave_up",
             Failure::NotHealthy => "not_healthy",
             Failure::PlanHasErrors(_) => "plan_has_errors",
-            Failure::NotDone(_) => "not_done",
+            Failure::NotDone(_) | Failure::Paused(_) => "not_done",
             Failure::NoBackup { .. } | Failure::NotRestored(_) => "no_backup",
             Failure::File { .. } => "file",
             Failure::Output(_) => "output",

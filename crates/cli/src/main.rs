@@ -98,16 +98,17 @@ fn ended(call: &Call, json: bool, done: Result<(), Failure>) -> ExitCode {
         return ExitCode::SUCCESS;
     };
     if !failure.is_silent() {
+        let label = failure.label();
         match (json, call.shows_only_first_line()) {
             (true, _) => eprintln!("{}", failure.to_json()),
             (false, false) => eprintln!(
                 "{}",
-                wrap::to_fit(&Term::stderr(), &format!("dcos-etcd: error: {failure}"))
+                wrap::to_fit(&Term::stderr(), &format!("dcos-etcd: {label}: {failure}"))
             ),
             (false, true) => {
                 let text = failure.to_string();
                 let text = text.replacen("\n- ", " ", 1).replace("\n- ", "; ");
-                eprintln!("dcos-etcd: error: {}", one_line(&text));
+                eprintln!("dcos-etcd: {label}: {}", one_line(&text));
             }
         }
     }

@@ -173,7 +173,8 @@ async fn a_service_lives_on_a_virtual_network() {
     let halfway = command_line.run(&update).await.unwrap();
     assert_eq!(halfway.code, 1, "{halfway:?}");
     assert!(
-        halfway.error.contains("plan resume switch-tls"),
+        halfway.error.contains("dcos-etcd: paused: ")
+            && halfway.error.contains("plan resume switch-tls"),
         "{halfway:?}"
     );
     writer.kill().await.unwrap();

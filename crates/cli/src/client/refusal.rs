@@ -211,8 +211,10 @@ fn unreached(answered: &Answered<'_>, words: Option<&str>, through: &Through) ->
             "Could not reach the service scheduler with name '{service}':\n\
              - Was the service recently installed or updated? It may still be \
              initializing, wait a bit and try again.\n\
+             - Does the scheduler keep exiting? Read its log with `dcos task log --all {}. stderr`.\n\
              - Did you provide the correct service name? Specify a different name with \
-             '--name=<name>'."
+             '--name=<name>'.",
+            service.trim_start_matches('/').replace('/', "_")
         ),
     }
 }
@@ -388,6 +390,7 @@ mod tests {
         let page = of_router(&plan, 404, "<html>");
         assert!(page.contains("unable to find a service named"), "{page}");
         check(401, "Bad auth token? Run 'dcos auth login' to log in");
+        check(502, "`dcos task log --all etcd-dev. stderr`");
         check(404, "unable to find a service named \"etcd-dev\"");
         check(
             502,

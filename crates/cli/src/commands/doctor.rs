@@ -34,7 +34,7 @@ pub(crate) async fn run(
     }
     let serious = report.serious();
     output.data(&report, |report| {
-        let findings = report.findings.iter().map(|it| {
+        let findings = report.faults_first().into_iter().map(|it| {
             let severity = match it.severity {
                 Severity::Serious => output.paint.tone(Tone::Bad, "SERIOUS"),
                 Severity::Warning => output.paint.tone(Tone::Busy, "WARNING"),

@@ -1,7 +1,7 @@
 //! `health`: one line for each member, then one for the cluster.
 
 use etcd_api::ServiceStatus;
-use etcd_api::status::{PodStatus, Role, Waiting};
+use etcd_api::status::{PodStatus, Role};
 use etcd_conditions::{Code, Condition};
 use serde::Serialize;
 
@@ -34,7 +34,8 @@ struct MemberHealth {
 
 /// The health report of a status.
 pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
-    let members: Vec<MemberHealth> = status.pods.iter().map(member).collect();
+    let members: Vec<MemberHealth> =
+        status.pods.iter().map(|pod| member(status, pod)).collect();
     let mut conditions = status.all_conditions().into_owned();
     conditions.retain(Condition::is_current);
     let healthy = !conditions.iter().any(Condition::fails_health_check);
@@ -61,49 +62,44 @@ pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
     }
 }
 
-fn member(pod: &PodStatus) -> MemberHealth {
+fn member(status: &ServiceStatus, pod: &PodStatus) -> MemberHealth {
     let healthy = pod.healthy && pod.alarms.is_empty();
     MemberHealth {
         member_id: pod.member_id.clone(),
         pod: pod.name.clone(),
         healthy,
-        why: (!healthy).then(|| why_not(pod)),
+        why: (!healthy).then(|| one_line(&why_not(status, pod))),
         url: pod.client_url.clone(),
     }
 }
 
-/// All known reasons, the most important first.
-fn why_not(pod: &PodStatus) -> String {
-    let mut reasons = Vec::new();
-    if !pod.alarms.is_empty() {
-        reasons.push(format!("alarm {}", pod.alarms.join(", ")));
+/// The most specific cause.
+fn why_not(status: &ServiceStatus, pod: &PodStatus) -> String {
+    // What else etcd reports there, such as the lack of a leader, makes a member unhealthy.
+    if pod.healthy {
+        return format!("alarm {}", pod.alarms.join(", "));
     }
-    // That reason would only repeat the probe's error.
-    let adds_nothing = |waiting: &&Waiting| {
-        waiting.condition_code() == Code::NotHealthy && pod.probe_error.is_some()
-    };
-    if let Some(waiting) = pod
-        .waiting
-        .as_ref()
-        .filter(|waiting| !adds_nothing(waiting))
-    {
-        reasons.push(one_line(&waiting.text));
-    }
-    if let Some(error) = &pod.probe_error {
-        reasons.push(one_line(error));
-    }
-    match pod.role {
-        Role::Voter => {}
-        Role::Learner => reasons.push("is a learner and has no vote yet".to_owned()),
-        Role::Adding => reasons.push("is being added".to_owned()),
-        Role::Founder => reasons.push("waiting for the cluster to be created".to_owned()),
-        Role::Lost => reasons.push("lost its data and will be removed".to_owned()),
-        Role::Absent => reasons.push("is not a member of the cluster yet".to_owned()),
-    }
-    if reasons.is_empty() {
-        reasons.push("etcd has not answered yet".to_owned());
-    }
-    reasons.join("; ")
+    // These codes say less than the probe's error or the role.
+    let is_specific = |code| ![Code::NotHealthy, Code::MemberChanging].contains(&code);
+    let condition = status
+        .condition_of(pod)
+        .filter(|condition| is_specific(condition.code));
+    let waiting = pod.waiting.as_ref().map(|waiting| waiting.text.clone());
+    let cause = condition.map(|condition| condition.cause);
+    cause
+        .or(pod.probe_error.clone())
+        .or(waiting)
+        .unwrap_or_else(|| {
+            match pod.role {
+                Role::Voter => "etcd has not answered yet",
+                Role::Learner => "is a learner and has no vote yet",
+                Role::Adding => "is being added",
+                Role::Founder => "waiting for the cluster to be created",
+                Role::Lost => "lost its data and will be removed",
+                Role::Absent => "is not a member of the cluster yet",
+            }
+            .to_owned()
+        })
 }
 
 /// The report as text.
@@ -128,14 +124,14 @@ fn line(member: &MemberHealth, paint: Paint) -> String {
         }
         Some(why) => {
             let unhealthy = paint.tone(Tone::Bad, "not healthy");
-            format!("member {id} {pod} is {unhealthy}: {why}: {url}")
+            format!("member {id} {pod} is {unhealthy}: {why}")
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_api::status::ClusterState;
+    use etcd_api::status::{ClusterState, Waiting};
 
     use super::*;
     use crate::samples::status;
@@ -173,7 +169,7 @@ cluster is healthy
             false,
             "\
 member a0 etcd-0 is healthy: http://10.0.0.1:2379
-member a1 etcd-1 is not healthy: connection refused: http://10.0.0.2:2379
+member a1 etcd-1 is not healthy: connection refused
 member a2 etcd-2 is healthy: http://10.0.0.3:2379
 2 of 3 voters healthy; cannot tolerate another failure
 ",
@@ -183,13 +179,38 @@ member a2 etcd-2 is healthy: http://10.0.0.3:2379
     #[test]
     fn a_cause_is_said_once() {
         let silent = "no connection to etcd: tcp connect error: Connection refused";
-        let mut pod = status().pods.remove(1);
+        let mut status = status();
+        let pod = &mut status.pods[1];
+        pod.healthy = false;
         pod.probe_error = Some(silent.to_owned());
         pod.waiting = Some(Waiting {
             code: "not_healthy".to_owned(),
             text: format!("etcd is not healthy: {silent}"),
         });
-        assert_eq!(why_not(&pod), silent);
+        assert_eq!(why_not(&status, &status.pods[1]), silent);
+    }
+
+    #[test]
+    fn only_an_alarm_is_called_so() {
+        let mut status = status();
+        status.pods[0]
+            .alarms
+            .push("NOSPACE of member a0".to_owned());
+        let pod = &mut status.pods[1];
+        pod.healthy = false;
+        pod.alarms.push("etcdserver: no leader".to_owned());
+        pod.waiting = Some(Waiting {
+            code: "not_healthy".to_owned(),
+            text: "the member has no leader".to_owned(),
+        });
+        assert_eq!(
+            why_not(&status, &status.pods[0]),
+            "alarm NOSPACE of member a0"
+        );
+        assert_eq!(
+            why_not(&status, &status.pods[1]),
+            "the member has no leader"
+        );
     }
 
     #[test]

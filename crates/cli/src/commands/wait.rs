@@ -284,7 +284,7 @@ fn is_tls_switched(status: &ServiceStatus) -> Result<bool, Failure> {
     };
     match &plan.waiting {
         Some(waiting) if waiting.code == "clients_switch" => {
-            Err(Failure::NotDone(waiting.text.clone()))
+            Err(Failure::Paused(waiting.text.clone()))
         }
         Some(waiting) if waiting.code == "not_started" => Ok(true),
         _ => Ok(plan.complete_steps == plan.total_steps),
