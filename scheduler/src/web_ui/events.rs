@@ -17,7 +17,7 @@ use crate::api::ApiState;
 use crate::told::events::{EVENTS_KEPT, EventLog};
 
 /// Events on one page.
-pub(super) const MANY: usize = 200;
+const MANY: usize = 200;
 
 /// Which events are shown.
 #[derive(Default, Deserialize)]

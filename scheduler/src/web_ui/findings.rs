@@ -15,11 +15,11 @@ pub(super) fn all(report: &DoctorReport) -> Markup {
             }
             ul.findings.panel {
                 @if report.findings.is_empty() { li { "No findings." } }
-                @for finding in &report.findings {
+                @for finding in report.faults_first() {
                     li {
                         @match finding.severity {
-                            Severity::Serious => span.mark.busy { "serious" },
-                            Severity::Warning => span.mark.idle { "warning" },
+                            Severity::Serious => span.mark.serious { "serious" },
+                            Severity::Warning => span.mark.busy { "warning" },
                         }
                         " " (with_code(&finding.text)) (copyable(&finding.command))
                     }

@@ -74,7 +74,7 @@ fn on_agent(
             div.agent {
                 span { "Agent " (agent.host) }
                 @if let Some(state) = state { span.mark.bad { (state) } }
-                @if !agent.pods.is_empty() { (button(scope, "drain", &agent.host, "Drain")) }
+                @if !agent.pods.is_empty() && can_stop_members(status) { (button(scope, "drain", &agent.host, "Drain")) }
             }
             @if let Some(from) = agent.maintenance_from_ms {
                 p { "Maintenance from " (moment(from, status.at_ms)) }
@@ -92,6 +92,11 @@ fn on_agent(
             }
         }
     }
+}
+
+/// Without a healthy member there is no quorum, and the quorum guard refuses every stop.
+pub(super) fn can_stop_members(status: &ServiceStatus) -> bool {
+    status.pods.iter().any(|pod| pod.healthy)
 }
 
 /// What a pod is in the cluster.
@@ -125,8 +130,9 @@ pub(super) fn health(pod: &PodStatus) -> Markup {
     html! { span class={ "mark " (tone) } { (words) } }
 }
 
-/// How far a member is behind the one that has the most.
+/// How far a member is behind the one that has the most. Without a leader, nobody is in sync.
 pub(super) fn lag(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
+    status.leader.as_ref()?;
     let newest = status.pods.iter().filter_map(|pod| pod.raft_index).max()?;
     Some(match newest - pod.raft_index? {
         0..IN_SYNC_WITHIN => "in sync".to_owned(),

@@ -9,9 +9,9 @@ use axum::response::Response;
 use etcd_api::doctor::DoctorReport;
 use etcd_api::next_step::most_urgent;
 use etcd_api::routes::Who;
-use etcd_api::summary::{Safety, Summary};
+use etcd_api::summary::{Safety, Summary, notice_text};
 use etcd_api::{Event, ServiceStatus};
-use etcd_conditions::{Condition, Subject, Verdict};
+use etcd_conditions::{Condition, Severity, Subject, Verdict};
 use maud::{Markup, html};
 
 use super::actions::button;
@@ -24,6 +24,9 @@ use crate::state::published::Published;
 
 /// The event loop looks at everything every five seconds.
 const LOOKS_WITHIN: Duration = Duration::from_secs(20);
+
+/// Lines of events on the overview.
+const NEWEST_EVENTS: usize = 20;
 
 pub(super) async fn show(
     State(state): State<ApiState>,
@@ -49,8 +52,10 @@ pub(super) async fn show(
             (members::all(&published, &status, scope))
             div.actions {
                 (button(scope, "back-up", "", "Back up"))
-                (button(scope, "defragment", "", "Defragment all"))
-                (button(scope, "start", "rolling-restart", "Restart all"))
+                @if members::can_stop_members(&status) {
+                    (button(scope, "defragment", "", "Defragment all"))
+                    (button(scope, "start", "rolling-restart", "Restart all"))
+                }
             }
         }
         (clients::endpoints(&state, &published))
@@ -64,7 +69,7 @@ pub(super) async fn show(
         }
         section aria-labelledby="events" {
             h2 #events { "Events" }
-            (events::list(&events, &events::Wanted::default(), events::MANY, status.at_ms))
+            (events::list(&events, &events::Wanted::default(), NEWEST_EVENTS, status.at_ms))
         }
     };
     let frame = Frame {
@@ -86,8 +91,13 @@ fn safety(
     scope: Who,
 ) -> Markup {
     let conditions = status.all_conditions();
+    let is_safe = summary.safety == Safety::Safe
+        && status
+            .notices()
+            .iter()
+            .all(|notice| notice.severity < Severity::Serious);
     let (tone, word) = match Verdict::of(&conditions) {
-        Verdict::Healthy if summary.safety == Safety::Safe => ("good", "Healthy"),
+        Verdict::Healthy if is_safe => ("good", "Healthy"),
         Verdict::Healthy => ("busy", "At risk"),
         Verdict::Degraded => ("busy", "Degraded"),
         Verdict::Changing => ("busy", "Changing"),
@@ -96,6 +106,7 @@ fn safety(
     };
     let backup = match (status.newest_backup_at_ms, backups.is_newest_verified()) {
         (None, Some(false)) => "no backup that can be restored".to_owned(),
+        (None, _) if status.was_restored() => "no backup since the restore".to_owned(),
         (None, _) => "no backup yet".to_owned(),
         (Some(at), verified) => {
             let verified = match verified {
@@ -135,7 +146,7 @@ fn hangs(published: &Published) -> Markup {
 /// What the scheduler does, and what is waited for since when.
 fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -> Markup {
     let (faults, waits) = status.faults_and_waits();
-    let warnings = status.warnings_in_short("`dcos-etcd status --verbose`");
+    let warnings = status.notices();
     html! {
         @if let Some(activity) = &summary.activity { p.activity { (activity) } }
         @if faults.is_empty() && waits.is_empty() && summary.activity.is_none() {
@@ -147,17 +158,30 @@ fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -
         @if !warnings.is_empty() {
             details open {
                 summary { "Warnings" }
-                ul.warnings { @for warning in &warnings { li { (with_code(warning)) } } }
+                ul.warnings {
+                    @for warning in &warnings {
+                        li { (severity(warning)) (with_code(&notice_text(warning, "`dcos-etcd status --verbose`"))) }
+                    }
+                }
             }
         }
     }
+}
+
+fn severity(condition: &Condition) -> Markup {
+    let tone = match condition.severity {
+        Severity::Info => return html! {},
+        Severity::Warning => "busy",
+        Severity::Serious => "serious",
+    };
+    html! { span class={ "mark " (tone) } { (condition.severity.name()) } " " }
 }
 
 fn list_item(condition: &Condition, events: &[Arc<Event>], now_ms: u64) -> Markup {
     let pod = condition.pod().map(|pod| pod.to_string());
     html! {
         li {
-            @if condition.is_fault() { span.mark.busy { (condition.severity.name()) } " " }
+            (severity(condition))
             @if let Some(pod) = &pod {
                 a href={ "pod?name=" (pod) } { (pod) } ": "
             } @else if let Subject::Plan(_) = &condition.subject {

@@ -33,6 +33,47 @@ async fn the_next_step_follows_the_headline() {
 }
 
 #[tokio::test]
+async fn without_a_quorum_nothing_is_in_sync_or_offered_to_stop() {
+    let mut model = samples::healthy_model();
+    for probe in model.observed.probes_mut() {
+        let answer = probe.answer.as_mut().unwrap();
+        answer.leader = None;
+        answer.linearizable = false;
+    }
+    let with_quorum = writer(&healthy()).get("/page/").await.body;
+    let without = writer(&Service::of(&model)).get("/page/").await.body;
+    for part in ["in sync", "Restart all", ">Drain<"] {
+        assert!(
+            with_quorum.contains(part) && !without.contains(part),
+            "{part}: {without}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_serious_warning_is_red_and_the_banner_is_not_green() {
+    let mut model = samples::healthy_model();
+    for probe in model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().version = "3.5.0".to_owned();
+    }
+    let body = writer(&Service::of(&model)).get("/page/").await.body;
+    assert!(body.contains("class=\"safety busy\""), "{body}");
+    let warnings = between(&body, "class=\"warnings\"", "</ul>");
+    assert!(warnings.contains("class=\"mark serious\""), "{warnings}");
+}
+
+#[tokio::test]
+async fn the_overview_has_20_lines_of_events() {
+    let service = healthy();
+    for _ in 0..30 {
+        request(&service, 0, 0);
+    }
+    let body = reader(&service).get("/page/").await.body;
+    assert_eq!(body.matches("class=\"event\"").count(), 20);
+    assert!(body.contains("Older events"), "{body}");
+}
+
+#[tokio::test]
 async fn the_footer_has_the_release() {
     let service = healthy();
     let body = writer(&service).get("/page/").await.body;
