@@ -143,4 +143,4 @@ fn known(method: &Method) -> &str {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

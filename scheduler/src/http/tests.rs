@@ -52,8 +52,8 @@ const READ: &str = "Bearer read-read-read-read";
 const WRITE: &str = "Bearer write-write-write";
 
 /// A service behind the router, and the ends that the loop would hold.
-struct Service {
-    state: ApiState,
+pub(crate) struct Service {
+    pub(crate) state: ApiState,
     commands: mpsc::Receiver<Order>,
     _published: watch::Sender<Arc<Published>>,
     _directory: TempDir,
@@ -76,7 +76,7 @@ impl Answer {
 }
 
 impl Service {
-    fn showing(published: Published) -> Self {
+    pub(crate) fn showing(published: Published) -> Self {
         let directory = tempfile::tempdir().unwrap();
         for name in ["etcd-executor", "etcd", "etcdctl"] {
             write_program(&directory, name);

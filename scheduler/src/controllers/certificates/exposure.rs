@@ -44,7 +44,7 @@ impl Certificates {
         Some(Condition::of_service(Code::SharedClientCa, cause).with([remedy]))
     }
 
-    pub(super) fn note_server_name(&self, pod: PodIndex, der: &CertificateDer<'_>) {
+    pub(crate) fn note_server_name(&self, pod: PodIndex, der: &CertificateDer<'_>) {
         let name = parse_x509_certificate(der)
             .ok()
             .and_then(|(_, certificate)| {
@@ -58,7 +58,7 @@ impl Certificates {
     }
 
     /// Asks etcd for its users only if a certificate has a name. Without an answer, the last result stays.
-    pub(super) async fn check_server_names(&self, published: &Published) {
+    pub(crate) async fn check_server_names(&self, published: &Published) {
         let mut names = self.change(|opened| {
             opened
                 .server_names

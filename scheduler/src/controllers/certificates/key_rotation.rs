@@ -35,7 +35,7 @@ impl Certificates {
     }
 
     /// The stored CAs have one key, so a standby without the new one could not take over.
-    pub(super) fn follow_key(&self, standbys: &[StandbyReport]) {
+    pub(crate) fn follow_key(&self, standbys: &[StandbyReport]) {
         let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         let option = self.sealing.option();
         let followed = self.sealing.new_key().and_then(|key| {

@@ -62,7 +62,7 @@ impl MemberComparison {
         }
     }
 
-    async fn run_round(&self) -> Result<HashRound, String> {
+    pub(crate) async fn run_round(&self) -> Result<HashRound, String> {
         let round = Box::pin(self.compare()).await;
         self.error.send_replace(round.as_ref().err().cloned());
         round

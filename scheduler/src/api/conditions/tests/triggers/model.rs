@@ -1,0 +1,284 @@
+//! Triggers that change a healthy model. The planner runs once more after each.
+
+use std::time::Duration;
+
+use etcd_conditions::{Code, Condition};
+use etcd_launch::{EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage};
+use etcd_planner::Event;
+use etcd_planner::adoption::NotAdopted;
+use etcd_planner::observed::{
+    CertificateSeen, CertificatesSeen, HashRound, HashSeen, TaskEnd,
+};
+use etcd_planner::offer::{Bundle, Domain, Megabytes, ReservationId};
+use etcd_planner::programs::EtcdVersion;
+use etcd_planner::record::{
+    AbandonedPlacement, Fate, RestoreSource, Rotation, RotationStage, VolumeFault,
+};
+
+use super::scenario::{PODS, Scenario, placement};
+use crate::api::conditions;
+use crate::http::tests::Service;
+use crate::samples;
+
+type Trigger = fn(&mut Scenario);
+
+/// A follower.
+const POD: PodIndex = PodIndex(1);
+
+pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
+    // What members and executors report.
+    (Code::Alarm, |scenario| {
+        scenario.answer(&[POD], |answer| {
+            answer.errors.push("etcdserver: no leader".into())
+        });
+    }),
+    (Code::CorruptAlarm, |scenario| {
+        raise_alarm(scenario, "CORRUPT")
+    }),
+    (Code::NoSpace, |scenario| {
+        scenario.answer(&PODS, |answer| answer.db_size_bytes = 3 << 30);
+        raise_alarm(scenario, "NOSPACE");
+    }),
+    (Code::DatabaseExceedsMemory, |scenario| {
+        scenario.answer(&PODS, |answer| answer.db_size_bytes = 1500 << 20);
+    }),
+    (Code::DataDiffers, |scenario| {
+        let hashes = PODS.map(|pod| {
+            let seen = HashSeen {
+                member_id: samples::member_id(pod.0),
+                hash: u32::from(pod == POD),
+                compact_revision: 1,
+            };
+            (pod, seen)
+        });
+        scenario.apply(Event::Hashed(HashRound {
+            at: scenario.model.clock,
+            revision: 7,
+            hashes: hashes.into(),
+        }));
+    }),
+    (Code::DataBehind, |scenario| {
+        let refusal = Refusal::DataBehind {
+            ends_at: LogPosition { term: 2, index: 5 },
+            reached: LogPosition { term: 2, index: 11 },
+        };
+        scenario.end_task(POD, TaskEnd::Failed, Some(refusal));
+    }),
+    (Code::TooLittleMemory, |scenario| {
+        scenario.end_task(POD, TaskEnd::OutOfMemory, None)
+    }),
+    (Code::ManyOpenFiles, |scenario| {
+        let now = scenario.model.clock;
+        let room = scenario
+            .model
+            .seen_mut(POD)
+            .unwrap()
+            .disk_room
+            .as_mut()
+            .unwrap();
+        room.at = now;
+        room.etcd = Some(EtcdSigns {
+            serves: true,
+            open_files: Some(OpenFiles {
+                used: 900,
+                limit: 1024,
+            }),
+        });
+    }),
+    // Agents and offers.
+    (Code::AgentDrained, |scenario| {
+        scenario.list_agents(|agents| agents[1].is_drained = true);
+        scenario.end_task(POD, TaskEnd::Killed, None);
+        // Until the backoff has ended.
+        scenario.wait(60);
+    }),
+    (Code::AgentDeactivated, |scenario| {
+        scenario.list_agents(|agents| agents[1].is_deactivated = true);
+        scenario.apply(Event::RestartAsked { pod: POD });
+    }),
+    (Code::NoSpareAgent, |scenario| {
+        scenario.list_agents(|agents| agents.truncate(2))
+    }),
+    (Code::ZoneLost, |scenario| {
+        scenario.list_agents(|agents| {
+            agents.remove(1);
+        });
+        let seat = scenario.model.record.seats.get_mut(POD).unwrap();
+        seat.placement.as_mut().unwrap().domain = Some(Domain {
+            region: "north".into(),
+            zone: "north-1".into(),
+        });
+        scenario.end_task(POD, TaskEnd::Gone, None);
+    }),
+    (Code::GrowthRefused, |scenario| {
+        scenario.change_target(|target| target.needs.mem = Megabytes(1536));
+        scenario.offer(
+            POD,
+            Bundle {
+                mem: Megabytes(600),
+                ..Bundle::default()
+            },
+        );
+        scenario.plan();
+        // The agent never offers the larger reservation.
+        scenario.wait(60);
+    }),
+    (Code::UnknownReservation, |scenario| {
+        scenario.model.observed.unknown_reservations = ["unknown".to_owned()].into();
+    }),
+    (Code::VolumeUnread, |scenario| {
+        let id = keep_former_volume(scenario);
+        scenario.model.record.unread_volumes.insert(id);
+    }),
+    (Code::VolumeUnwritable, |scenario| {
+        let id = keep_former_volume(scenario);
+        scenario
+            .model
+            .record
+            .volume_faults
+            .insert(id, VolumeFault::Unwritable);
+    }),
+    // A scheduler without persisted state.
+    (Code::NotAdopted, |scenario| {
+        scenario.clear_state();
+        scenario.apply(Event::NotAdopted(NotAdopted::SeveralClusters));
+    }),
+    (Code::EarlierService, |scenario| {
+        scenario.clear_state();
+        scenario.subscribe();
+        scenario.list_agents(|_| {});
+    }),
+    (Code::CannotBePlaced, |scenario| {
+        scenario.clear_state();
+        scenario.subscribe();
+        scenario.list_agents(Vec::clear);
+    }),
+    (Code::CollectingOffers, |scenario| {
+        scenario.clear_state();
+        scenario.subscribe();
+        scenario.change_target(|target| target.offer_collection_ms = 300);
+        scenario.offer(POD, Bundle::default());
+    }),
+    // Options, binaries and restores.
+    (Code::OptionsRefused, |scenario| {
+        scenario.model.observed.target_errors.push("wrong".into())
+    }),
+    (Code::OptionsOverridden, |scenario| {
+        scenario.model.observed.set_since.push("node.mem".into())
+    }),
+    (Code::AuthNotApplied, |scenario| {
+        let model = &mut scenario.model;
+        model.observed.authentication_refused = Some((model.clock, "no".into()));
+    }),
+    (Code::ProgramMissing, |scenario| {
+        scenario.apply(Event::NotAtHand {
+            programs: Box::new(scenario.model.target.program.clone()),
+            why: "no copy".into(),
+        });
+        scenario.end_task(POD, TaskEnd::Killed, None);
+        scenario.wait(60);
+        scenario.offer(POD, Bundle::default());
+    }),
+    (Code::EtcdRefused, |scenario| {
+        // The members run 3.4, so this skips a minor version.
+        scenario.change_target(|target| {
+            let checksum = "0".repeat(64).parse().unwrap();
+            target.program.checksums.insert("etcd".into(), checksum);
+            target.program.version = EtcdVersion::parse("3.6.14");
+        });
+        scenario.plan();
+        // Until the update continues without the executor's check of the new binary.
+        scenario.wait(180);
+    }),
+    (Code::RestoreIsStaging, |scenario| {
+        scenario.apply(Event::RestoreAsked {
+            backup: "1".into(),
+            deletes_old: false,
+            without_saving: false,
+            fenced: Vec::new(),
+            by: "alice".into(),
+        });
+        scenario.apply(Event::RestoreCheckBegan(RestoreSource::Backup {
+            id: "1".into(),
+            path: "/artifacts/1/snapshot".into(),
+            newer_revisions: 1,
+            bytes: 1 << 20,
+        }));
+        scenario.plan();
+        scenario.apply(Event::RestartAsked { pod: POD });
+    }),
+    // Certificates.
+    (Code::CertificateExpires, |scenario| {
+        present_certificates(scenario, 0, 2)
+    }),
+    (Code::NoCertificates, |scenario| {
+        enable_tls(scenario);
+        scenario.apply(Event::CannotSign(Some("the key is lost".into())));
+        scenario.change_target(|target| target.tuning.snapshot_count += 1);
+    }),
+    (Code::ClientsRenew, |scenario| {
+        enable_tls(scenario);
+        scenario.model.record.authority.rotation = Some(Rotation {
+            by: "alice".into(),
+            since: scenario.model.clock,
+            stage: RotationStage::Renew,
+        });
+        present_certificates(scenario, 1, 365);
+    }),
+];
+
+pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
+    let mut scenario = Scenario::healthy();
+    trigger(&mut scenario);
+    let service = Service::showing(scenario.plan());
+    conditions::all(&service.state, &service.state.published())
+}
+
+/// Every member lists the alarms of all members.
+fn raise_alarm(scenario: &mut Scenario, kind: &str) {
+    let alarm = format!("memberID:{} alarm:{kind} ", samples::member_id(POD.0).0);
+    scenario.answer(&PODS, |answer| answer.errors.push(alarm.clone()));
+}
+
+fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
+    let id = ReservationId("former".into());
+    let mut placement = placement(POD);
+    placement.reservation_id = id.clone();
+    scenario.model.record.abandoned.push(AbandonedPlacement {
+        pod: POD,
+        placement,
+        since: scenario.model.clock,
+        why: "replaced".into(),
+        fate: Fate::KeepForOperator,
+        superseded: [].into(),
+        partial_since: None,
+        absent_since: None,
+    });
+    id
+}
+
+/// As if the members had been deployed with TLS.
+fn enable_tls(scenario: &mut Scenario) {
+    let model = &mut scenario.model;
+    model.target.tls = TlsStage::On;
+    for seat in model.record.seats.values_mut() {
+        seat.wish.recipe = Some(model.target.recipe(TlsStage::On));
+    }
+}
+
+/// Each peer port presents a certificate of the CA with this number.
+fn present_certificates(scenario: &mut Scenario, authority: u32, days_left: u64) {
+    let valid_for = Duration::from_secs(days_left * 86_400);
+    for pod in PODS {
+        let peers = Some(CertificateSeen {
+            serial: String::new(),
+            authority: Some(authority),
+            expires: scenario.model.clock.plus(valid_for),
+        });
+        let seen = CertificatesSeen {
+            clients: None,
+            peers,
+        };
+        scenario.apply(Event::CertificatesSeen { pod, seen });
+    }
+}
