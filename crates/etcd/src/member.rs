@@ -213,6 +213,22 @@ impl MemberClient {
         Self::build(client_url, tls, limits, Verification::Skipped).await
     }
 
+    /// The same with the trusted certificates as PEM text, for a member with TLS.
+    ///
+    /// # Errors
+    ///
+    /// As [`MemberClient::connect_with`].
+    pub async fn connect_trusting(
+        client_url: &str,
+        trusted: &[u8],
+        identity: Option<&ClientIdentity>,
+        limits: CallLimits,
+    ) -> Result<Self, EtcdError> {
+        let verifier = Self::verifier(client_url, trusted, Verification::Required)?;
+        let tls = Some((verifier, identity));
+        Box::pin(Self::open(client_url, tls, limits, ConnectOptions::new())).await
+    }
+
     async fn build(
         client_url: &str,
         tls: Option<&TlsFiles>,
@@ -222,11 +238,8 @@ impl MemberClient {
         Self::validate_scheme(client_url, tls.is_some())?;
         let mut secure = None;
         if let Some(files) = tls {
-            let known = trust::verifier(&read_pem(&files.ca).await?, verification)
-                .map_err(|detail| EtcdError::BadEndpoint {
-                    endpoint: client_url.to_owned(),
-                    detail,
-                })?;
+            let known =
+                Self::verifier(client_url, &read_pem(&files.ca).await?, verification)?;
             secure = Some((known, files.identity.as_ref()));
         }
         Box::pin(Self::open(
@@ -236,6 +249,17 @@ impl MemberClient {
             ConnectOptions::new(),
         ))
         .await
+    }
+
+    fn verifier(
+        client_url: &str,
+        trusted: &[u8],
+        verification: Verification,
+    ) -> Result<Arc<dyn ServerCertVerifier>, EtcdError> {
+        trust::verifier(trusted, verification).map_err(|detail| EtcdError::BadEndpoint {
+            endpoint: client_url.to_owned(),
+            detail,
+        })
     }
 
     /// On a mismatch, the library would silently use the other scheme.

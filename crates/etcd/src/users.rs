@@ -17,6 +17,25 @@ enum Login {
 }
 
 impl MemberClient {
+    /// Whether authentication is enabled, for etcd 3.4, which lacks [`MemberClient::auth_status`]. If it is,
+    /// etcd logs a failed login.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
+    pub async fn requires_login(&self) -> Result<bool, EtcdError> {
+        Ok(self.log_in("").await? != Login::UsersAreOff)
+    }
+
+    /// Whether etcd refuses this password of `root`. With authentication disabled, it refuses none.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
+    pub async fn refuses_root_password(&self, password: &str) -> Result<bool, EtcdError> {
+        Ok(self.log_in(password).await? == Login::Refused)
+    }
+
     /// Switches etcd's own users off.
     ///
     /// # Errors
