@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_launch::health::PeerLinks;
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::container_limits::ContainerLimits;
+use crate::log_findings::LogFindings;
 use crate::log_level::{LogFilter, is_for_etcd};
 use crate::log_tail::LogTail;
 use crate::peer_links;
@@ -50,15 +51,17 @@ impl EtcdProcess {
         arguments: &[String],
         sandbox: &Path,
     ) -> io::Result<Self> {
-        Self::start_with_links(program, arguments, sandbox, watch::Sender::default())
+        let (links, findings) = Default::default();
+        Self::start_with_links(program, arguments, sandbox, links, findings)
     }
 
-    /// The same, and publishes its links to its peers while it runs.
+    /// The same, and publishes its links to its peers and its errors while it runs.
     pub(crate) fn start_with_links(
         program: &Path,
         arguments: &[String],
         sandbox: &Path,
         links: watch::Sender<PeerLinks>,
+        findings: LogFindings,
     ) -> io::Result<Self> {
         tracing::info!(command = %arguments.join(" "), "starting etcd");
         let mut child = command(program, arguments, sandbox).spawn()?;
@@ -68,7 +71,12 @@ impl EtcdProcess {
             .ok_or_else(|| io::Error::other("the new process has no standard error"))?;
         Ok(EtcdProcess {
             child,
-            log: tokio::spawn(pass_on(stderr, links, LogFilter::new(arguments))),
+            log: tokio::spawn(pass_on(
+                stderr,
+                links,
+                findings,
+                LogFilter::new(arguments),
+            )),
         })
     }
 
@@ -162,6 +170,7 @@ pub(crate) fn describe(status: ExitStatus) -> String {
 async fn pass_on(
     log: impl AsyncRead + Unpin,
     links: watch::Sender<PeerLinks>,
+    findings: LogFindings,
     filter: LogFilter,
 ) -> LogTail {
     let mut tail = LogTail::default();
@@ -171,15 +180,19 @@ async fn pass_on(
     loop {
         line.clear();
         let read = log.read_until(b'\n', &mut line).await;
-        links.send_if_modified(|links| peer_links::apply_log_line(links, &line));
+        crate::log_redaction::redact(&mut line);
+        let has_lost_peer = findings.read_line(&line, Instant::now());
+        links.send_if_modified(|links| {
+            peer_links::apply_log_line(links, &line) || has_lost_peer
+        });
         match read {
             Ok(0) | Err(_) => {
+                findings.process_exited(Instant::now());
                 links.send_replace(PeerLinks::default());
                 return tail;
             }
             Ok(_) if filter.hides(&line) || refused.repeats(&line) => {}
             Ok(_) => {
-                crate::log_redaction::redact(&mut line);
                 let _ = io::stderr().write_all(&line);
                 tail.feed(&line);
             }

@@ -1,21 +1,27 @@
-//! Sends the scheduler a [`HealthReport`] at regular intervals, and when a link changes.
+//! Sends the scheduler a [`HealthReport`] at once, at regular intervals, when a link changes, and on request.
 
 use std::convert::Infallible;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
-use etcd_launch::health::{HealthReport, REPORT_INTERVAL};
+use etcd_launch::health::{Diagnostics, HealthReport, LinkState, REPORT_INTERVAL};
 use etcd_launch::{DATA_DIRECTORY, ExecutorMessage, FORMAT};
 use tokio::time::{sleep, timeout};
 
+use crate::log_findings::LogFindings;
 use crate::reporter::MesosReporter;
-use crate::volume;
+use crate::{process_state, volume};
 
 /// Limits the messages about a link that flaps.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(crate) async fn run(reporter: &MesosReporter, sandbox: &Path) -> Infallible {
+pub(crate) async fn run(
+    reporter: &MesosReporter,
+    sandbox: &Path,
+    findings: &LogFindings,
+) -> Infallible {
     let mut changes = reporter.links.subscribe();
+    changes.mark_changed();
     let data = sandbox.join(DATA_DIRECTORY);
     loop {
         let is_periodic = timeout(REPORT_INTERVAL, changes.changed()).await.is_err();
@@ -23,12 +29,22 @@ pub(crate) async fn run(reporter: &MesosReporter, sandbox: &Path) -> Infallible 
         let has_started =
             reporter.seen.borrow().serves || !changes.borrow().outgoing.is_empty();
         let is_data_deleted = has_started && is_data_deleted(&data).await;
+        let process = reporter.seen.borrow().process;
+        let diagnostics = diagnostics(process, findings).await;
+        let mut links = changes.borrow_and_update().clone();
+        for (peer, error) in findings.unreachable_peers(Instant::now()) {
+            links
+                .outgoing
+                .entry(peer)
+                .and_modify(|state| *state = LinkState::Down(error));
+        }
         let message = ExecutorMessage::Health(HealthReport {
             format: FORMAT,
             pod: reporter.pod,
             generation: reporter.generation,
-            links: changes.borrow_and_update().clone(),
+            links,
             is_data_deleted,
+            diagnostics,
         });
         if is_periodic {
             // A peer that is still rejected tries again before the next report.
@@ -43,6 +59,17 @@ pub(crate) async fn run(reporter: &MesosReporter, sandbox: &Path) -> Infallible 
         }
         sleep(MIN_INTERVAL).await;
     }
+}
+
+async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostics {
+    let mut diagnostics = Diagnostics::default();
+    let state = tokio::task::spawn_blocking(move || process_state::of(process?));
+    diagnostics.process = state.await.ok().flatten();
+    diagnostics.exit_reason = findings.exit_reason(Instant::now());
+    diagnostics.repeated_error = findings.repeated_error(Instant::now());
+    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    diagnostics.clock_ms = u64::try_from(since_1970.as_millis()).ok();
+    diagnostics
 }
 
 /// etcd replaces its database by a rename, so the file is never absent.

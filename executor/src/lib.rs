@@ -13,6 +13,7 @@
 //! | one run of the etcd process | `etcd_process.rs` |
 //! | how much of its log does etcd keep in memory? | `log_in_memory.rs` |
 //! | which log lines are in a crash report? | `log_tail.rs` |
+//! | why does etcd fail, by its log and by the kernel? | `log_findings.rs`, `process_state.rs` |
 //! | which lines of etcd's log are left out? | `refused_connections.rs` |
 //! | how far has the member's log come? | `progress.rs` |
 //! | what does the end of etcd's log say about its data? | `data_signs.rs` |
@@ -40,6 +41,7 @@ pub mod etcd_process;
 mod headroom;
 mod health_report;
 mod kept_data;
+mod log_findings;
 pub mod log_in_memory;
 mod log_level;
 mod log_redaction;
@@ -50,6 +52,7 @@ pub mod member;
 pub mod mesos_task;
 pub mod peer_comparison;
 mod peer_links;
+mod process_state;
 pub mod program_check;
 pub mod progress;
 pub mod refused_connections;

@@ -20,6 +20,7 @@ use crate::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::data_signs::{self, DataSign};
 use crate::etcd_arguments::etcd_arguments;
 use crate::etcd_process::{EtcdEnd, EtcdProcess};
+use crate::log_findings::LogFindings;
 use crate::log_in_memory::KeptEntries;
 use crate::reporter::{EtcdSeen, Reporter};
 use crate::{aside_removal, backoff, program_check, progress, volume};
@@ -68,6 +69,17 @@ pub async fn run(
     reporter: &impl Reporter,
     stop: watch::Receiver<Option<StopAsked>>,
 ) {
+    run_with_findings(spec, sandbox, reporter, stop, LogFindings::default()).await;
+}
+
+/// As [`run`], and collects etcd's errors in `findings`.
+pub(crate) async fn run_with_findings(
+    spec: &LaunchSpec,
+    sandbox: &Path,
+    reporter: &impl Reporter,
+    stop: watch::Receiver<Option<StopAsked>>,
+    findings: LogFindings,
+) {
     reporter.report(Phase::Preparing);
     program_check::link_tools(spec, sandbox);
     let named;
@@ -91,6 +103,7 @@ pub async fn run(
         data: sandbox.join(DATA_DIRECTORY),
         reporter,
         stop,
+        findings,
         version: None,
         crashes: 0,
         damaged_starts: 0,
@@ -120,6 +133,7 @@ struct Member<'a, R> {
     data: PathBuf,
     reporter: &'a R,
     stop: watch::Receiver<Option<StopAsked>>,
+    findings: LogFindings,
     version: Option<EtcdVersion>,
     crashes: u32,
     /// The number of ends in a row with a message about damaged data.
@@ -258,6 +272,7 @@ impl<R: Reporter> Member<'_, R> {
             &arguments,
             self.sandbox,
             self.reporter.links(),
+            self.findings.clone(),
         )
         .map_err(|error| Refusal::ProgramNotExecutable {
             path: program.display().to_string(),

@@ -140,12 +140,13 @@ async fn run_member(
         jobs: job_sender,
         shutdown_grace,
     };
+    let findings = crate::log_findings::LogFindings::default();
     let life = async {
         match &spec {
             Ok(spec) => {
                 let renewal = first_certificates(keeper, stop.clone()).await;
                 tokio::select! {
-                    () = member::run(spec, sandbox, &reporter, stop) => {}
+                    () = member::run_with_findings(spec, sandbox, &reporter, stop, findings.clone()) => {}
                     () = keep(renewal) => {}
                 }
             }
@@ -162,7 +163,7 @@ async fn run_member(
         () = life => Ok(()),
         () = answers => Ok(()),
         () = room => Ok(()),
-        never = Box::pin(health_report::run(&reporter, sandbox)) => match never {},
+        never = Box::pin(health_report::run(&reporter, sandbox, &findings)) => match never {},
         never = Box::pin(jobs) => match never {},
         // The listener runs until the last report is sent, since the session ends with
         // it.
@@ -335,6 +336,7 @@ impl Listener<'_> {
         if let Ok(message) = serde_json::from_slice::<SchedulerMessage>(data) {
             match message {
                 SchedulerMessage::Drain => drop(self.reporter.drain()),
+                SchedulerMessage::ReportHealth => self.reporter.links.send_modify(|_| {}),
                 SchedulerMessage::Volume(request) => {
                     drop(self.jobs.send_replace(*request))
                 }

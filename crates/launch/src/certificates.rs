@@ -35,6 +35,9 @@ pub struct CertificateRequest {
     pub reads_server_authority: bool,
 }
 
+/// The scheduler signs no certificate for an agent whose clock differs from its own by more.
+pub const MAX_CLOCK_SKEW: std::time::Duration = std::time::Duration::from_secs(9 * 60);
+
 /// The scheduler's messages to executors. Requests for trials are older and have no `kind`
 /// ([`crate::TrialRequest`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +51,8 @@ pub enum SchedulerMessage {
     Drain,
     /// The jobs to do on the volume.
     Volume(Box<crate::volume_jobs::VolumeRequest>),
+    /// The executor has to send its health report now. Those before 1.4.0 ignore this.
+    ReportHealth,
 }
 
 /// Certificates for one member, in PEM format.

@@ -23,6 +23,38 @@ pub struct HealthReport {
     pub links: PeerLinks,
     /// Whether etcd runs on a database or WAL that is no longer on the volume.
     pub is_data_deleted: bool,
+    /// Empty from executors before 1.4.0.
+    #[serde(default)]
+    pub diagnostics: Diagnostics,
+}
+
+/// What may explain a failure of the member. None of it proves one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Diagnostics {
+    /// The host's clock, in milliseconds since 1970.
+    pub clock_ms: Option<u64>,
+    /// The fatal message of the last etcd process that has exited.
+    pub exit_reason: Option<String>,
+    /// An error that the running etcd keeps logging.
+    pub repeated_error: Option<String>,
+    /// Set if the kernel keeps etcd from running.
+    pub process: Option<ProcessState>,
+}
+
+/// Why a process does not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ProcessState {
+    /// A thread is in uninterruptible sleep.
+    BlockedOnIo,
+    /// A signal or a debugger has stopped it.
+    Suspended,
+    /// A state of another release.
+    #[serde(other)]
+    Unknown,
 }
 
 /// What an etcd process has logged about its peers.

@@ -1,0 +1,67 @@
+//! Whether the kernel keeps a process from running. Its log cannot say that.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
+use std::time::Duration;
+
+use etcd_launch::health::ProcessState;
+
+/// A thread that waits for a working disk has moved on after this time.
+const SAMPLED_AGAIN_AFTER: Duration = Duration::from_millis(500);
+
+/// `None` for a process that runs, or has ended. Blocks for a moment if it is in doubt.
+pub(crate) fn of(process: u32) -> Option<ProcessState> {
+    let first = blocked_threads(process);
+    if first.is_empty() {
+        return None;
+    }
+    std::thread::sleep(SAMPLED_AGAIN_AFTER);
+    blocked_threads(process)
+        .into_iter()
+        .find_map(|(thread, state)| (first.get(&thread) == Some(&state)).then_some(state))
+}
+
+fn blocked_threads(process: u32) -> BTreeMap<OsString, ProcessState> {
+    let threads = fs::read_dir(format!("/proc/{process}/task"));
+    let blocked = |thread: fs::DirEntry| {
+        let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
+        // proc_pid_stat(5): the state follows the name, which is in parentheses.
+        let (_, after_name) = stat.rsplit_once(") ")?;
+        let state = match after_name.chars().next()? {
+            'D' => ProcessState::BlockedOnIo,
+            'T' | 't' => ProcessState::Suspended,
+            _ => return None,
+        };
+        Some((thread.file_name(), state))
+    };
+    threads
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(blocked)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+
+    use super::*;
+
+    #[test]
+    fn a_suspended_process_is_recognized() {
+        let mut child = std::process::Command::new("sleep")
+            .arg("60")
+            .spawn()
+            .unwrap();
+        let pid = Pid::from_child(&child);
+        kill_process(pid, Signal::STOP).unwrap();
+        waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
+        let suspended = of(child.id());
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(suspended, Some(ProcessState::Suspended));
+        assert_eq!(of(child.id()), None);
+    }
+}
