@@ -213,7 +213,7 @@ impl Subscription {
                     self.handle_subscribed(now, subscribed);
                 }
             }
-            event::Type::Heartbeat | event::Type::Unknown => {}
+            event::Type::Unknown => {}
             _ => {
                 if let Some(epoch) = self.route().map(|route| route.epoch) {
                     let event = Box::new(event);

@@ -43,12 +43,12 @@ pub enum SessionEvent {
         /// What happened.
         why: String,
     },
-    /// Any other event of the master: OFFERS, UPDATE and so on. The session itself
-    /// handles SUBSCRIBED, ERROR and HEARTBEAT.
+    /// Any other event of the master: OFFERS, UPDATE, HEARTBEAT and so on. The session itself
+    /// handles SUBSCRIBED and ERROR.
     Event {
         /// The epoch in which the event came.
         epoch: Epoch,
-        /// The event; its `type` is known and the field of that name is set.
+        /// The event; its `type` is known and the field of that name, if there is one, is set.
         event: Box<Event>,
     },
     /// Not subscribed. Sent again only when the reason changes.

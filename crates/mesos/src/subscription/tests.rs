@@ -208,7 +208,7 @@ fn a_subscription_from_first_attempt_to_second_epoch() {
             (Answer(200, "S1"), ""),
             (Hears(subscribed()), "connected 1 F1 a:5050"),
             (Hears(update()), "event 1 UPDATE"),
-            (Hears(heartbeat()), ""),
+            (Hears(heartbeat()), "event 1 HEARTBEAT"),
             (Ends("reset"), "close 1, disconnected 1: reset"),
             (Due, "open 2 a:5050 as F1"),
             (OldEnds, ""),
@@ -329,7 +329,7 @@ fn silence_ends_attempts_and_subscriptions() {
             (Answer(200, "S2"), ""),
             (Hears(subscribed()), "connected 1 F1 a:5050"),
             (Pass(74), ""),
-            (Hears(heartbeat()), ""),
+            (Hears(heartbeat()), "event 1 HEARTBEAT"),
             (Pass(74), ""),
             // Half a record also shows that the master is alive.
             (Bytes(b"2\n\x08"), ""),
