@@ -147,7 +147,10 @@ impl fmt::Display for Code {
 codes! {
     // Causes of an outage, before their symptoms.
     TooLittleMemory = "too_little_memory", Some(Warning), Degraded, Waiting(Exceptional), "etcd was killed at its memory limit";
+    SchedulerStalled = "scheduler_stalled", Some(Serious), Degraded, Health, "The scheduler's event loop hangs, so all that it reports is outdated";
+    ClockSkew = "clock_skew", Some(Warning), Attention, Waiting(Exceptional), "The clocks of the scheduler and of a member's host differ";
     CertificateExpired = "certificate_expired", Some(Serious), Degraded, Health, "A member's certificate has expired, so clients cannot connect to it";
+    CaExpired = "ca_expired", Some(Serious), Degraded, Health, "The CA of a member's certificate has expired, so no new client connects";
     Uninstalled = "uninstalled", Some(Info), Down, Waiting(Exceptional), "The service was uninstalled";
     Uninstalling = "uninstalling", Some(Info), Down, Waiting(Working("uninstalling")), "The service is being uninstalled";
     NoStore = "no_store", Some(Serious), Attention, Waiting(Exceptional), "The state store does not respond";
@@ -160,7 +163,9 @@ codes! {
     NoSpace = "no_space", Some(Serious), Down, Waiting(Exceptional), "The database has reached its quota, and etcd rejects writes";
     DataDiffers = "data_differs", Some(Serious), Degraded, Waiting(Exceptional), "Members have different data at the same revision";
     CorruptAlarm = "corrupt_alarm", Some(Serious), Down, Health, "etcd has raised the alarm CORRUPT, and rejects writes";
+    ClientCheckFailed = "client_check_failed", Some(Serious), Degraded, Health, "A member takes part in Raft, but a new client cannot connect to it or commit a request";
     // Faults of members and hosts.
+    MasterSilent = "master_silent", Some(Warning), Attention, Health, "The Mesos master has sent no heartbeat, although the connection is open";
     UnmanagedMember = "unmanaged_member", Some(Serious), Degraded, Waiting(Exceptional), "A member that was added by hand is down";
     PeerLinkDown = "peer_link_down", Some(Serious), Degraded, Waiting(Exceptional), "One member cannot connect to another's peer port";
     AgentUnreachable = "agent_unreachable", Some(Warning), Attention, Waiting(Exceptional), "Mesos cannot reach the pod's agent; its etcd may still run";
@@ -187,8 +192,11 @@ codes! {
     NoPlaceToMove = "no_place_to_move", Some(Warning), Attention, Waiting(Exceptional), "The member has to grow, and no agent has the capacity";
     GrowthRefused = "growth_refused", Some(Warning), Attention, Waiting(Exceptional), "The agent did not reserve more resources";
     SlowDisk = "slow_disk", Some(Warning), Attention, Health, "WAL fsyncs of a member are slow";
-    Degraded = "degraded", Some(Warning), Degraded, Health, "A voter is unhealthy, and no planned work explains it";
+    Degraded = "degraded", Some(Warning), Degraded, Health, "A member does not serve, and no planned work explains it";
     DataDeleted = "data_deleted", Some(Serious), Degraded, Waiting(Exceptional), "The member runs on deleted files, and would not survive a restart";
+    SettingDiffers = "setting_differs", None, Attention, Health, "Authentication, the password of `root` or a peer URL was changed by hand. Serious if authentication is off";
+    ExecutorSilent = "executor_silent", Some(Warning), Attention, Health, "A member serves, but its executor or Mesos reports nothing about it";
+    RepeatedCrashes = "repeated_crashes", Some(Warning), Attention, Health, "A member has crashed several times in the last minutes";
     VolumeUnread = "volume_unread", Some(Warning), Attention, Waiting(Exceptional), "A former volume may have data that is in no backup";
     VolumeUnwritable = "volume_unwritable", Some(Warning), Attention, Waiting(Exceptional), "A former volume is unwritable, and deleting it would make the agent exit";
     // Planned work that waits for an operator.

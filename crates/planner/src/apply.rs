@@ -4,15 +4,17 @@ use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
 use crate::changes::{
-    agents, defragment, pause, replace, restore, stuck_learner, uninstall, verification,
+    agents, authentication, defragment, pause, replace, restore, stuck_learner,
+    uninstall, verification,
 };
 use crate::commands::client_impact;
 use crate::commands::plan_commands;
-use crate::health::quorum;
+use crate::health::{member_status, quorum, tracking};
 use crate::members::{adoption, reached};
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
 use crate::model::event::{Event, OperationStatus, OperationVerdict};
+use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::{MesosLink, OfferStream, Probe, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::record::{Record, ReplaceCause, Resize, ResizeStage, Seat, TargetId};
@@ -22,13 +24,14 @@ use crate::places::{amounts, giving_back};
 use crate::procedure::trial;
 use crate::turn::decision::Decision;
 
+mod clock_step;
 mod tasks;
 
 impl Model {
     /// Applies one event. It may change the record. The event loop stores the record
     /// before it acknowledges the event or acts on it.
     pub fn apply(&mut self, event: Event, now: Timestamp) {
-        self.clock = now;
+        self.set_clock(now);
         self.started.get_or_insert(now);
         match event {
             // What Mesos says.
@@ -70,12 +73,19 @@ impl Model {
                 agent_id,
                 executor_id,
             } => self.doubt_tasks(&agent_id, executor_id.as_ref()),
+            Event::MasterHeard => self.evidence.master_heard_at = Some(now),
             Event::FrameworkRemoved => {
                 uninstall::note_framework_removed(&mut self.record)
             }
 
             // What members, their executors and the scheduler's other parts say.
             Event::Probed { pod, probe } => self.note_probe(pod, probe),
+            Event::ClientChecked { pod, result } => {
+                tracking::record_client_check(self, pod, result)
+            }
+            Event::AuthenticationRead { at, state } => {
+                authentication::record_reading(self, at, state)
+            }
             Event::Tried(answer) => trial::note_answer(self, answer),
             Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
             Event::HealthReported(report) => self.note_health(report),
@@ -193,6 +203,7 @@ impl Model {
         self.observed.not_adopted = None;
         self.observed.stray_tasks.clear();
         let now = self.clock;
+        self.evidence.master_heard_at = Some(now);
         self.observed.mesos = MesosLink::Connected(Session {
             epoch,
             since: now,
@@ -251,6 +262,9 @@ impl Model {
             self.change_seat(index, |seat| seat.note(|it| it.host_gone = false));
         }
         let at = probe.at;
+        let before = self.seen(index).probe.as_ref();
+        let applied_before =
+            before.and_then(|probe| Some(probe.answer.as_ref().ok()?.raft_applied_index));
         self.see(index, |seen| {
             if let Ok(answer) = &probe.answer {
                 let in_use = answer.db_size_in_use_bytes;
@@ -264,10 +278,16 @@ impl Model {
             }
             seen.probe = Some(probe);
         });
-        if quorum::is_healthy_voter_seen(self, index) {
-            self.see(index, |it| it.healthy_since = it.healthy_since.or(Some(at)));
-        } else if !quorum::has_missed_an_answer(self, index) {
-            self.see(index, |it| it.healthy_since = None);
+        tracking::record_probe(self, index, applied_before);
+        match member_status::of(self, index) {
+            MemberStatus::Serving => {
+                self.see(index, |it| it.healthy_since = it.healthy_since.or(Some(at)));
+            }
+            MemberStatus::Unobserved {
+                gap: Gap::MissedProbe,
+                ..
+            } => {}
+            _ => self.see(index, |it| it.healthy_since = None),
         }
         self.forget_leader_moves();
     }
@@ -364,12 +384,22 @@ impl Model {
             if in_flight.effect == Effect::TearDown {
                 uninstall::note_framework_removed(&mut self.record);
             }
-            if let Effect::SwitchAuthentication { on, password, .. } = &in_flight.effect {
+            if let Effect::SwitchAuthentication {
+                on,
+                password,
+                revokes,
+            } = &in_flight.effect
+            {
                 self.record.authentication = *on;
                 self.record.authentication_in_doubt = false;
-                self.record.root_password = password.clone().filter(|_| *on);
-                self.observed.root_password_is_new = false;
+                // A repair leaves the password as it is.
+                if !*on || *revokes || password.is_some() {
+                    self.record.root_password = password.clone().filter(|_| *on);
+                    self.observed.root_password_is_new = false;
+                }
                 self.observed.authentication_refused = None;
+                self.evidence.authentication = None;
+                self.evidence.authentication_changed_at = now;
             }
             // Members' answers from before the change do not show it yet.
             if in_flight.effect.changes_what_members_say() {
@@ -431,6 +461,7 @@ impl Model {
         decision: Decision,
         now: Timestamp,
     ) -> Vec<(EffectId, Effect)> {
+        tracking::record_lost_voters(self, &decision.record);
         self.record = decision.record;
         self.observed.refusals = decision.refusals;
         self.observed.volumes_seen = decision.volumes_seen;
@@ -445,6 +476,7 @@ impl Model {
         };
         self.observed.seats.retain(|id, _| is_of_seat(id));
         self.observed.volumes_seen.retain(|id, _| is_of_seat(id));
+        tracking::record_pass(self);
         decision
             .effects
             .into_iter()

@@ -1,7 +1,10 @@
 //! All conditions that follow from the model. The scheduler adds those of its own state.
 
+mod evidence;
+mod failing;
 mod members;
 mod notices;
+mod settings;
 mod waiting;
 
 use std::collections::BTreeMap;
@@ -13,7 +16,7 @@ use crate::changes::corruption;
 use crate::changes::restore::sources;
 use crate::commands::judging::Command;
 use crate::health::quorum_loss::Observation;
-use crate::health::{alarms, planned};
+use crate::health::{alarms, clocks, planned};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -61,6 +64,8 @@ pub fn all(
     }
     if is_managed {
         conditions.extend(of_cluster(model));
+        conditions.extend(clocks::conditions(model));
+        conditions.extend(settings::conditions(model));
         conditions.extend(risks::conditions(model));
         conditions.extend(kept_volumes::conditions(&model.record));
     }
@@ -89,6 +94,7 @@ pub fn all(
     for remedy in of_pods.flat_map(|condition| &mut condition.remedies) {
         remedy.refused = refusal(model, remedy);
     }
+    members::ensure_next_step(model, &mut conditions);
     conditions
 }
 

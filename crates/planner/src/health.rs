@@ -2,11 +2,14 @@
 
 pub mod alarms;
 pub(crate) mod certificates;
+pub(crate) mod clocks;
 pub(crate) mod defragmenting;
 pub(crate) mod links;
 pub(crate) mod member_list;
+pub mod member_status;
 pub mod planned;
 pub mod quorum;
 pub(crate) mod quorum_loss;
 pub mod serving;
 pub mod tolerance;
+pub(crate) mod tracking;

@@ -35,6 +35,8 @@ pub mod adoption;
 pub mod alarm;
 pub mod effect;
 pub mod event;
+pub mod evidence;
+pub mod member_status;
 pub mod observed;
 pub mod offer;
 pub mod overrides;
@@ -82,6 +84,8 @@ pub struct Model {
     pub(crate) links_lost: BTreeMap<(PodIndex, etcd_launch::MemberId), Timestamp>,
     /// The backup that the scheduler is checking, and the number of its restore.
     pub(crate) restore_candidate: Option<(u32, record::RestoreSource)>,
+    /// When each source last proved something.
+    pub(crate) evidence: evidence::Evidence,
 }
 
 impl Model {
@@ -101,6 +105,7 @@ impl Model {
             declined_for: None,
             links_lost: BTreeMap::new(),
             restore_candidate: None,
+            evidence: evidence::Evidence::default(),
         }
     }
 

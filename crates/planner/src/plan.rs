@@ -9,7 +9,7 @@ use crate::changes::{
 };
 use crate::commands::finished;
 use crate::floor::stopping;
-use crate::health::alarms;
+use crate::health::{alarms, member_status};
 use crate::members::{
     birth, by_hand, ended_launches, joining, launching, newest_data, own_places, recipe,
     reconciling,
@@ -35,7 +35,7 @@ const PLAN_AT_LEAST_EVERY: Duration = Duration::from_secs(5);
 /// It does not matter which event came last. The same input always gives the same answer.
 /// When every member is healthy and nothing else is wanted, there are no effects.
 pub fn plan(model: &Model, turn: &Turn) -> Decision {
-    let mut draft = Draft::new(model, turn);
+    let mut draft = Draft::new(model, turn, member_status::of_all(model));
     draft.wake_in(PLAN_AT_LEAST_EVERY);
     if uninstall::is_complete(&mut draft) {
         return draft.finish();

@@ -128,8 +128,8 @@ fn what_is_said_of_voters_that_are_down() {
     check(
         "silent silent silent",
         &format!(
-            "not known whether clients are served: the scheduler gets no answer from etcd-0 (connection \
-             refused), etcd-1 (connection refused), etcd-2 (connection refused). Ask a member with \
+            "not known whether clients are served: the scheduler gets no answer from etcd-0, etcd-1, \
+             etcd-2 (connection refused). Ask a member with \
              `etcdctl endpoint health` before you restore anything. Then check whether the hosts are up, \
              and {check_way}"
         ),
@@ -137,7 +137,7 @@ fn what_is_said_of_voters_that_are_down() {
     check(
         "shut-out silent dead",
         &format!(
-            "the members have a quorum, but the scheduler gets no answer from etcd-0 (connection refused), \
+            "the members have a quorum, but the scheduler gets no answer from etcd-0, \
              etcd-1 (connection refused). Clients may get none either: check {check_way}"
         ),
     );

@@ -4,6 +4,7 @@ use etcd_config::Megabytes;
 use etcd_launch::{Phase, PodIndex, Refusal};
 
 use crate::changes::agents;
+use crate::health::tracking;
 use crate::members::ended_launches::STEADY_AFTER;
 use crate::members::reached;
 use crate::model::address;
@@ -315,6 +316,7 @@ impl Model {
         let phase = report.as_ref().map(|report| &report.phase);
         let has_crashed =
             report != before && matches!(phase, Some(Phase::Crashed { .. }));
+        let new_phase = phase.filter(|_| report != before).cloned();
         // Mesos repeats statuses without the executor's data.
         let report = report.or(before);
         let phase = report.as_ref().map(|report| &report.phase);
@@ -333,6 +335,9 @@ impl Model {
         }
         if has_crashed {
             self.see(index, Seen::forget_answers);
+        }
+        if let Some(phase) = &new_phase {
+            tracking::record_phase(self, index, phase);
         }
         let task = TaskSeen {
             task_id: status.task_id,
@@ -440,6 +445,7 @@ impl Model {
             }
             EndKind::AgentGivenUp => {}
         }
+        tracking::record_task_end(self, index, kind, &status.words);
     }
 }
 

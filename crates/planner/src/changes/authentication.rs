@@ -10,7 +10,11 @@ use etcd_launch::TlsStage;
 
 use crate::health::quorum;
 use crate::members::recipe;
+use crate::model::Model;
 use crate::model::effect::Effect;
+use crate::model::evidence::AuthState;
+use crate::model::record::Record;
+use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
 /// Wait after a refusal.
@@ -20,14 +24,10 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(10);
 pub(crate) fn switch(draft: &mut Draft<'_>) {
     let on = draft.model.target.authentication;
     let is_formed = draft.record.cluster.is_formed();
-    let record = &draft.record;
-    let password = draft.model.target.root_password.as_ref().filter(|_| on);
-    let has_password = record.root_password.as_ref() == password
-        && !draft.model.observed.root_password_is_new;
-    let is_done = record.authentication == on
-        && !record.authentication_in_doubt
-        && (has_password || !on);
-    if !is_formed || is_done || on && !is_ready(draft) {
+    let is_applied = is_applied(draft.model, &draft.record);
+    // Enabling it again takes nothing away. The other differences are only reported.
+    let is_repair = is_applied && difference(draft.model) == Some(AuthState::Disabled);
+    if !is_formed || is_applied && !is_repair || on && !is_ready(draft) {
         return;
     }
     let is_asked =
@@ -36,7 +36,15 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
     let again = refused.map(|(at, _)| at.plus(TRY_AGAIN_AFTER));
     if let Some(again) = again.filter(|again| *again > draft.now()) {
         draft.wake_at(again);
-    } else if !draft.model.is_in_flight(is_asked) {
+    } else if draft.model.is_in_flight(is_asked) {
+        // Its result brings another pass.
+    } else if is_repair {
+        draft.effects.push(Effect::SwitchAuthentication {
+            on,
+            revokes: false,
+            password: None,
+        });
+    } else {
         // The answer may get lost, and the target may change meanwhile.
         draft.record.authentication_in_doubt = true;
         let password = draft.model.target.root_password.clone();
@@ -49,11 +57,43 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
     }
 }
 
+/// Whether the scheduler has set all that the target wants.
+fn is_applied(model: &Model, record: &Record) -> bool {
+    let on = model.target.authentication;
+    let has_password = record.root_password == model.target.root_password
+        && !model.observed.root_password_is_new;
+    record.authentication == on
+        && !record.authentication_in_doubt
+        && (has_password || !on)
+}
+
+/// A reading that began before the scheduler's last change had ended may not show it.
+pub(crate) fn record_reading(model: &mut Model, at: Timestamp, state: AuthState) {
+    if at > model.evidence.authentication_changed_at {
+        model.evidence.authentication = Some(state);
+    }
+}
+
+/// What etcd has, if that is not what the scheduler has set.
+pub(crate) fn difference(model: &Model) -> Option<AuthState> {
+    let record = &model.record;
+    let expected = if record.authentication {
+        AuthState::Enabled
+    } else {
+        AuthState::Disabled
+    };
+    let is_settled = record.cluster.is_formed() && is_applied(model, record);
+    model
+        .evidence
+        .authentication
+        .filter(|state| is_settled && *state != expected)
+}
+
 /// Whether all members check certificates, and no client is left that has none.
 fn is_ready(draft: &Draft<'_>) -> bool {
     let checks = recipe::with_recipes(&draft.record)
         .all(|(_, it)| it.tuning.client_cert_auth && it.tls == TlsStage::On);
-    let is_healthy = |voter| quorum::is_healthy_voter_seen(draft.model, voter);
+    let is_healthy = |voter| draft.status(voter).is_serving();
     // A member that is about to restart still serves with its old options.
     let mut running = draft
         .record

@@ -27,8 +27,9 @@ use etcd_launch::PodIndex;
 use crate::changes::restore::sources;
 use crate::changes::{agents, pause};
 use crate::floor::stopping;
-use crate::health::{alarms, member_list, quorum, quorum_loss};
+use crate::health::{member_list, member_status, quorum, quorum_loss};
 use crate::members::{giving_up, removal};
+use crate::model::member_status::{MemberStatus, Symptom};
 use crate::model::record::{
     Duty, Enrolled, Exchange, Failures, HowToReplace, Membership, ReplaceCause, Restore,
     Seat, StopCause,
@@ -111,29 +112,44 @@ fn give_up(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
 enum Condition {
     /// A healthy voter.
     Healthy,
-    /// Its task does not run, its agent is unreachable, or its etcd does not answer.
+    /// Its task does not run, its agent is unreachable, or its etcd takes no part in Raft.
     Down,
     /// Not known yet.
     Unknown,
 }
 
 fn condition(draft: &Draft<'_>, index: PodIndex) -> Condition {
-    let model = draft.model;
-    if quorum::is_healthy_voter_seen(model, index) {
-        return Condition::Healthy;
-    }
-    let answer = quorum::fresh_answer(model, index);
-    if !draft.seat(index).membership.has_vote() || answer.is_some_and(alarms::is_corrupt)
-    {
+    let (seat, status) = (draft.seat(index), draft.status(index));
+    let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, draft.now())
+        && draft.model.task(index).is_some();
+    let is_down = match status {
+        MemberStatus::Serving => return Condition::Healthy,
         // The other members do not need it for quorum.
-        return Condition::Down;
-    }
-    let is_silent = quorum::is_silent(draft, index, quorum::SILENT_IS_REPLACED_AFTER);
-    let is_known = model.task(index).is_some();
-    match !draft.seat(index).runs() || !draft.is_reachable(index) || is_known && is_silent
-    {
-        true => Condition::Down,
-        false => Condition::Unknown,
+        MemberStatus::Failing {
+            symptom: Symptom::Corrupt,
+            ..
+        } => true,
+        _ if !seat.membership.has_vote()
+            || !seat.runs()
+            || !draft.is_reachable(index) =>
+        {
+            true
+        }
+        // Without a quorum, a member that answers may only be waiting for the others.
+        _ if quorum::fresh_answer(draft.model, index).is_some() => {
+            has_lasted
+                && draft
+                    .record
+                    .seats
+                    .names()
+                    .any(|other| draft.status(other).is_serving())
+        }
+        _ => has_lasted,
+    };
+    if is_down {
+        Condition::Down
+    } else {
+        Condition::Unknown
     }
 }
 
@@ -237,7 +253,7 @@ fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
     if !draft.seat(index).duty.stays() && (makes_way || is_told_to_leave(draft, index)) {
         leave(draft, index, Exchange::LeaveFirst);
     }
-    if quorum::is_healthy_voter_seen(draft.model, index) {
+    if draft.status(index).is_serving() {
         let why = if draft.seat(index).duty.stays() {
             Cause::Leaving(successor)
         } else if draft.record.seats.get(successor).is_some_and(Seat::votes) {
@@ -293,7 +309,16 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
         return false;
     }
     if draft.has_task_to_stop(index) {
-        stopping::stop(draft, index, StopCause::Replace);
+        // Without a quorum for its removal, a member that crashes would only be launched again, and its
+        // executor would never get to report damaged data.
+        let seat = draft.seat(index);
+        let is_futile = seat.membership.has_vote()
+            && !seat.is_told_to_stop()
+            && stopping::runs_no_etcd(draft.model, &draft.record, index);
+        match quorum::may_stop(draft.model, &draft.record, index) {
+            Err(cost) if is_futile => draft.wait(index, cost.into()),
+            _ => stopping::stop(draft, index, StopCause::Replace),
+        }
         return false;
     }
     if draft.seat(index).runs() && how == Exchange::InPlace {

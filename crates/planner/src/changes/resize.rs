@@ -14,7 +14,6 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::changes::replace;
-use crate::health::quorum;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
 use crate::model::record::{HowToReplace, Resize, ResizeStage, Seat};
@@ -72,7 +71,7 @@ fn room(draft: &Draft<'_>, seat: &Seat, lacking: &Bundle) -> Room {
 fn restarts_before_resize(draft: &Draft<'_>, index: PodIndex) -> bool {
     let seat = draft.seat(index);
     let has_recipe = draft.model.target.is_recipe_of(seat);
-    !has_recipe && !quorum::is_healthy_voter_seen(draft.model, index)
+    !has_recipe && !draft.status(index).is_serving()
 }
 
 /// Why the member waits if its agent has too few resources. `Ok` if the member can move.

@@ -4,7 +4,7 @@
 use etcd_launch::PodIndex;
 
 use crate::floor::{plan_order, stopping};
-use crate::health::quorum;
+use crate::health::member_status;
 use crate::model::Model;
 use crate::model::record::{Cluster, Failures, StopCause};
 use crate::turn::draft::Draft;
@@ -18,7 +18,7 @@ use crate::words::{WaitingReason, WouldLoseQuorum};
 /// Which pods must come back first.
 pub fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuorum> {
     // Restarting a member that is already down costs no quorum.
-    match quorum::is_healthy_voter_seen(model, index) {
+    match member_status::of(model, index).is_serving() {
         true => stopping::judge(model, index),
         false => Ok(()),
     }
@@ -42,7 +42,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
     // Without a quorum none is healthy, and only one that hangs may stop.
     let rank = |index: &PodIndex| {
         (
-            quorum::is_healthy_voter_seen(draft.model, *index),
+            draft.status(*index).is_serving(),
             !stopping::is_unresponsive(draft, *index),
         )
     };

@@ -34,7 +34,7 @@ use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
 use crate::health::alarms::{self, megabytes};
-use crate::health::quorum;
+use crate::health::{member_status, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::effect::Effect;
@@ -624,7 +624,7 @@ fn lacks_data(model: &Model, record: &Record, pod: PodIndex) -> bool {
             .get(pod)
             .is_some_and(|seat| seat.deployed || seat.membership.enrolled().is_some());
         !has_formed(record, restore)
-            || is_member && !quorum::is_healthy_voter_seen(model, pod)
+            || is_member && !member_status::of(model, pod).is_serving()
     })
 }
 

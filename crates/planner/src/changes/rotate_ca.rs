@@ -15,7 +15,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::changes::switch_tls;
-use crate::health::{links, member_list, quorum};
+use crate::health::{links, member_list, member_status};
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::overrides::{PlanName, PlanPart};
@@ -36,14 +36,34 @@ pub(crate) fn awaiting_clients() -> Condition {
         report: Report::Authority,
     };
     let resume = Action::plan(etcd_conditions::PlanCommand::Resume, plan);
-    let cause = format!(
-        "clients need the output of {authority}, and new certificates if they have some"
+    let renew = format!(
+        "Give each client the output of {authority}, and a new certificate if it has one. Then restart it"
     );
+    let cause = "clients need the new CA before the old one is dropped";
     Condition::new(Code::ClientsRenew, Subject::Plan(plan.to_string()), cause).with([
-        Remedy::manual("Then restart them: most read these files only at their start"),
+        Remedy::new(renew, [authority]),
         Remedy::command("When all clients are ready, run", resume)
             .only_if(Precondition::ClientsReady),
     ])
+}
+
+/// The client port gets a certificate of the new CA only in the last stage.
+pub(crate) fn remedies_for_expired_ca(model: &Model) -> Vec<Remedy> {
+    if model.record.authority.rotation.is_none() {
+        let rotate = Action::plan(
+            etcd_conditions::PlanCommand::Start,
+            crate::model::overrides::PlanName::RotateCa,
+        );
+        return vec![Remedy::command("Replace the expired CA with", rotate)];
+    }
+    if Plan.awaits(model, &model.record).is_none() {
+        return vec![Remedy::manual(
+            "Wait for the plan rotate-ca, which replaces the expired CA",
+        )];
+    }
+    let mut remedies = awaiting_clients().remedies;
+    remedies.push(Remedy::manual("Clients can connect again only after that"));
+    remedies
 }
 
 pub(crate) struct Plan;
@@ -73,7 +93,7 @@ impl Procedure for Plan {
             .seats
             .values()
             .filter(|seat| !self.is_due(model, record, seat));
-        if quorum::is_healthy_voter_seen(model, index)
+        if member_status::of(model, index).is_serving()
             && let Some(why) =
                 restarted.find_map(|seat| links::unconfirmed(model, seat.name()))
         {

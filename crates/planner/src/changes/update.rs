@@ -8,7 +8,7 @@ use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
 use crate::changes::{authentication, replace, resize, upgrade};
-use crate::health::{links, member_list, quorum};
+use crate::health::{links, member_list, member_status, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -151,7 +151,7 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
 
 /// Whether a member needs no restart because it is healthy and is to leave the service.
 pub(crate) fn is_spared(model: &Model, index: PodIndex) -> bool {
-    index.0 >= model.target.members && quorum::is_healthy_voter_seen(model, index)
+    index.0 >= model.target.members && member_status::of(model, index).is_serving()
 }
 
 /// Whether the pod must be updated: its recipe, place or amounts differ from the target.

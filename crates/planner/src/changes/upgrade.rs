@@ -11,7 +11,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::changes::downgrade;
-use crate::health::{alarms, member_list, quorum};
+use crate::health::{alarms, member_list, member_status, quorum};
 use crate::members::recipe;
 use crate::model::effect::Effect;
 use crate::model::programs::{EtcdVersion, Programs};
@@ -74,7 +74,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
 /// The target's recipe with the member's present etcd, for an unhealthy member that
 /// cannot get the new etcd yet. The other changes may be what it needs.
 pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<Recipe> {
-    if quorum::is_healthy_voter_seen(draft.model, index) {
+    if draft.status(index).is_serving() {
         return None;
     }
     let own = draft.seat(index).wish.recipe.as_ref()?;
@@ -155,7 +155,7 @@ fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let model = draft.model;
     for voter in quorum::voters(&draft.record) {
         let is_excused = voter == next && can_only_go_on(draft, voter);
-        if !is_excused && !quorum::is_healthy_voter_seen(model, voter) {
+        if !is_excused && !member_status::of(model, voter).is_serving() {
             return Some(Cause::NotHealthy(voter));
         }
     }
@@ -197,7 +197,7 @@ fn needs_a_patch(draft: &Draft<'_>, index: PodIndex) -> bool {
 
 fn has_quorum(draft: &Draft<'_>) -> bool {
     let voters = quorum::voters(&draft.record);
-    let is_well = |voter: &&PodIndex| quorum::is_healthy_voter_seen(draft.model, **voter);
+    let is_well = |voter: &&PodIndex| draft.status(**voter).is_serving();
     voters.iter().filter(is_well).count() >= quorum::majority(voters.len())
 }
 

@@ -4,7 +4,6 @@ use etcd_launch::PodIndex;
 
 use crate::changes::{self, decommission};
 use crate::floor::plan_order;
-use crate::health::quorum;
 use crate::model::overrides::{Interruption, PlanName};
 use crate::turn::draft::Draft;
 
@@ -31,7 +30,7 @@ fn note_restarted(draft: &mut Draft<'_>) {
     let plan = PlanName::RollingRestart;
     let is_done = |index: PodIndex| {
         changes::is_done(draft.model, &draft.record, plan, index)
-            && quorum::is_healthy_voter_seen(draft.model, index)
+            && draft.status(index).is_serving()
     };
     // A scale-down or a move can be taken back until its members are removed.
     let is_moving = draft.record.seats.names().any(PodIndex::is_leaving);
@@ -62,8 +61,7 @@ pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     let forced = &mut draft.record.overrides.forced;
     forced.retain(|step| is_there(&step.pod));
     let is_well = |draft: &Draft<'_>, index: PodIndex| {
-        quorum::is_healthy_voter_seen(draft.model, index)
-            && !draft.seat(index).wish.restart_asked
+        draft.status(index).is_serving() && !draft.seat(index).wish.restart_asked
     };
     let mut recovered = true;
     for index in draft.seat_names() {

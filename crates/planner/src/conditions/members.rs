@@ -1,21 +1,19 @@
 //! The state of each member and its host, whatever its pod waits for.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::PodIndex;
 
-use super::waiting;
+use super::failing::{self, ADVISED_AFTER};
+use super::{evidence, waiting};
 use crate::changes::agents;
 use crate::health::quorum_loss::Observation;
 use crate::health::serving::{self, Serving};
-use crate::health::{certificates, defragmenting, links, planned, quorum};
+use crate::health::{certificates, defragmenting, member_status, quorum};
 use crate::model::Model;
+use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::record::{Cluster, Seat, VolumeFault};
-use crate::model::time::Timestamp;
-
-/// A start or an election takes less, so no advice is given earlier.
-const ADVISED_AFTER: Duration = Duration::from_secs(30);
 
 /// `known` are the conditions that were found so far. A cause among them hides its symptoms.
 pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
@@ -23,7 +21,9 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
     let is_shut_out = [Code::ShutOut, Code::UsersAreOn, Code::CertificateExpired]
         .into_iter()
         .any(holds);
-    let mut conditions = Vec::new();
+    let (mut conditions, mut serving) = (Vec::new(), Vec::new());
+    let statuses = member_status::of_all(model);
+    let impact = impact_on_clients(model, &statuses);
     for (pod, seat) in model.record.seats.iter() {
         conditions.extend(unreachable_agent(model, pod, seat));
         let is_new = |fault: &Condition| {
@@ -35,32 +35,32 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
         if certificates::has_expired(model, pod) && !holds(Code::CertificateExpired) {
             conditions.push(certificates::expired(model, pod));
         }
-        if quorum::is_healthy_voter_seen(model, pod) {
+        let is_defragmented =
+            defragmenting::busy(model, &model.record, model.clock) == Some(pod);
+        let mut condition = match statuses[&pod] {
             // Its last answer is from before.
-            if defragmenting::busy(model, &model.record, model.clock) == Some(pod) {
-                conditions.push(Condition::new(
-                    Code::MemberChanging,
-                    pod,
-                    "is being defragmented",
-                ));
+            MemberStatus::Serving if is_defragmented => Condition::new(
+                Code::MemberChanging,
+                pod,
+                Operation::Defragmentation.to_string(),
+            ),
+            MemberStatus::Serving => {
+                serving.push(pod);
+                conditions.extend(failing::repeated_crashes(model, pod));
+                continue;
             }
-            continue;
-        }
-        let is_voter = seat.membership.has_vote() && model.record.cluster.is_formed();
-        if !is_voter || planned::explains_unhealthy(model, pod) {
-            let cause = if is_voter {
-                "does not serve yet"
-            } else {
-                "is no voter yet"
-            };
-            let advice = lasting(model, pod, seat);
-            conditions
-                .push(Condition::new(Code::MemberChanging, pod, cause).with(advice));
-        } else if !is_shut_out || !seat.runs() || seat.wish.updating.is_some() {
+            status if !status.is_fault() => changing(model, pod, seat, status),
             // A member that is being updated may have a cause of its own.
-            conditions.push(degraded(model, pod, seat));
-        }
+            _ if is_shut_out && seat.runs() && seat.wish.updating.is_none() => continue,
+            status => {
+                conditions.extend(failing::repeated_crashes(model, pod));
+                failing::condition(model, pod, seat, status)
+            }
+        };
+        condition.impact = condition.impact.max(impact);
+        conditions.push(condition);
     }
+    conditions.extend(evidence::conditions(model, &serving));
     let unplaced = (0..model.target.members)
         .map(PodIndex)
         .filter(|pod| !model.record.seats.has(*pod));
@@ -68,6 +68,68 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
         unplaced.map(|pod| Condition::new(Code::MemberChanging, pod, "has no agent yet")),
     );
     conditions
+}
+
+/// `Down` if too few voters are left for a quorum, whether that is planned or not.
+fn impact_on_clients(
+    model: &Model,
+    statuses: &BTreeMap<PodIndex, MemberStatus>,
+) -> Verdict {
+    let known = |pod| serving::of_member(model, pod);
+    if statuses
+        .keys()
+        .any(|pod| matches!(known(*pod), Serving::Seen(_)))
+    {
+        return Verdict::Healthy;
+    }
+    let voters = quorum::voters(&model.record);
+    let may_serve = voters
+        .iter()
+        .filter(|voter| matches!(statuses[*voter], MemberStatus::Unobserved { .. }));
+    if may_serve.count() < quorum::majority(voters.len()) {
+        Verdict::Down
+    } else {
+        Verdict::Healthy
+    }
+}
+
+/// A member that is out of service for planned work, or has not been seen for a moment.
+fn changing(
+    model: &Model,
+    pod: PodIndex,
+    seat: &Seat,
+    status: MemberStatus,
+) -> Condition {
+    let is_slow_bootstrap = matches!(
+        &model.record.cluster,
+        Cluster::Forming(cluster) if model.clock.since(cluster.since) >= ADVISED_AFTER
+    );
+    if !is_slow_bootstrap {
+        return Condition::new(Code::MemberChanging, pod, status.to_string());
+    }
+    Condition::new(
+        Code::MemberChanging,
+        pod,
+        failing::describe(model, pod, seat, status),
+    )
+    .with(failing::remedies(model, pod, seat, status))
+}
+
+/// If there is a fault but no next step, each member that has been failing or starting for long gets one.
+pub(super) fn ensure_next_step(model: &Model, conditions: &mut [Condition]) {
+    if conditions.iter().any(Condition::needs_operator)
+        || Verdict::of(conditions) < Verdict::Degraded
+    {
+        return;
+    }
+    for condition in conditions {
+        let (Code::Degraded | Code::MemberChanging, Some(pod)) =
+            (condition.code, condition.pod())
+        else {
+            continue;
+        };
+        condition.remedies.extend(failing::last_resort(model, pod));
+    }
 }
 
 fn unreachable_agent(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Condition> {
@@ -107,7 +169,7 @@ fn is_unlisted(model: &Model, seat: &Seat) -> bool {
 }
 
 /// No advice if the operator has already given the host up.
-fn bring_back_host(model: &Model, pod: PodIndex, seat: &Seat) -> Vec<Remedy> {
+pub(super) fn bring_back_host(model: &Model, pod: PodIndex, seat: &Seat) -> Vec<Remedy> {
     let Some(host) = seat.hostname().filter(|_| !seat.notes().host_gone) else {
         return Vec::new();
     };
@@ -167,106 +229,4 @@ fn is_missing_in_offers(model: &Model, pod: PodIndex) -> bool {
         && offered.is_some_and(|volume| {
             !volume.present && volume.newest.since(volume.since) >= ADVISED_AFTER
         })
-}
-
-fn degraded(model: &Model, pod: PodIndex, seat: &Seat) -> Condition {
-    let state = match quorum::fresh_answer(model, pod) {
-        _ if seat.membership.is_lost() => "has lost its data".to_owned(),
-        _ if !seat.runs() => "does not run".to_owned(),
-        Some(answer) if answer.leader.is_none() => "has no leader".to_owned(),
-        Some(_) => "does not confirm reads".to_owned(),
-        None => "does not answer".to_owned(),
-    };
-    let mut condition =
-        Condition::new(Code::Degraded, pod, state).with(lasting(model, pod, seat));
-    // A scheduler that has just started has not asked yet.
-    let may_serve = |voter| match serving::of_member(model, voter) {
-        Serving::Seen(_) => true,
-        Serving::NotKnown(_) => {
-            model.seen(voter).probe.is_none() && model.record.seats[voter].runs()
-        }
-        Serving::Absent(_) => false,
-    };
-    if !model.record.seats.names().any(may_serve) {
-        condition.impact = Verdict::Down;
-    }
-    condition
-}
-
-/// Advice for a member that has not served for longer than a start takes.
-fn lasting(model: &Model, index: PodIndex, seat: &Seat) -> Vec<Remedy> {
-    let forming_since = match &model.record.cluster {
-        Cluster::Forming(incarnation) => Some(incarnation.since),
-        _ => None,
-    };
-    let has_lasted = |since: Timestamp| model.clock.since(since) >= ADVISED_AFTER;
-    let is_lost = model
-        .task(index)
-        .is_some_and(|task| task.state.is_out_of_reach());
-    if !seat.down_since.or(forming_since).is_some_and(has_lasted)
-        || is_lost
-        || seat.wish.paused.is_some()
-        || seat.is_told_to_stop()
-    {
-        return Vec::new();
-    }
-    let Some(launch) = seat.running() else {
-        let awaits_offer =
-            seat.failures.in_a_row == 0 && seat.membership.enrolled().is_some();
-        return if awaits_offer {
-            bring_back_host(model, index, seat)
-        } else {
-            Vec::new()
-        };
-    };
-    let pod = Pod(index);
-    let logs = Action::ShowLogs {
-        pod,
-        executor: false,
-    };
-    if let Some(updating) = seat
-        .wish
-        .updating
-        .as_ref()
-        .filter(|updating| launch.generation > updating.generation)
-    {
-        let recipes = updating.from.as_ref().zip(seat.wish.recipe.as_ref());
-        let change = recipes
-            .and_then(|(old, new)| crate::members::recipe::describe_change(old, new));
-        let change = change.as_deref().unwrap_or("the new options");
-        return vec![
-            Remedy::command(
-                format!("{pod} has not served since it was started with {change}. Read"),
-                logs,
-            ),
-            Remedy::command("If that is the cause, roll back with", Action::CancelUpdate),
-        ];
-    }
-    let phase = model
-        .task(index)
-        .and_then(|task| Some(&task.report.as_ref()?.phase));
-    let has_served = matches!(phase, None | Some(Phase::Answering { .. }));
-    if has_served {
-        return vec![links::restart_if_hanging(index)];
-    }
-    let executor_logs = Action::ShowLogs {
-        pod,
-        executor: true,
-    };
-    // A restart is what has brought it here, so another one is not advised.
-    let was_restarted =
-        launch.follows_stop && model.clock.since(launch.issued) >= planned::STARTS_WITHIN;
-    let repair = if was_restarted && waiting::has_quorum(model) {
-        Action::ReplacePod {
-            pod,
-            elsewhere: false,
-        }
-    } else {
-        Action::RestartPod { pod }
-    };
-    let text = format!("If {executor_logs} and {logs} show no progress, run {repair}");
-    vec![
-        Remedy::new(text, [executor_logs, logs, repair])
-            .only_if(Precondition::NoProgress { pod }),
-    ]
 }

@@ -6,7 +6,7 @@ use etcd_conditions::{
 use etcd_launch::PodIndex;
 
 use crate::changes::{rotate_ca, switch_tls, update};
-use crate::health::quorum;
+use crate::health::member_status;
 use crate::members::newest_data;
 use crate::model::Model;
 use crate::model::record::Seat;
@@ -91,7 +91,7 @@ pub(super) fn of_pod(
     let seat = model.record.seats.get(pod);
     match reason.condition_code() {
         // These have checks of their own.
-        Code::DataDeleted | Code::AgentUnreachable => None,
+        Code::DataDeleted | Code::AgentUnreachable | Code::ClockSkew => None,
         Code::TooLittleMemory => lent_memory::condition(seat?),
         Code::Paused => Some(newest_data::paused(seat?, paused_by(seat?)?)),
         Code::EarlierService => earlier_service::found(model, &model.record),
@@ -214,5 +214,5 @@ pub(super) fn with_remedies(
 
 pub(super) fn has_quorum(model: &Model) -> bool {
     let mut pods = model.record.seats.names();
-    pods.any(|pod| quorum::is_healthy_voter_seen(model, pod))
+    pods.any(|pod| member_status::of(model, pod).is_serving())
 }

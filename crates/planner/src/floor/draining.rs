@@ -6,7 +6,7 @@
 use etcd_launch::{DRAIN_TIME, PodIndex};
 
 use crate::health::member_list::SETTLED_AFTER;
-use crate::health::quorum;
+use crate::health::{member_status, quorum};
 use crate::model::effect::Effect;
 use crate::turn::draft::Draft;
 
@@ -17,7 +17,7 @@ pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
     if voters.len() < 3
         || !voters
             .iter()
-            .all(|voter| quorum::is_healthy_voter_seen(model, *voter))
+            .all(|voter| member_status::of(model, *voter).is_serving())
     {
         return;
     }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use etcd_launch::{MemberId, Phase, PodIndex};
 
 use crate::health::serving::{self, Serving, Witness};
-use crate::health::{defragmenting, links, member_list, quorum};
+use crate::health::{clocks, defragmenting, links, member_list, member_status, quorum};
 use crate::model::Model;
 use crate::model::effect::Effect;
+use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::offer::{AgentId, Hostname, TaskId};
 use crate::model::record::{Cluster, Record, Seat, StopCause};
 use crate::turn::draft::Draft;
@@ -38,14 +39,20 @@ pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuoru
         if other == index {
             continue;
         }
-        let was_asked = model.seen(other).probe.is_some();
         // The pod's member is being replaced.
         let is_replaced =
             seat.is_to_be_replaced() || !seat.votes() && seat.placement.is_some();
-        let is_up = quorum::is_healthy_voter_seen(model, other)
-            || seat.runs() && quorum::has_missed_an_answer(model, other)
-            || model.record.seats.has(other.leaving())
-            || (!was_asked && seat.runs());
+        let status = member_status::of(model, other);
+        let is_up = match status {
+            MemberStatus::Serving => true,
+            // Every answer tells the size in use. A member that has never answered is not just busy.
+            MemberStatus::Unobserved {
+                gap: Gap::MissedProbe,
+                ..
+            } => model.seen(other).in_use.is_some(),
+            MemberStatus::Unobserved { gap, .. } => gap.is_transient(),
+            MemberStatus::OutOfService { .. } | MemberStatus::Failing { .. } => false,
+        } || model.record.seats.has(other.leaving());
         if seat.wish.paused.is_some() {
             paused.push(other);
         } else if is_up || is_replaced || is_down_by_us(model, other, seat) {
@@ -82,7 +89,7 @@ fn is_down_by_us(model: &Model, index: PodIndex, seat: &Seat) -> bool {
         let returns = launch.follows_stop
             && seat.failures.in_a_row == 0
             && !seat.is_to_be_replaced();
-        let is_healthy = quorum::is_healthy_voter_seen(model, index);
+        let is_healthy = member_status::of(model, index).is_serving();
         launch.stop_asked.is_some() || returns && !is_healthy
     });
     seat.wish.paused.is_none() && !is_lost && (stops || seat.membership.joins())
@@ -158,10 +165,14 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
 /// Whether neither the scheduler nor its executor gets an answer from a member, and no quorum depends on it.
 /// Its restart may be what everything else waits for.
 pub(crate) fn is_unresponsive(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let healthy = draft.record.seats.iter().filter(|(pod, seat)| {
-        !seat.is_told_to_stop() && quorum::is_healthy_voter_seen(draft.model, *pod)
-    });
-    quorum::is_silent(draft, index, quorum::SILENT_IS_REPLACED_AFTER)
+    let healthy =
+        draft.record.seats.iter().filter(|(pod, seat)| {
+            !seat.is_told_to_stop() && draft.status(*pod).is_serving()
+        });
+    draft
+        .status(index)
+        .has_failed_for(member_status::DOWN_AFTER, draft.now())
+        && quorum::fresh_answer(draft.model, index).is_none()
         && matches!(serving::of_member(draft.model, index), Serving::Absent(_))
         && (healthy.count() >= quorum::majority(quorum::voter_count(&draft.record))
             || serving::NobodyIsServed::seen(draft.model, &[]).is_ok())
@@ -182,6 +193,15 @@ fn would_stay_away(
         return Some(waits!(
             DataDeleted,
             "the member could not start again, since its data files were deleted"
+        ));
+    }
+    let recipe = draft.seat(index).wish.recipe.as_ref();
+    let needs_signature = recipe.is_some_and(|recipe| recipe.tls.has_certificates())
+        && !draft.model.target.members_sign;
+    if let Some(skew) = clocks::skew(draft.model, index).filter(|_| needs_signature) {
+        return Some(waits!(
+            ClockSkew,
+            "the member would get no certificates, since the scheduler's clock is {skew} that of its host"
         ));
     }
     let agents = draft.model.observed.agents.as_ref()?;
@@ -243,7 +263,7 @@ fn is_unheard(draft: &Draft<'_>, index: PodIndex, task_id: &TaskId) -> bool {
     let is_late = |told| draft.now().since(told) >= KILL_AGAIN_AFTER;
     told.max(session).is_some_and(is_late)
         && draft.record.cluster.is_formed()
-        && quorum::is_healthy_voter_seen(draft.model, index)
+        && draft.status(index).is_serving()
 }
 
 /// Whether there is no etcd to stop: no task runs, the pod is paused, or etcd keeps
@@ -282,7 +302,7 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
     quorum::voters(&draft.record)
         .into_iter()
         .filter(|voter| *voter != index)
-        .filter(|voter| quorum::is_healthy_voter_seen(draft.model, *voter))
+        .filter(|voter| draft.status(*voter).is_serving())
         .filter_map(|voter| quorum::fresh_answer(draft.model, voter))
         .max_by_key(|answer| (answer.raft_applied_index, answer.member_id))
         .map(|answer| answer.member_id)

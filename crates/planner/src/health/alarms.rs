@@ -148,7 +148,11 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
 }
 
 pub(crate) fn full_databases(model: &Model, record: &Record) -> Option<Condition> {
-    let full = of_members(model, &AlarmKind::NoSpace);
+    // The alarm holds also while the scheduler waits for answers that show a membership change.
+    let mut full = raised(model);
+    full.retain(|alarm| {
+        alarm.kind == AlarmKind::NoSpace && pod_of(model, alarm).is_some()
+    });
     if full.is_empty() {
         return None;
     }

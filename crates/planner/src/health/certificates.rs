@@ -4,7 +4,7 @@
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
-use crate::health::quorum;
+use crate::health::{clocks, quorum};
 use crate::model::Model;
 
 /// Whether clients cannot connect to a member because its certificate has expired.
@@ -12,8 +12,10 @@ pub(crate) fn has_expired(model: &Model, pod: PodIndex) -> bool {
     let seen = model.seen(pod).certificates.as_ref();
     let certificate = seen.and_then(|seen| seen.clients.as_ref());
     // An answer shows that it has been renewed since it was seen.
-    certificate.is_some_and(|certificate| certificate.expires < model.clock)
-        && model.record.seats.get(pod).is_some_and(|seat| seat.runs())
+    certificate.is_some_and(|certificate| {
+        certificate.expires < model.clock
+            && !clocks::is_in_future_there(model, pod, certificate.expires)
+    }) && model.record.seats.get(pod).is_some_and(|seat| seat.runs())
         && quorum::fresh_answer(model, pod).is_none()
 }
 

@@ -9,13 +9,13 @@ use etcd_launch::health::{HealthReport, LinkState, REPORT_INTERVAL};
 use etcd_launch::{MemberId, PodIndex};
 
 use crate::health::serving::{self, Serving};
-use crate::health::{planned, quorum};
+use crate::health::{member_status, planned, quorum};
 use crate::model::Model;
 use crate::model::time::Timestamp;
 use crate::words::Cause;
 
 /// Two reports in a row may be lost.
-const REPORT_EXPIRES_AFTER: Duration = REPORT_INTERVAL.saturating_mul(3);
+pub(crate) const REPORT_EXPIRES_AFTER: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// etcd dials a missing peer continuously, but one attempt can take some seconds.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
@@ -247,7 +247,7 @@ pub(crate) fn unconfirmed(model: &Model, to: PodIndex) -> Option<Cause> {
         .record
         .seats
         .names()
-        .filter(|from| *from != to && quorum::is_healthy_voter_seen(model, *from));
+        .filter(|from| *from != to && member_status::of(model, *from).is_serving());
     let from = others.find(|from| {
         let seen = model.seen(*from);
         let is_overdue = |since| model.clock.since(since) > REPORT_EXPIRES_AFTER;

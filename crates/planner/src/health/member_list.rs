@@ -132,7 +132,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
     // A single voter has no peers that must be connected.
     let has_peers = voters.len() > 1;
     for voter in voters {
-        if !quorum::is_healthy_voter_seen(draft.model, voter) {
+        if !draft.status(voter).is_serving() {
             let is_paused = draft.seat(voter).wish.paused.is_some();
             return Some(match is_paused {
                 true => Cause::Paused(voter),
@@ -167,7 +167,7 @@ pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// Whether a pod's member is a healthy voter, and has been one for long enough for etcd
 /// to accept membership changes.
 pub(crate) fn is_settled(draft: &Draft<'_>, index: PodIndex) -> bool {
-    quorum::is_healthy_voter_seen(draft.model, index)
+    draft.status(index).is_serving()
         && quorum::has_answered_for(draft, index, SETTLED_AFTER)
 }
 

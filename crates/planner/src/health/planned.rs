@@ -1,19 +1,31 @@
-//! Which states planned work explains. Such a state is no fault.
+//! Which planned work explains that a member does not serve.
+//!
+//! Work explains only the member that it has taken out, for a limited time, and until that has served again.
 
 use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex};
 
-use crate::health::{alarms, defragmenting, quorum};
+use crate::health::{alarms, defragmenting, member_status, quorum};
 use crate::model::Model;
-use crate::model::observed::MesosLink;
-use crate::model::record::{EndKind, Membership, ReplaceCause, Seat};
+use crate::model::member_status::Operation;
+use crate::model::observed::{MesosLink, TaskState};
+use crate::model::record::{EndKind, Launch, Membership, ReplaceCause, Seat};
 use crate::model::time::Timestamp;
 
-/// A start explains for this long why a member does not serve.
+/// An agent has fetched the binaries, and the executor has checked the volume, within this time.
 pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(120);
 
-/// The members have elected a leader this long after a stop, start or membership change.
+/// A stopped member is launched again within this time.
+const LAUNCHED_WITHIN: Duration = Duration::from_secs(30);
+
+/// A starting etcd shows progress within this time. Its executor reports the size of its files every 10 s.
+const PROGRESSES_WITHIN: Duration = Duration::from_secs(20);
+
+/// etcd shows no progress while it loads its database. A slow disk takes this long.
+const LOAD_SECONDS_PER_GIB: u64 = 60;
+
+/// Mesos has passed on a subscription, a kill or the end of a task within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
 /// The record keeps these only as the reason of the member that has left.
@@ -61,86 +73,141 @@ pub(crate) fn is_subscribing(model: &Model) -> bool {
             .is_none_or(|at| is_recent(model, at, SETTLES_WITHIN))
 }
 
-/// Whether it is expected that this voter is not healthy now, or too early to tell.
-pub(crate) fn explains_unhealthy(model: &Model, pod: PodIndex) -> bool {
-    let Some(seat) = model.record.seats.get(pod) else {
-        return true;
-    };
+/// Whether the cluster has just been bootstrapped or restored. Its members were down from its beginning.
+pub(super) fn is_new_cluster(model: &Model) -> bool {
+    let incarnation = model.record.cluster.incarnation();
+    incarnation.is_some_and(|cluster| is_recent(model, cluster.since, STARTS_WITHIN))
+}
+
+/// Whether the member has not served yet in a launch that is recent.
+pub(super) fn is_new_launch(model: &Model, pod: PodIndex) -> bool {
+    let launch = model.record.seats.get(pod).and_then(Seat::running);
+    launch.is_some_and(|launch| {
+        model.evidence_of(pod).served_in != Some(launch.generation)
+            && is_recent(model, launch.issued, STARTS_WITHIN + load_time(model))
+    })
+}
+
+/// The work that explains why this member does not serve.
+pub(super) fn operation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Operation> {
+    let record = &model.record;
+    if !record.cluster.is_formed() {
+        return Some(Operation::Bootstrap);
+    }
     let is_lost = model
         .task(pod)
         .is_some_and(|task| task.state.is_out_of_reach());
-    if is_lost || model.record.volume_fault(pod).is_some() {
-        return false;
+    if is_lost || record.volume_fault(pod).is_some() {
+        return None;
     }
-    if is_being_removed(model, pod)
-        || seat.wish.paused.is_some()
-        || defragmenting::busy(model, &model.record, model.clock) == Some(pod)
-    {
-        return true;
+    if seat.wish.paused.is_some() || seat.running().is_some_and(|launch| launch.paused) {
+        return Some(Operation::Pause);
     }
+    if defragmenting::busy(model, record, model.clock) == Some(pod) {
+        return Some(Operation::Defragmentation);
+    }
+    let has_just_left =
+        |limit| is_recent(model, member_status::unavailable_since(model, pod), limit);
     if seat.membership.is_lost() {
         // An initial member whose reservation was never made had no data to lose.
-        return !seat.deployed && seat.failures.in_a_row == 0;
+        let is_planned =
+            is_being_removed(model, pod) || !seat.deployed && seat.failures.in_a_row == 0;
+        return is_planned.then_some(Operation::Removal);
     }
-    let Some(launch) = &seat.launch else {
+    if is_being_removed(model, pod) && has_just_left(SETTLES_WITHIN) {
+        return Some(Operation::Removal);
+    }
+    let starting = if seat.membership.has_vote() {
+        Operation::Start
+    } else {
+        Operation::Join
+    };
+    let Some(launch) = seat.running() else {
+        return awaits_launch(model, seat).then_some(starting);
+    };
+    if launch.stop_asked.is_some() {
+        let limit = Duration::from_millis(model.target.stop_grace_ms) + SETTLES_WITHIN;
+        let since = model.evidence_of(pod).stopping_since;
+        return since
+            .is_none_or(|since| is_recent(model, since, limit))
+            .then_some(Operation::Stop);
+    }
+    // Without a member, the task is that of a former one, and is about to be stopped.
+    let is_expected =
+        seat.membership.enrolled().is_none() || is_starting(model, pod, launch);
+    is_expected.then_some(starting)
+}
+
+fn awaits_launch(model: &Model, seat: &Seat) -> bool {
+    if !seat.membership.has_vote() {
+        return seat.failures.in_a_row == 0;
+    }
+    let Some(end) = seat.last_end() else {
         return seat
             .down_since
-            .is_none_or(|since| is_recent(model, since, STARTS_WITHIN));
+            .is_none_or(|since| is_recent(model, since, LAUNCHED_WITHIN));
     };
-    // The members of a restored cluster were down from its beginning.
-    let incarnation = model.record.cluster.incarnation();
-    let is_bootstrap = incarnation
-        .is_some_and(|cluster| is_recent(model, cluster.since, STARTS_WITHIN))
-        && seat.failures.in_a_row == 0;
-    if let Some(end) = &launch.end {
-        let is_expected = end.kind == EndKind::Asked
-            || was_never_sent(seat) && (is_bootstrap || seat.down_since.is_none());
-        return is_expected && is_recent(model, end.at, STARTS_WITHIN);
-    }
-    if launch.stop_asked.is_some() || launch.paused {
-        return true;
-    }
-    if !is_bootstrap && seat.down_since.is_some_and(|since| since <= launch.issued) {
+    let is_expected = end.kind == EndKind::Asked
+        || was_never_sent(seat) && (is_new_cluster(model) || seat.down_since.is_none());
+    // A resize takes several rounds of offers.
+    let limit = if seat.wish.updating.is_some() {
+        STARTS_WITHIN
+    } else {
+        LAUNCHED_WITHIN
+    };
+    is_expected && is_recent(model, end.at, limit)
+}
+
+/// Whether the member has not served since this launch, and its start makes progress.
+fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
+    let (seen, evidence) = (model.seen(pod), model.evidence_of(pod));
+    let is_inherited = model.started.is_some_and(|started| launch.issued < started);
+    if evidence.served_in == Some(launch.generation)
+        || is_inherited && seen.probe.is_none()
+    {
         return false;
     }
-    let is_starting =
-        is_recent(model, launch.issued, STARTS_WITHIN) && seat.failures.in_a_row == 0;
+    let is_learner = model.record.seats[pod].membership.is_learner();
+    let received = seen
+        .learner
+        .filter(|_| is_learner)
+        .map(|learner| learner.since);
+    let progress = evidence
+        .progress_at
+        .max(received)
+        .unwrap_or_default()
+        .max(launch.issued);
+    let is_within =
+        |limit: Duration| is_recent(model, progress, limit + load_time(model));
     if let Some(answer) = quorum::fresh_answer(model, pod) {
-        return !alarms::is_corrupt(answer) && (is_starting || is_settling(model));
+        return !alarms::is_corrupt(answer) && is_within(PROGRESSES_WITHIN);
     }
     let task = model.task(pod);
     match task.and_then(|task| Some(&task.report.as_ref()?.phase)) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
-        Some(Phase::Answering { .. }) => {
-            // A slow start counts as down, too, until the scheduler has its first answer.
-            is_briefly_silent(model, pod) && (is_starting || seat.down_since.is_none())
+        Some(Phase::EtcdStarted) => is_within(PROGRESSES_WITHIN),
+        // A learner answers nothing while it loads a snapshot.
+        Some(Phase::Answering { .. }) => is_learner && is_within(PROGRESSES_WITHIN),
+        // Mesos repeats no report to a new scheduler.
+        None if task.is_some_and(|task| task.state == TaskState::Running) => {
+            is_within(PROGRESSES_WITHIN)
         }
-        _ => is_starting || is_briefly_silent(model, pod),
+        _ => is_within(STARTS_WITHIN),
     }
 }
 
-/// Silence before the executor's newest report does not count: etcd may just have started.
-fn is_briefly_silent(model: &Model, pod: PodIndex) -> bool {
-    let seen = model.seen(pod);
-    let reported = seen.task.as_ref().map(|task| task.at).unwrap_or_default();
-    seen.silent_since.is_none_or(|since| {
-        is_recent(model, since.max(reported), quorum::SILENT_IS_SHOWN_AFTER)
-    })
-}
-
-/// Whether planned work may be causing an election.
-fn is_settling(model: &Model) -> bool {
-    let record = &model.record;
-    let is_just_now = |at: Timestamp| is_recent(model, at, SETTLES_WITHIN);
-    model.observed.membership_asked.is_some_and(is_just_now)
-        || defragmenting::busy(model, record, model.clock).is_some()
-        || record.seats.iter().any(|(pod, seat)| {
-            seat.is_told_to_stop()
-                || model.seen(pod).leader_move.is_some_and(is_just_now)
-                || seat.running().is_some_and(|launch| {
-                    is_just_now(launch.issued) && seat.down_since.is_none()
-                })
-        })
+/// How long a member may take to load the largest database that is known.
+fn load_time(model: &Model) -> Duration {
+    let seen = || model.observed.seats.values();
+    let in_use = seen().filter_map(|seen| Some(seen.in_use?.0)).max();
+    // That includes the WAL, which is allocated in advance.
+    let on_disk = || {
+        seen()
+            .filter_map(|seen| Some(seen.disk_room?.data_bytes))
+            .max()
+    };
+    let bytes = in_use.or_else(on_disk).unwrap_or_default();
+    Duration::from_secs(bytes.saturating_mul(LOAD_SECONDS_PER_GIB) >> 30)
 }
 
 fn is_recent(model: &Model, at: Timestamp, within: Duration) -> bool {

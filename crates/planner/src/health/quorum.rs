@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{alarms, tolerance};
+use crate::health::{member_status, tolerance};
 use crate::model::Model;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::Record;
@@ -14,35 +14,6 @@ use crate::words::StopWouldCostQuorum;
 /// An older answer is outdated. Members are asked every second or two, so at least five
 /// attempts have failed by then.
 const ANSWER_IS_FRESH: Duration = Duration::from_secs(10);
-
-/// A member that has not answered for this long is shown as down. One lost answer means
-/// nothing.
-pub(crate) const SILENT_IS_SHOWN_AFTER: Duration = Duration::from_secs(5);
-
-/// A member that has not answered for this long counts as down where it is replaced.
-pub(crate) const SILENT_IS_REPLACED_AFTER: Duration = Duration::from_secs(10);
-
-/// Whether a member's etcd has not answered for at least this long.
-pub(crate) fn is_silent(draft: &Draft<'_>, index: PodIndex, after: Duration) -> bool {
-    let since = draft.model.seen(index).silent_since;
-    since.is_some_and(|since| draft.now().since(since) >= after)
-}
-
-/// Whether a member's etcd has answered this scheduler, and is silent now, but not for long enough to
-/// be shown as down. A busy disk is enough for that.
-pub(crate) fn has_missed_an_answer(model: &Model, index: PodIndex) -> bool {
-    let seen = model.seen(index);
-    let since = seen.silent_since;
-    let is_short =
-        since.is_some_and(|since| model.clock.since(since) < SILENT_IS_SHOWN_AFTER);
-    let task = model.task(index);
-    let is_lost = task.is_some_and(|task| task.state.is_out_of_reach());
-    let probe = seen.probe.as_ref();
-    let refused = probe.and_then(|probe| probe.answer.as_ref().err());
-    let is_refused = refused.is_some_and(|refused| refused.wants_user);
-    // Every answer tells the size in use.
-    is_short && !is_lost && !is_refused && seen.in_use.is_some()
-}
 
 /// Whether a member's etcd has answered without a break for at least this long.
 pub(crate) fn has_answered_for(
@@ -69,17 +40,7 @@ pub fn fresh_answer(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
 /// Whether a pod's member is a healthy voter by its newest answer. It has the recorded
 /// ids, follows a leader, answers reads that need a quorum, and has no corruption alarm.
 pub fn is_healthy_voter_seen(model: &Model, index: PodIndex) -> bool {
-    let Some(identity) = model.record.ids_of(index) else {
-        return false;
-    };
-    fresh_answer(model, index).is_some_and(|answer| {
-        answer.cluster_id == identity.cluster_id
-            && answer.member_id == identity.member_id
-            && answer.leader.is_some()
-            && answer.linearizable
-            && !answer.is_learner
-            && !alarms::is_corrupt(answer)
-    })
+    member_status::of(model, index).is_serving()
 }
 
 /// The pods whose members are voters.
@@ -104,7 +65,7 @@ pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize
     let mut healthy = voters(record);
     healthy.retain(|voter| {
         *voter != index
-            && is_healthy_voter_seen(model, *voter)
+            && member_status::of(model, *voter).is_serving()
             && !is_going_down(record, *voter)
     });
     (

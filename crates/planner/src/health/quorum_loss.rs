@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
 use crate::health::serving::{self, Serving, Witness};
-use crate::health::{certificates, links, planned, quorum};
+use crate::health::{certificates, links, member_status, quorum};
 use crate::model::Model;
+use crate::model::member_status::{MemberStatus, Symptom};
 use crate::model::observed::TaskState;
 use crate::model::record::{Record, Restore, Seat, VolumeFault};
 use crate::model::time::Timestamp;
@@ -34,7 +35,12 @@ pub(crate) enum Outage {
         remedies: Vec<Remedy>,
     },
     /// They may serve, but give the scheduler no answer.
-    ShutOut { is_served: bool, members: String },
+    ShutOut {
+        is_served: bool,
+        members: String,
+        /// What the members and executors that can be heard say, if they see an outage.
+        seen_failing: Option<String>,
+    },
     /// The same with a known cause.
     Rejected(Condition),
 }
@@ -46,6 +52,20 @@ impl Outage {
             Outage::NoQuorum { cause, remedies } => {
                 (Code::NoQuorum, (format!("no quorum: {cause}"), remedies))
             }
+            Outage::ShutOut {
+                seen_failing: Some(ref failing),
+                ref members,
+                ..
+            } => {
+                let cause =
+                    format!("{failing}, and the scheduler gets no answer from {members}");
+                let (_, remedies) = self.reason().cause_and_remedies();
+                let mut condition =
+                    Condition::of_service(Code::ShutOut, cause).with(remedies);
+                // The silent ones could have a quorum behind a firewall, but all that can be seen is an outage.
+                condition.impact = Verdict::Down;
+                return condition;
+            }
             Outage::ShutOut { .. } => (Code::ShutOut, self.reason().cause_and_remedies()),
         };
         Condition::of_service(code, cause).with(remedies)
@@ -56,9 +76,9 @@ impl Outage {
             Outage::NoQuorum { cause, remedies } => WaitingReason::NoQuorum {
                 what: etcd_conditions::explanation(&cause, &remedies),
             },
-            Outage::ShutOut { is_served, members } => {
-                WaitingReason::ShutOut { is_served, members }
-            }
+            Outage::ShutOut {
+                is_served, members, ..
+            } => WaitingReason::ShutOut { is_served, members },
             Outage::Rejected(condition) if condition.code == Code::CertificateExpired => {
                 waits!(ShutOut, "{condition}")
             }
@@ -95,7 +115,7 @@ impl<'a> Observation<'a> {
     pub(crate) fn unplanned_outage(&self, recovery: Recovery) -> Option<Outage> {
         let outage = self.outage(recovery)?;
         let is_planned = |(pod, seat): (PodIndex, &Seat)| {
-            seat.wish.paused.is_none() && planned::explains_unhealthy(self.model, pod)
+            seat.wish.paused.is_none() && !member_status::of(self.model, pod).is_fault()
         };
         let mut voters = self
             .record
@@ -156,9 +176,11 @@ impl<'a> Observation<'a> {
         let is_served = voters.iter().copied().any(is_seen_by(Witness::Executor));
         if is_served || left.len() < needed && left.len() + silent.len() >= needed {
             // Without a silent member, the scheduler has only not asked yet.
-            let members = self.listed(silent.iter(), false);
-            return (!silent.is_empty())
-                .then_some(Outage::ShutOut { is_served, members });
+            return (!silent.is_empty()).then(|| Outage::ShutOut {
+                is_served,
+                members: grouped(&silent),
+                seen_failing: self.seen_failing(&voters).filter(|_| !is_served),
+            });
         }
         if self.do_not_meet(&voters) {
             let cause = "the hosts have other addresses than before, so the members do not find each other";
@@ -176,7 +198,7 @@ impl<'a> Observation<'a> {
         }
         let is_deadlocked = is_deadlocked(model);
         if left.len() >= needed && !is_deadlocked {
-            return None;
+            return self.without_leader(&left, needed);
         }
         down.extend(silent);
         let mut remedies: Vec<Remedy> = record
@@ -219,6 +241,59 @@ impl<'a> Observation<'a> {
         let cause = format!(
             "{} of {count} voters are up, and {needed} are needed",
             left.len()
+        );
+        Some(self.no_quorum(cause, remedies))
+    }
+
+    /// What the first voter that is heard of, or its executor, says against a quorum.
+    fn seen_failing(&self, voters: &[PodIndex]) -> Option<String> {
+        let model = self.model;
+        let answering = voters.iter().find_map(|pod| {
+            let answer = quorum::fresh_answer(model, *pod)?;
+            Some((pod, member_status::symptom_of_answer(model, *pod, answer)?))
+        });
+        let witnessed = || {
+            let pod = voters
+                .iter()
+                .find(|pod| serving::fails_for_its_executor(model, **pod))?;
+            Some(format!("{pod} does not serve its own executor"))
+        };
+        answering
+            .map(|(pod, symptom)| format!("{pod} {symptom}"))
+            .or_else(witnessed)
+    }
+
+    /// Enough voters answer. It is an outage once they have had no quorum for longer than an election takes.
+    fn without_leader(&self, answering: &[PodIndex], needed: usize) -> Option<Outage> {
+        let failing: Vec<(PodIndex, Symptom)> = answering
+            .iter()
+            .filter_map(|pod| match member_status::of(self.model, *pod) {
+                MemberStatus::Failing { symptom, .. } => Some((*pod, symptom)),
+                _ => None,
+            })
+            .collect();
+        let (pod, symptom) = *failing
+            .first()
+            .filter(|_| answering.len() - failing.len() < needed)?;
+        let port = self.record.seats[pod].placement.as_ref()?.needs.peer_port;
+        let logs = Action::ShowLogs {
+            pod: Pod(pod),
+            executor: false,
+        };
+        let check = format!(
+            "Check port {port} between the members' hosts, and their disks. Then read {logs}"
+        );
+        let mut remedies = vec![Remedy::new(check, [Action::CheckNetwork, logs])];
+        remedies.extend(self.record.seats.names().flat_map(|pod| self.repairs(pod)));
+        let running = self
+            .record
+            .seats
+            .names()
+            .filter(|pod| self.runs_within_reach(*pod));
+        remedies.extend(links::restart_remedy(self.model, running));
+        let cause = format!(
+            "{} voters answer, but {pod} {symptom}, and none serves",
+            answering.len()
         );
         Some(self.no_quorum(cause, remedies))
     }
@@ -336,11 +411,6 @@ impl<'a> Observation<'a> {
         !is_lost && self.record.seats[pod].runs()
     }
 
-    fn is_silent(&self, pod: PodIndex, after: Duration) -> bool {
-        let since = self.model.seen(pod).silent_since;
-        since.is_some_and(|since| self.now.since(since) >= after)
-    }
-
     /// Whether enough members run for a quorum, and do not find each other.
     fn do_not_meet(&self, voters: &[PodIndex]) -> bool {
         let runs = |voter: &&PodIndex| {
@@ -352,7 +422,9 @@ impl<'a> Observation<'a> {
             let mut seats = self.record.seats.values();
             return self.record.seats[*only].has_moved()
                 && seats.any(|seat| seat.membership.is_learner() && seat.has_moved())
-                && self.is_silent(*only, quorum::SILENT_IS_REPLACED_AFTER);
+                && member_status::of(self.model, *only)
+                    .has_failed_for(member_status::DOWN_AFTER, self.now)
+                && quorum::fresh_answer(self.model, *only).is_none();
         }
         running.len() >= quorum::majority(voters.len())
             && are_scattered(self.record, &running)
@@ -360,7 +432,7 @@ impl<'a> Observation<'a> {
 
     fn standing(&self, index: PodIndex) -> Standing {
         let model = self.model;
-        let is_silent = self.is_silent(index, quorum::SILENT_IS_SHOWN_AFTER);
+        let status = member_status::of(model, index);
         let is_lost = model
             .task(index)
             .is_some_and(|task| task.state.is_out_of_reach());
@@ -376,16 +448,36 @@ impl<'a> Observation<'a> {
         match serving::of_member(model, index) {
             Serving::Seen(Witness::Refused) => Standing::RefusesUs,
             Serving::NotKnown(why) if is_lost => Standing::Down(why),
-            Serving::NotKnown(_) if is_tried_again(model, index) => {
+            Serving::NotKnown(_)
+                if is_tried_again(model, index)
+                    || matches!(status, MemberStatus::Failing { .. }) =>
+            {
                 Standing::Down("starts again after a failure".to_owned())
             }
             Serving::Absent(why) if is_tried_again(model, index) => Standing::Down(why),
-            _ if !is_silent => Standing::Up,
+            Serving::Absent(why)
+                if matches!(status, MemberStatus::OutOfService { .. }) =>
+            {
+                Standing::Down(why)
+            }
+            _ if !status.is_fault() => Standing::Up,
             Serving::Seen(_) => Standing::Serves(why_silent(model, index)),
             Serving::Absent(why) => Standing::Down(why),
             Serving::NotKnown(why) => Standing::Silent(why),
         }
     }
+}
+
+/// The members with their errors, and an error that they all have only once.
+fn grouped(silent: &[(PodIndex, String)]) -> String {
+    let groups = silent
+        .chunk_by(|(_, one), (_, other)| one == other)
+        .map(|group| {
+            let pods: Vec<String> =
+                group.iter().map(|(pod, _)| pod.to_string()).collect();
+            format!("{} ({})", pods.join(", "), group[0].1)
+        });
+    groups.collect::<Vec<_>>().join(", ")
 }
 
 fn authentication_rejects() -> Condition {
@@ -499,5 +591,7 @@ fn is_tried_again(model: &Model, index: PodIndex) -> bool {
 fn why_silent(model: &Model, index: PodIndex) -> String {
     let probe = model.seen(index).probe.as_ref();
     let silent = probe.and_then(|probe| probe.answer.as_ref().err());
-    silent.map_or_else(String::new, |silent| silent.why.clone())
+    silent
+        .map_or("no recent probe", |silent| &silent.why)
+        .to_owned()
 }

@@ -121,6 +121,18 @@ fn of_running(model: &Model, index: PodIndex, seat: &Seat) -> Serving {
     })
 }
 
+/// Whether the member's executor has just said that it gets no linearizable read. The member may only be slow, so
+/// this decides the verdict and nothing else.
+pub(crate) fn fails_for_its_executor(model: &Model, index: PodIndex) -> bool {
+    model.seen(index).disk_room.is_some_and(|told| {
+        model.clock.since(told.at) <= ABSENT_COUNTS_FOR
+            && !model.record.seats[index]
+                .running()
+                .is_some_and(|launch| launch.paused)
+            && told.etcd.is_some_and(|signs| !signs.serves)
+    })
+}
+
 /// Proof that the cluster serves no client, so no write is acknowledged that is not on the members'
 /// disks. Only [`NobodyIsServed::seen`] makes one.
 #[derive(Debug)]

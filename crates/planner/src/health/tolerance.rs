@@ -2,13 +2,13 @@
 
 use etcd_launch::PodIndex;
 
-use crate::health::{links, quorum};
+use crate::health::{links, member_status, quorum};
 use crate::model::Model;
 use crate::model::record::UnmanagedMember;
 
 fn healthy_voters(model: &Model) -> Vec<PodIndex> {
     let mut voters = quorum::voters(&model.record);
-    voters.retain(|pod| quorum::is_healthy_voter_seen(model, *pod));
+    voters.retain(|pod| member_status::of(model, *pod).is_serving());
     voters
 }
 

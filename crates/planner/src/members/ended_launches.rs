@@ -81,7 +81,7 @@ fn leave_unusable_place(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
 /// failures are forgotten.
 pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
     for index in draft.seat_names() {
-        if !quorum::is_healthy_voter_seen(draft.model, index) {
+        if !draft.status(index).is_serving() {
             continue;
         }
         let steady = quorum::has_answered_for(draft, index, STEADY_AFTER);

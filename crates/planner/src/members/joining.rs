@@ -44,7 +44,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
     }
     if member_list::change_in_flight(draft.model) {
         if member_list::is_being_removed(draft.model, index)
-            && quorum::is_healthy_voter_seen(draft.model, index)
+            && draft.status(index).is_serving()
         {
             let why =
                 cause!("the member is removed as soon as load balancers have dropped it");
@@ -159,7 +159,7 @@ fn pods_to_change(draft: &Draft<'_>) -> Vec<PodIndex> {
         .collect();
     pods.sort_unstable_by_key(|(urgency, index)| match urgency {
         4 => {
-            let is_well = quorum::is_healthy_voter_seen(draft.model, *index);
+            let is_well = draft.status(*index).is_serving();
             (4, is_well, u16::MAX - index.0)
         }
         _ => (*urgency, false, index.0),
@@ -325,7 +325,7 @@ fn remove(
     let voters = members.iter().filter(|member| !member.is_learner).count();
     let (healthy, _) = quorum::health_without(draft.model, &draft.record, index);
     // A healthy member takes part in the vote about its own removal.
-    let agrees = usize::from(quorum::is_healthy_voter_seen(draft.model, index));
+    let agrees = usize::from(draft.status(index).is_serving());
     let can_agree = healthy + agrees >= quorum::majority(voters);
     if !can_agree || healthy < quorum::majority(voters.saturating_sub(agrees)) {
         let why = cause!("only {healthy} of {voters} voters are healthy");

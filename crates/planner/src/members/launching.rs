@@ -421,8 +421,7 @@ fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<Founder>> {
 fn others_have_all(draft: &Draft<'_>, index: PodIndex) -> bool {
     let is_learner = draft.seat(index).membership.is_learner();
     let voters = quorum::voters(&draft.record);
-    let is_healthy =
-        |voter: &PodIndex| quorum::is_healthy_voter_seen(draft.model, *voter);
+    let is_healthy = |voter: &PodIndex| draft.status(*voter).is_serving();
     is_learner && voters.len() >= 2 && voters.iter().all(is_healthy)
 }
 

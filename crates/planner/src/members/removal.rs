@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
-use crate::health::{member_list, quorum};
+use crate::health::member_list;
 use crate::model::overrides::PlanName;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
@@ -25,7 +25,7 @@ pub(crate) fn is_not_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
     let old = draft.record.seats.get(index.leaving());
     !index.is_leaving()
         && old.is_some_and(|old| old.duty.stays())
-        && quorum::is_healthy_voter_seen(draft.model, index)
+        && draft.status(index).is_serving()
 }
 
 /// Why such a member leaves, for operators.
@@ -54,7 +54,7 @@ pub(crate) fn may_remove(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         return false;
     }
     // A member that is down leaves without waiting for the others.
-    let is_well = quorum::is_healthy_voter_seen(draft.model, index);
+    let is_well = draft.status(index).is_serving();
     if is_well && let Some(why) = member_list::unsettled(draft) {
         draft.wait(index, WaitingReason::WaitingForOthers { why });
         draft.wake_in(Duration::from_secs(1));

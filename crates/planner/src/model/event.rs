@@ -6,6 +6,7 @@ use etcd_launch::{ClusterId, PodIndex, Report, RoomReport, TrialAnswer};
 
 use crate::model::adoption::NotAdopted;
 use crate::model::effect::{EffectId, Outcome};
+use crate::model::evidence::{AuthState, ClientCheckError};
 use crate::model::observed::{
     CertificatesSeen, HashRound, Probe, TaskEnd, TaskState, Verification,
 };
@@ -222,6 +223,22 @@ pub enum Event {
     Tick,
     /// The scheduler has begun to check this backup for a restore. It can be staged meanwhile.
     RestoreCheckBegan(RestoreSource),
+    /// The master has sent an event, at least a heartbeat.
+    MasterHeard,
+    /// A new client has tried to connect to a member and to commit a request.
+    ClientChecked {
+        /// The member's pod.
+        pod: PodIndex,
+        /// Whether it could.
+        result: Result<(), ClientCheckError>,
+    },
+    /// etcd's authentication was read back.
+    AuthenticationRead {
+        /// When the reading began.
+        at: Timestamp,
+        /// What etcd has.
+        state: AuthState,
+    },
 }
 
 /// The state of an operation.

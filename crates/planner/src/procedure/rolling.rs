@@ -11,7 +11,7 @@ use etcd_launch::PodIndex;
 use super::trial::{self, Tried};
 use super::{Next, Procedure};
 use crate::floor::{draining, stopping};
-use crate::health::{alarms, member_list, quorum};
+use crate::health::{alarms, member_list, member_status, quorum};
 use crate::members::{newest_data, recipe};
 use crate::model::Model;
 use crate::model::observed::TaskState;
@@ -148,7 +148,7 @@ fn order(
     record: &Record,
     index: PodIndex,
 ) -> (bool, bool, bool, PodIndex) {
-    let is_healthy = quorum::is_healthy_voter_seen(model, index);
+    let is_healthy = member_status::of(model, index).is_serving();
     let has_etcd = !stopping::runs_no_etcd(model, record, index);
     let leads = quorum::leads(model, record, index);
     (has_etcd, is_healthy, leads, index)
@@ -192,7 +192,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     }
     // Restarting an unhealthy member costs nothing, and no member can join before it is
     // healthy.
-    if !quorum::is_healthy_voter_seen(draft.model, next) {
+    if !draft.status(next).is_serving() {
         return None;
     }
     for index in draft.wanted_pods().chain(draft.seat_names()) {

@@ -7,6 +7,7 @@ use etcd_launch::{PodGeneration, PodIndex};
 
 use crate::model::Model;
 use crate::model::effect::{Effect, Operation};
+use crate::model::member_status::MemberStatus;
 use crate::model::observed::VolumeSeen;
 use crate::model::offer::{AgentId, Offer, OfferId, ReservationId};
 use crate::model::record::{Placement, Record, Seat};
@@ -19,6 +20,7 @@ use crate::words::WaitingReason;
 pub(crate) struct Draft<'m> {
     pub(crate) model: &'m Model,
     pub(crate) turn: &'m Turn,
+    statuses: BTreeMap<PodIndex, MemberStatus>,
     pub(crate) names: FreshNames,
     pub(crate) record: Record,
     pub(crate) effects: Vec<Effect>,
@@ -45,10 +47,15 @@ pub(crate) struct DraftAccept {
 }
 
 impl<'m> Draft<'m> {
-    pub(crate) fn new(model: &'m Model, turn: &'m Turn) -> Self {
+    pub(crate) fn new(
+        model: &'m Model,
+        turn: &'m Turn,
+        statuses: BTreeMap<PodIndex, MemberStatus>,
+    ) -> Self {
         Draft {
             model,
             turn,
+            statuses,
             names: FreshNames::new(turn.entropy),
             record: model.record.clone(),
             effects: Vec::new(),
@@ -67,6 +74,14 @@ impl<'m> Draft<'m> {
 
     pub(crate) fn now(&self) -> Timestamp {
         self.turn.now
+    }
+
+    /// The status of a member at the beginning of this pass.
+    pub(crate) fn status(&self, pod: PodIndex) -> MemberStatus {
+        self.statuses
+            .get(&pod)
+            .copied()
+            .unwrap_or(MemberStatus::ABSENT)
     }
 
     /// The pods that the target wants, in order.

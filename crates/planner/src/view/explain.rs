@@ -7,8 +7,9 @@ use etcd_launch::{OpenFiles, Phase, PodIndex};
 use crate::changes::pause;
 use crate::changes::restore::sources;
 use crate::floor::plan_order;
-use crate::health::{planned, quorum, quorum_loss};
+use crate::health::{member_status, planned, quorum_loss};
 use crate::members::recipe;
+use crate::model::member_status::Symptom;
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
 use crate::model::record::{Membership, PlacementStage};
@@ -42,7 +43,7 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
             });
     }
     if let Some((pod, _)) = recipe::failed(draft.model, &draft.record)
-        && quorum::is_healthy_voter_seen(draft.model, pod)
+        && draft.status(pod).is_serving()
         && let Some(failure) = draft.seat(pod).wish.kept_back.clone()
     {
         draft.wait(
@@ -54,9 +55,7 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
         );
     }
     for index in draft.seat_names() {
-        if draft.waiting.contains_key(&index)
-            || quorum::is_healthy_voter_seen(draft.model, index)
-        {
+        if draft.waiting.contains_key(&index) || draft.status(index).is_serving() {
             continue;
         }
         if let Some(reason) = reason(draft, index) {
@@ -198,9 +197,13 @@ fn not_healthy(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
              enabled"
         ),
         Some(Err(silent)) => Cause::Silent(silent.why.clone()),
-        Some(Ok(answer)) if answer.leader.is_none() => cause!("the member has no leader"),
-        Some(Ok(answer)) if answer.is_learner => cause!("the member is a learner"),
-        Some(Ok(_)) => cause!("the member is catching up with the leader"),
+        Some(Ok(answer)) if answer.is_learner && answer.leader.is_some() => {
+            cause!("the member is a learner")
+        }
+        Some(Ok(answer)) => {
+            let symptom = member_status::symptom_of_answer(draft.model, index, answer);
+            cause!("the member {}", symptom.unwrap_or(Symptom::NoAnswer))
+        }
     };
     WaitingReason::NotHealthy { why: cause.into() }
 }

@@ -12,7 +12,7 @@ use etcd_launch::PodIndex;
 
 use crate::changes;
 use crate::floor::plan_order;
-use crate::health::quorum;
+use crate::health::member_status;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::RestoreStage;
@@ -352,7 +352,7 @@ fn step_status(model: &Model, index: PodIndex) -> Status {
     if seat.is_to_be_replaced() || seat.wish.restart_asked || !seat.runs() {
         return Status::Pending;
     }
-    if quorum::is_healthy_voter_seen(model, index) {
+    if member_status::of(model, index).is_serving() {
         // A replacement is complete once the old member has left.
         return match model.record.seats.has(index.leaving()) {
             true => Status::Started,

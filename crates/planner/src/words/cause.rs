@@ -37,7 +37,7 @@ pub enum Cause {
     // The member list.
     #[error("waiting for the member list to show the last change")]
     ChangeNotShown,
-    #[error("waiting for quorum: the member list is not known")]
+    #[error("waiting for the current member list")]
     NoMemberList,
     #[error("waiting for the other members to form the cluster")]
     FoundersForm,

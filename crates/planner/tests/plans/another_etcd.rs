@@ -372,7 +372,7 @@ fn etcd_makes_its_data_ready_before_members_go_back() {
     // What members said before etcd had answered is no reason to ask again.
     check_turn(
         &model,
-        &format!("etcd-1: {before} waiting for quorum: the member list is not known"),
+        &format!("etcd-1: {before} waiting for the current member list"),
     );
     model.observed.membership_asked = None;
     tell_versions(&mut model, "3.6.0", Some("3.5.0"));

@@ -13,6 +13,7 @@ use super::resizing::{Run, whole};
 use super::*;
 
 fn conditions(run: &mut Run) -> Vec<Condition> {
+    run.model.apply(Event::MasterHeard, run.now);
     let decision = run.decides();
     let plans = plans(&run.model, &decision.waiting);
     etcd_planner::conditions::all(
@@ -98,6 +99,7 @@ fn report_deleted_files(run: &mut Run) {
         generation: etcd_launch::PodGeneration::default(),
         links: etcd_launch::health::PeerLinks::default(),
         is_data_deleted: true,
+        diagnostics: Default::default(),
     };
     run.model.apply(Event::HealthReported(report), run.now);
 }

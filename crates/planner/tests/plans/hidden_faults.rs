@@ -20,6 +20,7 @@ fn report_link(run: &mut Run, from: u16, to: u16, state: LinkState) {
         generation: PodGeneration::default(),
         links,
         is_data_deleted: false,
+        diagnostics: Default::default(),
     };
     run.model.apply(Event::HealthReported(report), run.now);
 }

@@ -37,6 +37,7 @@ mod told_wrongly;
 mod trying;
 mod unfinished_updates;
 mod uninstalling;
+mod verdict;
 mod verifying;
 
 use std::collections::BTreeMap;

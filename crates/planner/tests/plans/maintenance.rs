@@ -517,8 +517,7 @@ fn a_lost_quorum_is_reported_before_a_full_database() {
     let mut cared = full();
     cared.all_say(|answer| (answer.leader, answer.linearizable) = (None, false));
     for index in [1, 2] {
-        let seat = cared.model.record.seats.get_mut(PodIndex(index)).unwrap();
-        seat.launch = None;
+        fail(&mut cared.model, index);
     }
     let why = plan(&cared.model, &turn_at(NOW)).service_waiting.unwrap();
     assert_eq!(why.code(), "no_quorum", "{why}");

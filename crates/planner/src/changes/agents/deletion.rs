@@ -117,7 +117,11 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
         entropy: 0,
         identify_founders: |_, _| Err(String::new()),
     };
-    match not_healthy(&Draft::new(model, &turn)) {
+    match not_healthy(&Draft::new(
+        model,
+        &turn,
+        crate::health::member_status::of_all(model),
+    )) {
         Some(why) => Err(HostNeeded::OthersNotHealthy(why)),
         None => Ok(()),
     }

@@ -3,7 +3,7 @@
 use etcd_launch::PodIndex;
 
 use super::LOOKS_ELSEWHERE_FOR;
-use crate::health::quorum;
+use crate::health::member_status;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::record::{
@@ -110,7 +110,7 @@ fn may_begin(model: &Model, index: PodIndex) -> bool {
         && !is_busy(model, index)
         && runs
         && model.record.cluster.is_formed()
-        && quorum::is_healthy_voter_seen(model, index)
+        && member_status::of(model, index).is_serving()
 }
 
 /// Whether the last replacement is finished. Otherwise old places would pile up.

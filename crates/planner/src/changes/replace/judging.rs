@@ -3,7 +3,7 @@
 use etcd_launch::PodIndex;
 
 use crate::floor::{plan_order, stopping};
-use crate::health::{member_list, quorum};
+use crate::health::{member_list, member_status, quorum};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::record::{Duty, HowToReplace, NewPlace, Record, Seat};
@@ -105,7 +105,7 @@ pub fn judge(
         return Ok(how.place);
     }
     let is_alone = quorum::voters(record).len() == 1;
-    let is_healthy = quorum::is_healthy_voter_seen(model, index);
+    let is_healthy = member_status::of(model, index).is_serving();
     let leaves_first = !is_alone && (how.force || !is_healthy);
     let elsewhere = may_be_elsewhere(model, record, index, leaves_first);
     if is_alone && (!is_healthy || !elsewhere || how.place == NewPlace::InPlace) {

@@ -6,7 +6,7 @@ use etcd_launch::{Phase, PodIndex};
 
 use crate::floor::stopping;
 use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
-use crate::health::{links, quorum, quorum_loss};
+use crate::health::{links, member_status, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::record::{Cluster, Restore, RestoreStage, Seat};
 use crate::turn::draft::Draft;
@@ -223,7 +223,7 @@ pub fn judge_member(
     // One is enough: it has just answered a read that needs a quorum.
     if voters
         .iter()
-        .any(|voter| quorum::is_healthy_voter_seen(model, *voter))
+        .any(|voter| member_status::of(model, *voter).is_serving())
     {
         return Err(RestoreRefusal::HasQuorum);
     }

@@ -3,7 +3,7 @@
 use etcd_launch::PodIndex;
 
 use super::saving;
-use crate::health::quorum;
+use crate::health::{member_status, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::target::Recipe;
@@ -56,7 +56,7 @@ fn unproven(model: &Model) -> Option<String> {
 pub(super) fn options_obstacle(model: &Model) -> Option<String> {
     let mut pods = model.record.seats.names();
     if !model.record.cluster.is_formed()
-        || !pods.any(|pod| quorum::is_healthy_voter_seen(model, pod))
+        || !pods.any(|pod| member_status::of(model, pod).is_serving())
     {
         return None;
     }

@@ -9,7 +9,7 @@ use super::{
     step_name,
 };
 use crate::changes::{self, decommission};
-use crate::health::quorum;
+use crate::health::member_status;
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -85,7 +85,7 @@ fn rolling_step(
             .is_some_and(|it| it.is_complete)
         && !is_due
         && !is_forced
-        && !quorum::is_healthy_voter_seen(model, index)
+        && !member_status::of(model, index).is_serving()
     {
         (Status::Starting, waiting.get(&index).cloned())
     } else if changes::is_done(model, record, plan, index) {
@@ -109,7 +109,7 @@ fn rolling_step(
 fn is_under_way(model: &Model, index: PodIndex, seat: &Seat) -> bool {
     seat.wish.updating.is_some()
         || rolling::is_stopping(seat)
-        || !quorum::is_healthy_voter_seen(model, index)
+        || !member_status::of(model, index).is_serving()
 }
 
 /// One phase for each member that leaves, and for each volume that is still kept.

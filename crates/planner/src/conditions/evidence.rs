@@ -1,0 +1,150 @@
+//! What `healthy` needs beyond a member's part in Raft: a client check, its executor's report, and the Mesos master.
+//!
+//! Each expires, and is then a condition. None of them affects the quorum guard or a replacement.
+
+use std::time::Duration;
+
+use etcd_conditions::{
+    Action, Code, Condition, Pod, Precondition, Remedy, Subject, Verdict,
+};
+use etcd_launch::PodIndex;
+
+use crate::changes::rotate_ca;
+use crate::health::links;
+use crate::model::Model;
+use crate::model::evidence::ClientCheckError;
+use crate::model::time::Timestamp;
+
+/// A member is checked every 5 s, so two checks in a row have failed by then.
+const CLIENT_CHECK_EXPIRES_AFTER: Duration = Duration::from_secs(15);
+
+/// The master sends a heartbeat every 15 s. It also forwards the executors' reports, which expire later.
+const MASTER_EXPIRES_AFTER: Duration = Duration::from_secs(20);
+
+/// `serving` are the members that take part in Raft.
+pub(super) fn conditions(model: &Model, serving: &[PodIndex]) -> Vec<Condition> {
+    let mut conditions: Vec<Condition> = serving
+        .iter()
+        .filter_map(|pod| client_check(model, *pod))
+        .collect();
+    let faults = conditions.iter().filter(|condition| condition.is_fault());
+    if faults.count() == serving.len() {
+        conditions.truncate(1);
+        for outage in &mut conditions {
+            outage.cause =
+                format!("no member serves new clients: {}", outage.labelled_cause());
+            (outage.subject, outage.impact) = (Subject::Service, Verdict::Down);
+        }
+    }
+    match silent_master(model) {
+        Some(master) => conditions.push(master),
+        None => conditions.extend(
+            serving
+                .iter()
+                .filter_map(|pod| executor_report(model, *pod)),
+        ),
+    }
+    conditions
+}
+
+fn is_within(model: &Model, at: Timestamp, duration: Duration) -> bool {
+    // An observation from the future is from before the clock was set back.
+    Duration::from_millis(model.clock.0.abs_diff(at.0)) <= duration
+}
+
+/// The first observation is not due yet.
+fn not_checked_yet(pod: PodIndex) -> Condition {
+    Condition::new(Code::MemberChanging, pod, "has not been checked yet")
+}
+
+fn client_check(model: &Model, pod: PodIndex) -> Option<Condition> {
+    let evidence = model.evidence_of(pod);
+    let error = match &evidence.client_check_error {
+        Some(ClientCheckError::CaExpired) => return Some(expired_ca(model, pod)),
+        Some(ClientCheckError::Failed(error)) => error,
+        None => "the check has not ended",
+    };
+    let is_current = |at| is_within(model, at, CLIENT_CHECK_EXPIRES_AFTER);
+    if evidence.client_check_passed_at.is_some_and(is_current) {
+        return None;
+    }
+    if model.seen(pod).healthy_since.is_none_or(is_current) {
+        return Some(not_checked_yet(pod));
+    }
+    let placement = model.record.seats[pod].placement.as_ref()?;
+    let logs = Action::ShowLogs {
+        pod: Pod(pod),
+        executor: false,
+    };
+    let check = format!(
+        "Read {logs}, and check the client port {}, the peer port {} and the disk of agent {}",
+        placement.needs.client_port, placement.needs.peer_port, placement.hostname
+    );
+    let cause = format!("a new client cannot connect and commit a request ({error})");
+    Some(
+        Condition::new(Code::ClientCheckFailed, pod, cause)
+            .with([Remedy::new(check, [logs, Action::CheckNetwork])]),
+    )
+}
+
+fn expired_ca(model: &Model, pod: PodIndex) -> Condition {
+    Condition::new(
+        Code::CaExpired,
+        pod,
+        "the CA of its certificate has expired",
+    )
+    .with(rotate_ca::remedies_for_expired_ca(model))
+}
+
+fn silent_master(model: &Model) -> Option<Condition> {
+    let subscribed = model.session()?.since;
+    let heard = model.evidence.master_heard_at.unwrap_or(subscribed);
+    if is_within(model, heard, MASTER_EXPIRES_AFTER) {
+        return None;
+    }
+    let cause = format!(
+        "the Mesos master has sent nothing for over {} s",
+        MASTER_EXPIRES_AFTER.as_secs()
+    );
+    let remedy = Remedy::manual(
+        "Check the leading Mesos master, and the network between it and the scheduler",
+    );
+    Some(Condition::of_service(Code::MasterSilent, cause).with([remedy]))
+}
+
+/// A lost subscription or agent has a condition of its own.
+fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
+    let Some(session) = model.session() else {
+        return links::report(model, pod)
+            .is_none()
+            .then(|| not_checked_yet(pod));
+    };
+    let task = model.task(pod);
+    let missing = match task {
+        Some(task) if task.state.is_out_of_reach() => return None,
+        Some(_) if links::report(model, pod).is_some() => return None,
+        Some(_) => "its executor reports nothing",
+        None => "Mesos does not report its task",
+    };
+    let launch = model.record.seats[pod].running()?;
+    let expected_since = session.since.max(launch.issued);
+    if is_within(model, expected_since, links::REPORT_EXPIRES_AFTER) {
+        return Some(not_checked_yet(pod));
+    }
+    let host = model.record.seats[pod].hostname()?;
+    let restart = Action::RestartPod { pod: Pod(pod) };
+    Some(
+        Condition::new(Code::ExecutorSilent, pod, format!("serves, but {missing}")).with(
+            [
+                Remedy::manual(format!(
+                    "Check the Mesos agent and the process etcd-executor on {host}"
+                )),
+                Remedy::command(
+                    "If both run, or the executor is older than 1.2.0, run",
+                    restart,
+                )
+                .only_if(Precondition::NothingElseHelps),
+            ],
+        ),
+    )
+}

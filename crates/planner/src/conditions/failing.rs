@@ -1,0 +1,300 @@
+//! The condition of a member that has a fault: its symptom, what its sources say, and the next step.
+
+use std::time::Duration;
+
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
+use etcd_launch::health::{Diagnostics, ProcessState};
+use etcd_launch::{Phase, PodIndex};
+
+use super::{members, waiting};
+use crate::health::serving::{self, Serving};
+use crate::health::{links, member_status, planned, quorum, tracking};
+use crate::model::Model;
+use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
+use crate::model::record::{EndKind, Seat};
+
+/// A start or an election takes less, so no advice is given earlier.
+pub(super) const ADVISED_AFTER: Duration = Duration::from_secs(30);
+
+/// Fewer crashes in a series can be an accident.
+const REPEATED_CRASHES: u32 = 3;
+
+fn diagnostics(model: &Model, pod: PodIndex) -> Option<&Diagnostics> {
+    links::report(model, pod).map(|(_, report)| &report.diagnostics)
+}
+
+fn logs(pod: PodIndex) -> Action {
+    Action::ShowLogs {
+        pod: Pod(pod),
+        executor: false,
+    }
+}
+
+pub(super) fn condition(
+    model: &Model,
+    pod: PodIndex,
+    seat: &Seat,
+    status: MemberStatus,
+) -> Condition {
+    let condition =
+        Condition::new(Code::Degraded, pod, describe(model, pod, seat, status));
+    if status.has_failed_for(ADVISED_AFTER, model.clock) {
+        condition.with(remedies(model, pod, seat, status))
+    } else {
+        condition
+    }
+}
+
+/// The status, and the best explanation that a source has.
+pub(super) fn describe(
+    model: &Model,
+    pod: PodIndex,
+    seat: &Seat,
+    status: MemberStatus,
+) -> String {
+    match explanation(model, pod, seat) {
+        Some(explanation) => format!("{status}: {explanation}"),
+        None => status.to_string(),
+    }
+}
+
+fn explanation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<String> {
+    if let Some(end) = seat.last_end() {
+        return (end.kind != EndKind::Asked).then(|| end.why.clone());
+    }
+    let diagnostics = diagnostics(model, pod);
+    match diagnostics.and_then(|diagnostics| diagnostics.process) {
+        Some(ProcessState::BlockedOnIo) => {
+            return Some("etcd is blocked on disk I/O".to_owned());
+        }
+        Some(ProcessState::Suspended) => {
+            return Some("the etcd process is suspended".to_owned());
+        }
+        _ => {}
+    }
+    if has_not_served_since_crash(model, pod) {
+        return Some(last_crash(model, pod));
+    }
+    if let Serving::Seen(serving::Witness::Executor) = serving::of_member(model, pod) {
+        return Some("its executor sees it serve".to_owned());
+    }
+    let error = diagnostics?.repeated_error.as_ref()?;
+    Some(format!("etcd logs \"{error}\""))
+}
+
+/// An etcd that answers has got past what made it crash.
+fn has_not_served_since_crash(model: &Model, pod: PodIndex) -> bool {
+    let phase = model
+        .task(pod)
+        .and_then(|task| Some(&task.report.as_ref()?.phase));
+    let has_crashed = model
+        .restarts(pod)
+        .last_at
+        .zip(model.evidence_of(pod).unavailable_since);
+    match phase {
+        Some(Phase::Crashed { .. }) => true,
+        Some(Phase::Answering { .. }) | None => false,
+        Some(_) => has_crashed.is_some_and(|(crash, since)| crash >= since),
+    }
+}
+
+/// etcd's fatal message, or else how it or its task ended.
+fn last_crash(model: &Model, pod: PodIndex) -> String {
+    match diagnostics(model, pod).and_then(|diagnostics| diagnostics.exit_reason.as_ref())
+    {
+        Some(reason) => format!("etcd exited with \"{reason}\""),
+        None => model.restarts(pod).last_reason.clone(),
+    }
+}
+
+/// It outlasts the crashes, since the member looks healthy between them.
+pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition> {
+    let restarts = model.restarts(pod);
+    let is_recent =
+        model.clock.since(restarts.last_at?) < tracking::CRASH_SERIES_ENDS_AFTER;
+    if !is_recent || restarts.in_series < REPEATED_CRASHES {
+        return None;
+    }
+    let cause = format!(
+        "has crashed {} times in the last minutes: {}",
+        restarts.in_series,
+        last_crash(model, pod)
+    );
+    let remedy = Remedy::command(format!("Find out why {pod} crashes:"), logs(pod));
+    Some(Condition::new(Code::RepeatedCrashes, pod, cause).with([remedy]))
+}
+
+/// For a fault that no other remedy addresses, and for a start that may be slow or stuck.
+pub(super) fn last_resort(model: &Model, pod: PodIndex) -> Option<Remedy> {
+    let status = member_status::of(model, pod);
+    let launch = model.record.seats.get(pod).and_then(Seat::running);
+    let is_slow_start = status
+        == MemberStatus::OutOfService {
+            operation: Operation::Start,
+        }
+        && launch.is_some_and(|launch| {
+            let since = launch.issued.max(model.started.unwrap_or_default());
+            model.clock.since(since) >= ADVISED_AFTER
+        });
+    let text = if is_slow_start {
+        format!("Read {} to see how far {pod} has started", logs(pod))
+    } else if status.has_failed_for(ADVISED_AFTER, model.clock) {
+        format!(
+            "Follow the recovery of {pod} in `events`, and read {} if it does not advance",
+            logs(pod)
+        )
+    } else {
+        return None;
+    };
+    Some(Remedy::new(text, [logs(pod)]))
+}
+
+/// Advice for a member that has not served for longer than a start takes.
+pub(super) fn remedies(
+    model: &Model,
+    pod: PodIndex,
+    seat: &Seat,
+    status: MemberStatus,
+) -> Vec<Remedy> {
+    let symptom = match status {
+        MemberStatus::Failing { symptom, .. } => Some(symptom),
+        _ => None,
+    };
+    let is_lost = model
+        .task(pod)
+        .is_some_and(|task| task.state.is_out_of_reach());
+    let is_at_work = matches!(
+        symptom,
+        Some(Symptom::Recovering(Operation::Join | Operation::Removal))
+    );
+    if is_lost || is_at_work || seat.wish.paused.is_some() {
+        return Vec::new();
+    }
+    let Some(launch) = seat.running() else {
+        let awaits_offer =
+            seat.failures.in_a_row == 0 && seat.membership.enrolled().is_some();
+        let is_overdue = symptom == Some(Symptom::NotRunning) || !seat.is_told_to_stop();
+        return if awaits_offer && is_overdue {
+            members::bring_back_host(model, pod, seat)
+        } else {
+            Vec::new()
+        };
+    };
+    if seat.is_told_to_stop() {
+        return Vec::from_iter(on_host(model, pod, seat, status));
+    }
+    let updating = seat.wish.updating.as_ref();
+    if let Some(updating) =
+        updating.filter(|updating| launch.generation > updating.generation)
+    {
+        let recipes = updating.from.as_ref().zip(seat.wish.recipe.as_ref());
+        let change = recipes
+            .and_then(|(old, new)| crate::members::recipe::describe_change(old, new));
+        let change = change.as_deref().unwrap_or("the new options");
+        return vec![
+            Remedy::command(
+                format!("{pod} has not served since it was started with {change}. Read"),
+                logs(pod),
+            ),
+            Remedy::command("If that is the cause, roll back with", Action::CancelUpdate),
+        ];
+    }
+    let mut remedies = Vec::from_iter(on_host(model, pod, seat, status));
+    let phase = model
+        .task(pod)
+        .and_then(|task| Some(&task.report.as_ref()?.phase));
+    if matches!(phase, None | Some(Phase::Answering { .. })) {
+        // It would not be reached after a restart either.
+        if !matches!(
+            serving::of_member(model, pod),
+            Serving::Seen(serving::Witness::Executor)
+        ) {
+            remedies.push(links::restart_if_hanging(pod));
+        }
+        return remedies;
+    }
+    let executor_logs = Action::ShowLogs {
+        pod: Pod(pod),
+        executor: true,
+    };
+    // A restart is what has brought it here, so another one is not advised.
+    let was_restarted =
+        launch.follows_stop && model.clock.since(launch.issued) >= planned::STARTS_WITHIN;
+    let repair = if was_restarted && waiting::has_quorum(model) {
+        Action::ReplacePod {
+            pod: Pod(pod),
+            elsewhere: false,
+        }
+    } else {
+        Action::RestartPod { pod: Pod(pod) }
+    };
+    let text = format!(
+        "If {executor_logs} and {} show no progress, run {repair}",
+        logs(pod)
+    );
+    remedies.push(
+        Remedy::new(text, [executor_logs, logs(pod), repair])
+            .only_if(Precondition::NoProgress { pod: Pod(pod) }),
+    );
+    remedies
+}
+
+/// What to look at on the member's host, where the symptom points to something.
+fn on_host(
+    model: &Model,
+    pod: PodIndex,
+    seat: &Seat,
+    status: MemberStatus,
+) -> Option<Remedy> {
+    let placement = seat.placement.as_ref()?;
+    let (host, needs) = (&placement.hostname, &placement.needs);
+    let network = |text: String| Some(Remedy::new(text, [Action::CheckNetwork]));
+    let diagnostics = diagnostics(model, pod);
+    if diagnostics
+        .is_some_and(|diagnostics| diagnostics.process == Some(ProcessState::BlockedOnIo))
+    {
+        return Some(Remedy::manual(format!(
+            "Repair the disk under {pod} on agent {host}"
+        )));
+    }
+    if has_not_served_since_crash(model, pod)
+        && diagnostics.is_some_and(|found| found.exit_reason.is_some())
+    {
+        let text = format!(
+            "Correct the fatal error in {} on agent {host}; etcd then starts by itself",
+            logs(pod)
+        );
+        return Some(Remedy::new(text, [logs(pod)]));
+    }
+    match status {
+        MemberStatus::Failing { symptom, .. } => match symptom {
+            Symptom::DoesNotStop => Some(Remedy::manual(format!(
+                "Check the Mesos agent and the disk on {host}, and end the processes of {pod} there"
+            ))),
+            Symptom::ReceivesNoData => {
+                let mut seats = model.record.seats.iter();
+                let (_, leader) = seats
+                    .find(|(other, _)| quorum::leads(model, &model.record, *other))?;
+                network(format!(
+                    "Check that large packets (MTU) get from agent {} to port {} of agent {host}",
+                    leader.hostname()?,
+                    needs.peer_port
+                ))
+            }
+            Symptom::NoLeader | Symptom::AppliesNothing | Symptom::NoReads => {
+                network(format!(
+                    "Check the disk of agent {host}, and port {} between it and the other members",
+                    needs.peer_port
+                ))
+            }
+            _ => None,
+        },
+        MemberStatus::Unobserved {
+            gap: Gap::NoAnswer, ..
+        } => network(format!(
+            "Check that agent {host} is up, and that the scheduler reaches its port {}",
+            needs.client_port
+        )),
+        _ => None,
+    }
+}

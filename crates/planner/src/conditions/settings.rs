@@ -1,0 +1,70 @@
+//! Differences between what the scheduler has set in etcd and what etcd has now.
+//!
+//! Members that were added or removed by hand are in `members/by_hand.rs`.
+
+use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
+
+use crate::changes::authentication;
+use crate::health::member_list;
+use crate::model::Model;
+use crate::model::evidence::AuthState;
+
+pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+    let mut conditions = peer_urls(model);
+    conditions.extend(authentication_differs(model));
+    conditions
+}
+
+fn shell(command: impl Into<String>) -> Action {
+    Action::Shell {
+        command: command.into(),
+    }
+}
+
+fn authentication_differs(model: &Model) -> Option<Condition> {
+    let differs = |cause: &str| Condition::of_service(Code::SettingDiffers, cause);
+    Some(match authentication::difference(model)? {
+        AuthState::Disabled => differs(
+            "authentication was disabled by hand, so every client can read and write all keys",
+        )
+        .with_severity(Severity::Serious)
+        .with([
+            Remedy::command("If the scheduler does not enable authentication again, run", shell("etcdctl auth enable")),
+            Remedy::command("To keep it off, run", Action::set(&[("etcd.auth_enabled", "false")])),
+        ]),
+        AuthState::Enabled => differs("authentication is enabled, although etcd.auth_enabled is false").with([
+            Remedy::command("To keep authentication, run", Action::set(&[("etcd.auth_enabled", "true")])),
+            Remedy::command("Otherwise run", Action::DisableAuthentication),
+        ]),
+        AuthState::RootPasswordDiffers => differs("the password of root is not that of etcd.root_password").with([
+            Remedy::manual("To keep the new password of root, store it where etcd.root_password points"),
+            Remedy::command("Otherwise set the configured one with", shell("etcdctl user passwd root")),
+        ]),
+    })
+}
+
+/// The member keeps working while it can dial the others, but they no longer reach it.
+fn peer_urls(model: &Model) -> Vec<Condition> {
+    let listed = member_list::members_now(model).unwrap_or_default();
+    let mut conditions = Vec::new();
+    for (pod, seat) in model.record.seats.iter() {
+        let Some(recorded) = seat.membership.enrolled().filter(|_| !seat.has_moved())
+        else {
+            continue;
+        };
+        let (id, url) = (recorded.member_id, &recorded.peer_url);
+        let member = listed.iter().find(|member| member.member_id == id);
+        if let Some(member) = member.filter(|member| !member.peer_urls.contains(url)) {
+            let cause = format!(
+                "its peer URL was changed by hand to {}",
+                member.peer_urls.join(", ")
+            );
+            let update = shell(format!("etcdctl member update {id} --peer-urls={url}"));
+            let remedy =
+                Remedy::command(format!("Restore the peer URL of {pod} with"), update);
+            conditions
+                .push(Condition::new(Code::SettingDiffers, pod, cause).with([remedy]));
+        }
+    }
+    conditions
+}

@@ -1,0 +1,204 @@
+//! Derives each member's status from the model.
+//!
+//! A member serves only on fresh proof. Without that it has a fault, unless planned work on this very member
+//! explains it, or it has lasted only a moment. So a fault needs no check of its own to be noticed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_launch::{Phase, PodIndex};
+
+use crate::health::serving::{self, Serving};
+use crate::health::{alarms, member_list, planned, quorum};
+use crate::model::Model;
+use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
+use crate::model::observed::MemberAnswer;
+use crate::model::record::Seat;
+use crate::model::time::Timestamp;
+
+/// One lost answer means nothing.
+const MISSED_PROBE: Duration = Duration::from_secs(5);
+
+/// With a split vote or two, and the probe that sees the result.
+const ELECTION: Duration = Duration::from_secs(8);
+
+/// A new scheduler has probed every member by then.
+const FIRST_PROBE: Duration = Duration::from_secs(10);
+
+/// After a fault has lasted this long, a replacement or restart no longer waits for the member to return.
+pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
+
+/// The status of each member slot.
+pub(crate) fn of_all(model: &Model) -> BTreeMap<PodIndex, MemberStatus> {
+    let pods = model.record.seats.names();
+    pods.map(|pod| (pod, of(model, pod))).collect()
+}
+
+/// The status of a pod's member.
+#[must_use]
+pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
+    let Some(seat) = model.record.seats.get(pod) else {
+        return MemberStatus::ABSENT;
+    };
+    let answer = quorum::fresh_answer(model, pod);
+    let symptom = answer.map(|answer| symptom_of_answer(model, pod, answer));
+    if symptom == Some(None) {
+        return MemberStatus::Serving;
+    }
+    let since = unavailable_since(model, pod);
+    let since = seat.down_since.map_or(since, |down| down.min(since));
+    match planned::operation(model, pod, seat) {
+        Some(operation @ (Operation::Bootstrap | Operation::Pause)) => {
+            MemberStatus::OutOfService { operation }
+        }
+        Some(operation) if has_failed_before(model, pod, seat, operation) => {
+            MemberStatus::Failing {
+                symptom: Symptom::Recovering(operation),
+                since,
+            }
+        }
+        Some(operation) => MemberStatus::OutOfService { operation },
+        None => match unplanned(model, pod, seat, symptom.flatten()) {
+            Finding::Symptom(symptom) => MemberStatus::Failing { symptom, since },
+            Finding::Gap(gap) => MemberStatus::Unobserved { gap, since },
+        },
+    }
+}
+
+/// `None` if the answer proves that the pod's member is a voter that takes part in Raft.
+pub(crate) fn symptom_of_answer(
+    model: &Model,
+    pod: PodIndex,
+    answer: &MemberAnswer,
+) -> Option<Symptom> {
+    let is_ours = model.record.ids_of(pod).is_some_and(|ids| {
+        (ids.cluster_id, ids.member_id) == (answer.cluster_id, answer.member_id)
+    });
+    let stalled_since = model.evidence_of(pod).stalled_since;
+    let stalled_for = stalled_since.map(|since| model.clock.since(since));
+    if !is_ours {
+        Some(Symptom::WrongIdentity)
+    } else if alarms::is_corrupt(answer) {
+        Some(Symptom::Corrupt)
+    } else if answer.leader.is_none() {
+        Some(Symptom::NoLeader)
+    } else if stalled_for.is_some_and(|stalled| stalled >= DOWN_AFTER) {
+        Some(Symptom::AppliesNothing)
+    } else if answer.linearizable && !answer.is_learner {
+        None
+    } else if stalled_for.is_none() && lag(model, pod) > Some(member_list::IN_SYNC_WITHIN)
+    {
+        Some(Symptom::CatchingUp)
+    } else {
+        Some(Symptom::NoReads)
+    }
+}
+
+/// How many entries that are known to be committed a member has not applied. `None` if it does not answer.
+#[must_use]
+pub fn lag(model: &Model, pod: PodIndex) -> Option<u64> {
+    let own = quorum::fresh_answer(model, pod)?;
+    let pods = model.record.seats.names();
+    let committed = pods
+        .filter_map(|other| quorum::fresh_answer(model, other))
+        .filter(|answer| answer.cluster_id == own.cluster_id)
+        .map(|answer| answer.raft_index)
+        .max()?;
+    Some(committed.saturating_sub(own.raft_applied_index))
+}
+
+/// Since when this scheduler has not seen the member serve.
+pub(super) fn unavailable_since(model: &Model, pod: PodIndex) -> Timestamp {
+    let known = [
+        model.evidence_of(pod).unavailable_since,
+        model.seen(pod).silent_since,
+    ];
+    known.into_iter().flatten().min().unwrap_or(model.clock)
+}
+
+/// Work on a member that has a fault does not end the fault.
+fn has_failed_before(
+    model: &Model,
+    pod: PodIndex,
+    seat: &Seat,
+    operation: Operation,
+) -> bool {
+    // The record remembers this across a restart of the scheduler.
+    let was_down_at_launch = || {
+        let launch = seat.running().zip(seat.down_since);
+        launch.is_some_and(|(launch, since)| since <= launch.issued)
+            && !planned::is_new_cluster(model)
+    };
+    let is_relaunch = matches!(operation, Operation::Start | Operation::Join)
+        && (seat.failures.in_a_row > 0 || was_down_at_launch());
+    is_relaunch || model.evidence.failed_pods.contains(&pod)
+}
+
+enum Finding {
+    Symptom(Symptom),
+    Gap(Gap),
+}
+
+/// What is known of a member that should serve. `answered` is the symptom of its answer, if there is one.
+fn unplanned(
+    model: &Model,
+    pod: PodIndex,
+    seat: &Seat,
+    answered: Option<Symptom>,
+) -> Finding {
+    let (seen, evidence, task) =
+        (model.seen(pod), model.evidence_of(pod), model.task(pod));
+    let phase = task.and_then(|task| Some(&task.report.as_ref()?.phase));
+    let is_within = |grace| {
+        let last_excuse = evidence
+            .excused_at
+            .max(evidence.progress_at)
+            .unwrap_or_default();
+        let since = unavailable_since(model, pod).max(last_excuse);
+        model.clock.since(since) < grace && !model.evidence.failed_pods.contains(&pod)
+    };
+    if seat.membership.is_lost() {
+        return Finding::Symptom(Symptom::DataLost);
+    }
+    if !seat.runs() || model.record.volume_fault(pod).is_some() {
+        return Finding::Symptom(Symptom::NotRunning);
+    }
+    if answered.is_none() && task.is_some_and(|task| task.state.is_out_of_reach()) {
+        return Finding::Gap(Gap::AgentUnreachable);
+    }
+    if seat.is_told_to_stop() {
+        return Finding::Symptom(Symptom::DoesNotStop);
+    }
+    match answered {
+        Some(Symptom::NoLeader | Symptom::NoReads | Symptom::CatchingUp)
+            if is_within(ELECTION) =>
+        {
+            return Finding::Gap(Gap::Election);
+        }
+        Some(symptom) => return Finding::Symptom(symptom),
+        None => {}
+    }
+    if matches!(phase, Some(Phase::Crashed { .. } | Phase::Refused(_))) {
+        return Finding::Symptom(Symptom::Crashed);
+    }
+    if seen.probe.is_none() && is_within(FIRST_PROBE) {
+        return Finding::Gap(Gap::NotProbedYet);
+    }
+    // A start that is overdue has had its time.
+    let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
+        || evidence.served_in == Some(seat.generation);
+    match serving::of_member(model, pod) {
+        Serving::Seen(serving::Witness::Refused) => Finding::Gap(Gap::NoAnswer),
+        _ if has_answered && is_within(MISSED_PROBE) => Finding::Gap(Gap::MissedProbe),
+        Serving::Seen(_) | Serving::NotKnown(_) => Finding::Gap(Gap::NoAnswer),
+        Serving::Absent(_) => Finding::Symptom(match phase {
+            None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,
+            Some(Phase::EtcdStarted)
+                if seat.membership.is_learner() && quorum::leader(model).is_some() =>
+            {
+                Symptom::ReceivesNoData
+            }
+            Some(_) => Symptom::DoesNotStart,
+        }),
+    }
+}

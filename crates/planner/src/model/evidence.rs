@@ -1,0 +1,114 @@
+//! When each source last proved something, and what has happened to each member since the scheduler's start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use etcd_launch::{MemberId, PodGeneration, PodIndex};
+
+use crate::model::Model;
+use crate::model::offer::ReservationId;
+use crate::model::time::Timestamp;
+
+/// Why a new client could not use a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClientCheckError {
+    /// The member's certificate leads only to a CA that has expired.
+    CaExpired,
+    /// Any other error, as the client got it.
+    Failed(String),
+}
+
+/// etcd's authentication, as it was read back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AuthState {
+    /// Any client may do anything.
+    Disabled,
+    /// `root` has the configured password, if there is one.
+    Enabled,
+    /// It is enabled, and etcd refuses the configured password of `root`.
+    RootPasswordDiffers,
+}
+
+/// It is lost with the scheduler, like all observations.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Evidence {
+    pub(crate) members: BTreeMap<ReservationId, MemberEvidence>,
+    /// Pods that have not served since a fault. By name, since a successor has another reservation.
+    pub(crate) failed_pods: BTreeSet<PodIndex>,
+    /// When the last event of the subscription came.
+    pub(crate) master_heard_at: Option<Timestamp>,
+    /// The newest reading since the scheduler's last change.
+    pub(crate) authentication: Option<AuthState>,
+    /// When that change ended.
+    pub(crate) authentication_changed_at: Timestamp,
+}
+
+/// What is known of one member beyond its newest observations.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberEvidence {
+    /// The member that this is about.
+    pub(crate) member_id: Option<MemberId>,
+    /// Since when it has not been seen to serve.
+    pub(crate) unavailable_since: Option<Timestamp>,
+    /// When planned work last explained that.
+    pub(crate) excused_at: Option<Timestamp>,
+    /// The last launch in which it has served.
+    pub(crate) served_in: Option<PodGeneration>,
+    /// When its start last made progress.
+    pub(crate) progress_at: Option<Timestamp>,
+    /// Since when its task is told to stop.
+    pub(crate) stopping_since: Option<Timestamp>,
+    /// Since when it is behind, and has applied nothing.
+    pub(crate) stalled_since: Option<Timestamp>,
+    pub(crate) client_check_passed_at: Option<Timestamp>,
+    /// Of the newest check.
+    pub(crate) client_check_error: Option<ClientCheckError>,
+    pub(crate) restarts: Restarts,
+}
+
+/// The unplanned restarts of a member that this scheduler has seen.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Restarts {
+    /// How many.
+    pub count: u32,
+    /// When the last one began.
+    pub last_at: Option<Timestamp>,
+    /// How many have followed each other closely, up to the last one.
+    pub(crate) in_series: u32,
+    /// How etcd or its task ended that time.
+    pub(crate) last_reason: String,
+}
+
+impl Model {
+    /// The unplanned restarts of a pod's member.
+    #[must_use]
+    pub fn restarts(&self, pod: PodIndex) -> &Restarts {
+        &self.evidence_of(pod).restarts
+    }
+
+    pub(crate) fn evidence_of(&self, pod: PodIndex) -> &MemberEvidence {
+        static NOTHING: LazyLock<MemberEvidence> = LazyLock::new(MemberEvidence::default);
+        let id = self.record.reservation_of(pod);
+        id.and_then(|id| self.evidence.members.get(id))
+            .unwrap_or(&NOTHING)
+    }
+
+    /// `None` for a pod without a reservation.
+    pub(crate) fn evidence_mut(&mut self, pod: PodIndex) -> Option<&mut MemberEvidence> {
+        let seat = self.record.seats.get(pod)?;
+        let id = &seat.placement.as_ref()?.reservation_id;
+        let evidence = self.evidence.members.entry(id.clone()).or_default();
+        let member_id = seat.membership.member_id();
+        // A member that has left is stopped before its successor is added.
+        if member_id.is_some() && evidence.member_id != member_id {
+            *evidence = MemberEvidence {
+                member_id,
+                ..MemberEvidence::default()
+            };
+        }
+        Some(evidence)
+    }
+}

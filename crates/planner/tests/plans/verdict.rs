@@ -1,0 +1,607 @@
+//! `healthy` needs proof. Each test lets one source or member fail, second by second.
+
+use std::time::Duration;
+
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::{Code, Condition, Verdict};
+use etcd_launch::health::{Diagnostics, HealthReport, PeerLinks, ProcessState};
+use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::health::member_status;
+use etcd_planner::model::evidence::{AuthState, ClientCheckError};
+use etcd_planner::model::member_status::{MemberStatus, Operation, Symptom};
+use etcd_planner::{Effect, Outcome, quorum};
+
+use super::*;
+
+const ONE: PodIndex = PodIndex(1);
+
+/// What the sources say about one member in one second. `None` is silence.
+struct Sources {
+    answer: Option<Result<MemberAnswer, &'static str>>,
+    client_check: Option<Result<(), ClientCheckError>>,
+    executor: Option<Diagnostics>,
+}
+
+struct Service {
+    model: Model,
+    now: Timestamp,
+    is_master_silent: bool,
+    conditions: Vec<Condition>,
+    effects: Vec<Effect>,
+}
+
+impl Service {
+    fn healthy(members: u16) -> Self {
+        let mut model = service(Parallel, members);
+        model.target.members = members;
+        let mut service = Service {
+            model,
+            now: NOW,
+            is_master_silent: false,
+            conditions: Vec::new(),
+            effects: Vec::new(),
+        };
+        (0..members).for_each(|index| {
+            service.report(PodIndex(index), answering(PodIndex(index)))
+        });
+        assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+        service
+    }
+
+    fn apply(&mut self, event: Event) {
+        self.model.apply(event, self.now);
+    }
+
+    fn report(&mut self, pod: PodIndex, phase: Phase) {
+        let launch = self.model.record.seats[pod].launch.as_ref().unwrap();
+        self.apply(Event::TaskStatus(TaskStatus {
+            task_id: launch.task_id.clone(),
+            agent_id: None,
+            verdict: TaskVerdict::Alive(TaskState::Running),
+            words: "TASK_RUNNING".into(),
+            report: Some(Report {
+                format: FORMAT,
+                pod,
+                generation: launch.generation,
+                phase,
+            }),
+        }));
+    }
+
+    /// As after a planned stop.
+    fn relaunch(&mut self, pod: PodIndex) {
+        let seat = self.model.record.seats.get_mut(pod).unwrap();
+        seat.generation = seat.generation.next();
+        let launch = seat.launch.as_mut().unwrap();
+        (launch.generation, launch.issued, launch.follows_stop) =
+            (seat.generation, self.now, true);
+        self.report(pod, Phase::EtcdStarted);
+    }
+
+    /// So many seconds, in each of which a client writes, all sources report, and the planner runs.
+    fn pass(&mut self, seconds: u64, fault: impl Fn(PodIndex, &mut Sources)) -> Verdict {
+        for _ in 0..seconds {
+            self.now = self.now.plus(Duration::from_secs(1));
+            self.apply(if self.is_master_silent {
+                Event::Tick
+            } else {
+                Event::MasterHeard
+            });
+            for pod in self.model.record.seats.names().collect::<Vec<_>>() {
+                self.observe(pod, &fault);
+            }
+            let decision = plan(&self.model, &turn_at(self.now));
+            let (waiting, service_waiting) =
+                (decision.waiting.clone(), decision.service_waiting.clone());
+            for (id, effect) in self.model.absorb(decision, self.now) {
+                if !matches!(effect, Effect::SwitchAuthentication { .. }) {
+                    self.apply(Event::EffectDone {
+                        id,
+                        outcome: Outcome::Done,
+                    });
+                }
+                self.effects.push(effect);
+            }
+            let plans = plans(&self.model, &waiting);
+            self.conditions = etcd_planner::conditions::all(
+                &self.model,
+                &waiting,
+                service_waiting.as_ref(),
+                &plans,
+            );
+        }
+        Verdict::of(&self.conditions)
+    }
+
+    fn observe(&mut self, pod: PodIndex, fault: impl Fn(PodIndex, &mut Sources)) {
+        let index = self.now.0 / 1000;
+        let mut diagnostics = Diagnostics::default();
+        diagnostics.clock_ms = Some(self.now.0);
+        let mut sources = Sources {
+            answer: Some(Ok(MemberAnswer {
+                raft_index: index,
+                raft_applied_index: index,
+                members: (0..self.model.target.members).map(member_seen).collect(),
+                ..answer(pod)
+            })),
+            client_check: Some(Ok(())),
+            executor: Some(diagnostics).filter(|_| !self.is_master_silent),
+        };
+        fault(pod, &mut sources);
+        if let Some(answer) = sources.answer {
+            let probe = Probe {
+                at: self.now,
+                answer: answer.map_err(Into::into),
+            };
+            self.apply(Event::Probed { pod, probe });
+        }
+        if let Some(result) = sources.client_check {
+            self.apply(Event::ClientChecked { pod, result });
+        }
+        if let Some(diagnostics) = sources.executor {
+            let launch = self.model.record.seats[pod].launch.as_ref();
+            self.apply(Event::HealthReported(HealthReport {
+                format: FORMAT,
+                pod,
+                generation: launch
+                    .map_or_else(PodGeneration::default, |launch| launch.generation),
+                links: PeerLinks::default(),
+                is_data_deleted: false,
+                diagnostics,
+            }));
+        }
+    }
+
+    fn faults(&self) -> Vec<Code> {
+        let faults = self
+            .conditions
+            .iter()
+            .filter(|condition| condition.is_fault());
+        faults.map(|fault| fault.code).collect()
+    }
+
+    #[track_caller]
+    fn assert_next_step(&self, code: Code, words: &str) {
+        let step = most_urgent(&self.conditions).unwrap();
+        assert_eq!(step.code, code, "{step}");
+        assert!(step.to_string().contains(words), "{step}");
+    }
+}
+
+fn answering(pod: PodIndex) -> Phase {
+    Phase::Answering {
+        cluster_id: ClusterId(1),
+        member_id: member_id(pod.0),
+        version: "3.5.30".into(),
+    }
+}
+
+fn crashed(crashes: u32) -> Phase {
+    Phase::Crashed {
+        exit: "exited with code 2".into(),
+        last_log_lines: Vec::new(),
+        crashes,
+        restart_in_ms: 1000,
+    }
+}
+
+fn answer_of(sources: &mut Sources) -> &mut MemberAnswer {
+    sources.answer.as_mut().unwrap().as_mut().unwrap()
+}
+
+fn no_leader(sources: &mut Sources) {
+    let answer = answer_of(sources);
+    (answer.leader, answer.linearizable) = (None, false);
+    sources.client_check = None;
+}
+
+fn refused(sources: &mut Sources) {
+    (sources.answer, sources.client_check) = (Some(Err("connection refused")), None);
+}
+
+fn only(
+    victim: PodIndex,
+    fault: impl Fn(&mut Sources),
+) -> impl Fn(PodIndex, &mut Sources) {
+    move |pod, sources| {
+        if pod == victim {
+            fault(sources);
+        }
+    }
+}
+
+#[test]
+fn each_source_expires_and_comes_back() {
+    type Fault = fn(&mut Sources);
+    let cases: [(Fault, Code, Verdict); 5] = [
+        (
+            |sources| sources.answer = None,
+            Code::Degraded,
+            Verdict::Degraded,
+        ),
+        (
+            |sources| sources.client_check = None,
+            Code::ClientCheckFailed,
+            Verdict::Degraded,
+        ),
+        (
+            |sources| sources.executor = None,
+            Code::ExecutorSilent,
+            Verdict::Attention,
+        ),
+        // The answer is fresh, and always the same.
+        (
+            |sources| sources.answer = Some(Ok(answer(ONE))),
+            Code::Degraded,
+            Verdict::Degraded,
+        ),
+        (no_leader, Code::Degraded, Verdict::Degraded),
+    ];
+    for (fault, code, verdict) in cases {
+        let mut service = Service::healthy(3);
+        assert_eq!(service.pass(45, only(ONE, fault)), verdict, "{code}");
+        service.assert_next_step(code, "");
+        assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy, "{code}");
+    }
+}
+
+#[test]
+fn a_silent_master_is_named_instead_of_the_executors() {
+    let mut service = Service::healthy(3);
+    service.is_master_silent = true;
+    assert_eq!(service.pass(45, |_, _| {}), Verdict::Attention);
+    assert_eq!(service.faults(), [Code::MasterSilent]);
+}
+
+#[test]
+fn a_failed_client_check_affects_the_verdict_and_not_the_guard() {
+    let mut service = Service::healthy(3);
+    service.model.target.replace_after_ms = Some(10_000);
+    let verdict = service.pass(60, |_, sources| {
+        sources.client_check = Some(Err(ClientCheckError::CaExpired))
+    });
+    assert_eq!(verdict, Verdict::Down);
+    service.assert_next_step(Code::CaExpired, "`plan start rotate-ca`");
+    let model = &service.model;
+    assert_eq!(quorum::may_stop(model, &model.record, ONE), Ok(()));
+    assert!(
+        model
+            .record
+            .seats
+            .values()
+            .all(|seat| !seat.is_to_be_replaced())
+    );
+}
+
+#[test]
+fn an_election_is_no_fault_and_a_longer_outage_is_down() {
+    let mut service = Service::healthy(3);
+    service.pass(5, |_, sources| no_leader(sources));
+    assert_eq!(service.faults(), []);
+    assert_eq!(
+        service.pass(5, |_, sources| no_leader(sources)),
+        Verdict::Down
+    );
+    service.assert_next_step(Code::NoQuorum, "has no leader");
+}
+
+#[test]
+fn a_start_excuses_only_its_member_and_only_until_that_has_served() {
+    let mut service = Service::healthy(3);
+    service.relaunch(ONE);
+    assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Changing);
+    let operation = Operation::Start;
+    assert_eq!(
+        member_status::of(&service.model, ONE),
+        MemberStatus::OutOfService { operation }
+    );
+    service.report(ONE, answering(ONE));
+    assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+    assert_eq!(service.pass(10, only(ONE, no_leader)), Verdict::Degraded);
+
+    let mut service = Service::healthy(3);
+    service.relaunch(ONE);
+    let verdict = service.pass(10, |pod, sources| {
+        if pod == ONE {
+            refused(sources)
+        } else {
+            no_leader(sources)
+        }
+    });
+    assert_eq!(verdict, Verdict::Down);
+    assert!(service.faults().contains(&Code::NoQuorum));
+}
+
+#[test]
+fn a_start_without_progress_is_a_fault() {
+    let mut service = Service::healthy(3);
+    service.relaunch(ONE);
+    assert_eq!(service.pass(40, only(ONE, refused)), Verdict::Degraded);
+    service.assert_next_step(Code::Degraded, "does not finish its start");
+}
+
+#[test]
+fn a_first_answer_is_no_progress() {
+    let mut service = Service::healthy(3);
+    service.relaunch(ONE);
+    service.pass(15, only(ONE, refused));
+    let applies_nothing = only(ONE, |sources| {
+        let answer = answer_of(sources);
+        (answer.linearizable, answer.raft_applied_index) = (false, 11);
+    });
+    assert_eq!(service.pass(15, applies_nothing), Verdict::Degraded);
+}
+
+#[test]
+fn a_slow_start_has_a_next_step_only_beside_a_fault() {
+    let mut service = Service::healthy(5);
+    service.relaunch(ONE);
+    service.report(ONE, Phase::Preparing);
+    assert_eq!(service.pass(31, only(ONE, refused)), Verdict::Changing);
+    service.pass(7, |pod, sources| {
+        if [ONE, PodIndex(2)].contains(&pod) {
+            refused(sources);
+        }
+    });
+    service.assert_next_step(Code::MemberChanging, "does not serve yet");
+}
+
+#[test]
+fn the_restart_of_a_failed_member_is_no_planned_work() {
+    let mut service = Service::healthy(3);
+    service.pass(9, only(ONE, no_leader));
+    service.relaunch(ONE);
+    assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
+}
+
+#[test]
+fn the_planned_restart_of_the_only_voter_is_down_without_a_fault() {
+    let mut service = Service::healthy(1);
+    service.relaunch(PodIndex(0));
+    assert_eq!(
+        service.pass(3, |_, sources| refused(sources)),
+        Verdict::Down
+    );
+    assert_eq!(service.faults(), []);
+}
+
+#[test]
+fn silence_is_no_outage_unless_somebody_sees_one() {
+    let mut service = Service::healthy(3);
+    assert_eq!(
+        service.pass(10, |_, sources| refused(sources)),
+        Verdict::Degraded
+    );
+    let verdict = service.pass(1, |pod, sources| {
+        if pod == ONE {
+            no_leader(sources)
+        } else {
+            refused(sources)
+        }
+    });
+    assert_eq!(verdict, Verdict::Down);
+    service.assert_next_step(Code::ShutOut, "etcd-1 has no leader");
+}
+
+#[test]
+fn only_a_member_that_applies_entries_is_catching_up() {
+    let symptom_after = |applied: fn(u64) -> u64| {
+        let mut service = Service::healthy(3);
+        service.pass(15, |pod, sources| {
+            let answer = answer_of(sources);
+            answer.raft_index += 10_000;
+            answer.linearizable = pod != ONE;
+            answer.raft_applied_index = if pod == ONE {
+                applied(answer.raft_applied_index)
+            } else {
+                answer.raft_index
+            };
+        });
+        match member_status::of(&service.model, ONE) {
+            MemberStatus::Failing { symptom, .. } => symptom,
+            status => panic!("{status:?}"),
+        }
+    };
+    assert_eq!(symptom_after(|index| index), Symptom::CatchingUp);
+    assert_eq!(symptom_after(|_| 11), Symptom::AppliesNothing);
+}
+
+#[test]
+fn the_source_is_quoted() {
+    type Diagnose = fn(&mut Diagnostics);
+    let cases: [(Option<Phase>, Diagnose, &str); 3] = [
+        (
+            Some(crashed(1)),
+            |found| found.exit_reason = Some("permission denied".into()),
+            "permission denied",
+        ),
+        (
+            None,
+            |found| found.repeated_error = Some("failed to dial".into()),
+            "failed to dial",
+        ),
+        (
+            None,
+            |found| found.process = Some(ProcessState::BlockedOnIo),
+            "Repair the disk under etcd-1",
+        ),
+    ];
+    for (phase, diagnose, words) in cases {
+        let mut service = Service::healthy(3);
+        phase
+            .into_iter()
+            .for_each(|phase| service.report(ONE, phase));
+        service.pass(
+            31,
+            only(ONE, |sources| {
+                refused(sources);
+                diagnose(sources.executor.as_mut().unwrap());
+            }),
+        );
+        service.assert_next_step(Code::Degraded, words);
+    }
+}
+
+#[test]
+fn repeated_crashes_leave_a_warning_for_five_minutes() {
+    let mut service = Service::healthy(3);
+    for (crash, between) in [
+        (1, Verdict::Healthy),
+        (2, Verdict::Healthy),
+        (3, Verdict::Attention),
+    ] {
+        service.report(ONE, crashed(crash));
+        assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
+        service.report(ONE, answering(ONE));
+        assert_eq!(service.pass(11, |_, _| {}), between);
+    }
+    service.pass(280, |_, _| {});
+    service.assert_next_step(
+        Code::RepeatedCrashes,
+        "3 times in the last minutes: exited with code 2",
+    );
+    assert_eq!(service.pass(10, |_, _| {}), Verdict::Healthy);
+    assert_eq!(service.model.restarts(ONE).count, 3);
+}
+
+fn with_mutual_tls(service: &mut Service) {
+    let target = &mut service.model.target;
+    (target.tls, target.tuning.client_cert_auth) = (etcd_launch::TlsStage::On, true);
+    let recipe = target.recipe(target.tls);
+    for seat in service.model.record.seats.values_mut() {
+        seat.wish.recipe = Some(recipe.clone());
+    }
+}
+
+#[test]
+fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
+    let mut service = Service::healthy(3);
+    with_mutual_tls(&mut service);
+    let behind = |_, sources: &mut Sources| {
+        let clock = sources
+            .executor
+            .as_mut()
+            .unwrap()
+            .clock_ms
+            .as_mut()
+            .unwrap();
+        *clock -= 600_000;
+    };
+    service.pass(1, behind);
+    service.apply(Event::RestartAsked { pod: ONE });
+    service.pass(20, behind);
+    service.assert_next_step(
+        Code::ClockSkew,
+        "10 min ahead of those of the members' hosts",
+    );
+    assert!(
+        service.model.record.seats[ONE]
+            .launch
+            .as_ref()
+            .unwrap()
+            .stop_asked
+            .is_none()
+    );
+    service.pass(10, |_, _| {});
+    assert!(
+        service.model.record.seats[ONE]
+            .launch
+            .as_ref()
+            .unwrap()
+            .stop_asked
+            .is_some()
+    );
+}
+
+#[test]
+fn only_disabled_authentication_is_repaired_unasked() {
+    let repair = Effect::SwitchAuthentication {
+        on: true,
+        revokes: false,
+        password: None,
+    };
+    for (is_on, state, words, repairs) in [
+        (true, AuthState::Disabled, "`etcdctl auth enable`", true),
+        (
+            true,
+            AuthState::RootPasswordDiffers,
+            "`etcdctl user passwd root`",
+            false,
+        ),
+        (false, AuthState::Enabled, "etcd.auth_enabled=true", false),
+    ] {
+        let mut service = Service::healthy(3);
+        with_mutual_tls(&mut service);
+        let (model, password) =
+            (&mut service.model, is_on.then(|| "/password".to_owned()));
+        (model.target.authentication, model.record.authentication) = (is_on, is_on);
+        (model.target.root_password, model.record.root_password) =
+            (password.clone(), password);
+        service.apply(Event::AuthenticationRead {
+            at: service.now,
+            state,
+        });
+        service.pass(1, |_, _| {});
+        service.assert_next_step(Code::SettingDiffers, words);
+        let switches = service
+            .effects
+            .iter()
+            .filter(|effect| matches!(effect, Effect::SwitchAuthentication { .. }));
+        assert_eq!(
+            Vec::from_iter(switches),
+            Vec::from_iter(repairs.then_some(&repair)),
+            "{state:?}"
+        );
+    }
+}
+
+#[test]
+fn a_peer_url_that_was_changed_by_hand_is_reported() {
+    let mut service = Service::healthy(3);
+    service.pass(1, |_, sources| {
+        answer_of(sources).members[1].peer_urls = vec!["http://elsewhere:2380".into()]
+    });
+    service.assert_next_step(Code::SettingDiffers, "--peer-urls=http://10.0.0.1:2380`");
+}
+
+#[test]
+fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
+    let mut service = Service::healthy(3);
+    let how = etcd_planner::record::HowToReplace::default();
+    service.report(ONE, crashed(2));
+    service.pass(11, |_, sources| refused(sources));
+    service.apply(Event::ReplaceAsked { pod: ONE, how });
+    let is_killed = |service: &Service| {
+        service
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Kill { .. }))
+    };
+    service.pass(5, |_, sources| refused(sources));
+    assert!(!is_killed(&service));
+    service.pass(5, only(ONE, refused));
+    assert!(is_killed(&service));
+}
+
+#[test]
+fn observations_expire_after_the_clock_was_set_back() {
+    let mut service = Service::healthy(3);
+    service.now = service.now.plus(Duration::from_secs(86_400));
+    assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+    service.model.observed.membership_asked = Some(service.now);
+    service.now = service.now.minus(Duration::from_secs(86_400));
+    assert_eq!(
+        service.pass(45, only(ONE, |sources| sources.answer = None)),
+        Verdict::Degraded
+    );
+    assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+    service.apply(Event::RestartAsked { pod: ONE });
+    service.pass(10, |_, _| {});
+    assert!(
+        service
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Kill { .. }))
+    );
+}
