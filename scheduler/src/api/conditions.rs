@@ -151,6 +151,7 @@ fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
         scheduler::access,
         scheduler::authorities,
         scheduler::restarts,
+        scheduler::stalled,
         scheduler::standbys,
         setup::access,
         setup::availability,
@@ -158,8 +159,47 @@ fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
     ] {
         conditions.extend(check(facts));
     }
+    explain_expiry(facts, &mut conditions);
     conditions.sort_by_key(|condition| condition.code);
     conditions
+}
+
+/// Drops the warnings about certificates that another condition explains better.
+fn explain_expiry(facts: &Facts<'_>, conditions: &mut Vec<Condition>) {
+    let find = |code| {
+        conditions
+            .iter()
+            .find(|condition| condition.code == code)
+            .cloned()
+    };
+    let (skew, expired, expires) = (
+        find(Code::ClockSkew),
+        find(Code::CaExpired),
+        find(Code::CaExpires),
+    );
+    if skew.is_some_and(|skew| skew.pod().is_none()) {
+        // The scheduler has judged them by its own clock.
+        conditions.retain(|condition| {
+            ![
+                Code::CaExpired,
+                Code::CaExpires,
+                Code::CertificateExpires,
+                Code::ApiCertificateExpires,
+            ]
+            .contains(&condition.code)
+        });
+    } else if let Some((_, expires)) = expired.zip(expires) {
+        conditions.retain(|condition| {
+            condition.code != Code::CaExpires || condition.pod().is_some()
+        });
+        // The warning knows whose CA it is.
+        let is_rotating = facts.published.record.authority.rotation.is_some();
+        for condition in conditions {
+            if condition.code == Code::CaExpired && !is_rotating {
+                condition.remedies.clone_from(&expires.remedies);
+            }
+        }
+    }
 }
 
 /// A condition of the service that one command fixes.

@@ -15,7 +15,7 @@ use etcd_planner::observed::MesosLink;
 use etcd_planner::plans::{PlanView, Status};
 use etcd_planner::record::Cluster;
 
-use super::{ApiState, answer};
+use super::{ApiState, answer, conditions};
 use crate::state::published::Published;
 
 /// The event loop turns at least every five seconds. After this long it hangs, and only
@@ -29,13 +29,13 @@ pub(crate) async fn health(
     // `?verbose` and `?verbose=true` are both in use.
     let verbose = query.get("verbose").is_some_and(|value| value != "false");
     let published = state.published();
-    let (code, mut reasons) = judge(&published);
-    let faults = published
-        .conditions
-        .iter()
-        .filter(|condition| condition.is_fault());
+    let mut faults = conditions::all(&state, &published);
+    faults.retain(Condition::is_fault);
+    let (code, mut reasons) = judge(&published, &faults);
     reasons.extend(
-        faults.map(|fault| explanation(&fault.labelled_cause(), &fault.remedies)),
+        faults
+            .iter()
+            .map(|fault| explanation(&fault.labelled_cause(), &fault.remedies)),
     );
     let body = Health {
         value: code.number(),
@@ -62,9 +62,11 @@ pub(crate) async fn livez(State(state): State<ApiState>) -> Response {
 
 /// The first of the SDK's questions that is answered with yes decides. The
 /// reasons list all questions up to that one.
-fn judge(published: &Published) -> (HealthCode, Vec<String>) {
+fn judge(published: &Published, faults: &[Condition]) -> (HealthCode, Vec<String>) {
     let mut reasons = Vec::new();
-    for (place, (code, holds, about)) in questions(published).into_iter().enumerate() {
+    for (place, (code, holds, about)) in
+        questions(published, faults).into_iter().enumerate()
+    {
         let truth = if holds { "TRUE" } else { "FALSE" };
         reasons.push(format!(
             "Priority {place}. Status Code {} is {truth}, {about}",
@@ -77,7 +79,10 @@ fn judge(published: &Published) -> (HealthCode, Vec<String>) {
     (HealthCode::Unknown, reasons)
 }
 
-fn questions(published: &Published) -> [(HealthCode, bool, String); 7] {
+fn questions(
+    published: &Published,
+    faults: &[Condition],
+) -> [(HealthCode, bool, String); 7] {
     let deploy = Steps::of(published.plan("deploy"));
     let recovery = Steps::of(published.plan("recovery"));
     let update = Steps::of(published.plan("update"));
@@ -87,10 +92,7 @@ fn questions(published: &Published) -> [(HealthCode, bool, String); 7] {
         .filter(|plan| plan.status == Status::Error || !plan.errors.is_empty())
         .map(|plan| plan.name)
         .collect();
-    let mut faults = published
-        .conditions
-        .iter()
-        .filter(|condition| condition.is_fault());
+    let mut faults = faults.iter();
     let is_degraded = faults.clone().any(Condition::fails_health_check);
     let waits_for_user = faults
         .any(|fault| fault.code == Code::NoSpace || Code::RISKS.contains(&fault.code))

@@ -33,6 +33,7 @@ pub(crate) mod diagnostic;
 pub(crate) mod doctor;
 pub(crate) mod endpoints;
 pub(crate) mod events;
+pub(crate) mod fault_events;
 mod health;
 mod keys;
 pub(crate) mod logs;

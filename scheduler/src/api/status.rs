@@ -6,20 +6,22 @@ use etcd_planner::record::{Cluster, Membership, Seat, SnapshotTaken};
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{
-    ClusterState, ClusterStatus, Leader, MesosState, MesosStatus, PlanSummary,
-    PodFailures, PodStatus, Role, SnapshotFile, UnmanagedMember, Waiting,
+    ClusterState, ClusterStatus, Leader, MemberHealth, MemberState, MesosState,
+    MesosStatus, PlanSummary, PodFailures, PodStatus, Role, SnapshotFile,
+    UnmanagedMember, Waiting,
 };
 use etcd_conditions::{Category, Code, Condition, Verdict};
 use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::Serving;
+use etcd_planner::model::member_status::MemberStatus;
 use etcd_planner::observed::{MesosLink, OfferStream};
 use etcd_planner::overrides::PlanName;
 use etcd_planner::plans::PlanView;
 
 use super::plans::progress;
 use super::{ApiState, alarms, answer, conditions};
-use crate::state::published::Published;
+use crate::state::published::{Published, PublishedMember};
 
 pub(crate) async fn status(State(state): State<ApiState>) -> Response {
     answer::ok(&whole(&state))
@@ -193,8 +195,23 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
             .down_since
             .zip(published.target.replace_after_ms)
             .map(|(since, after)| since.0.saturating_add(after)),
-        member: None,
+        member: published.members.get(&index).map(member_health),
     }
+}
+
+fn member_health(member: &PublishedMember) -> MemberHealth {
+    let mut health = MemberHealth::default();
+    health.state = match member.status {
+        MemberStatus::Serving => MemberState::Serving,
+        MemberStatus::OutOfService { .. } => MemberState::OutOfService,
+        MemberStatus::Failing { .. } => MemberState::Failing,
+        MemberStatus::Unobserved { .. } => MemberState::Unobserved,
+    };
+    health.since_ms = member.status.fault_since().map(|since| since.0);
+    health.restarts = member.restarts.count;
+    health.last_restart_ms = member.restarts.last_at.map(|at| at.0);
+    health.lag_entries = member.lag;
+    health
 }
 
 /// Whether a member serves clients, if that is known.

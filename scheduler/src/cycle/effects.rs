@@ -242,8 +242,11 @@ pub fn mesos_call(
     }))
 }
 
-pub(super) fn drain_call(launch: &Launch) -> Result<Call, NoCall> {
-    let data = serde_json::to_vec(&SchedulerMessage::Drain)?;
+pub(super) fn message_call(
+    launch: &Launch,
+    message: &SchedulerMessage,
+) -> Result<Call, NoCall> {
+    let data = serde_json::to_vec(message)?;
     Ok(Call::message(
         v1_agent(&launch.agent_id),
         v1_executor(&launch.executor_id),

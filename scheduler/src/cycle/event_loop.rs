@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_launch::PodIndex;
+use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::effect::Outcome;
+use etcd_planner::health::member_status;
 use etcd_planner::offer::Offer;
 use etcd_planner::record::Cluster;
 use etcd_planner::{
@@ -373,10 +375,10 @@ impl EventLoop {
         };
         let launch = self.model.record.seats.get(pod)?.running();
         let launch =
-            launch.filter(|_| quorum::is_healthy_voter_seen(&self.model, pod))?;
+            launch.filter(|_| member_status::of(&self.model, pod).is_serving())?;
         let job = MesosJob {
             epoch: Epoch(self.model.session()?.epoch),
-            call: effects::drain_call(launch).ok()?,
+            call: effects::message_call(launch, &SchedulerMessage::Drain).ok()?,
             effect: None,
         };
         self.send_to_master(job);
@@ -409,7 +411,7 @@ impl EventLoop {
         members.sort_by_key(|(pod, _)| {
             let answer = quorum::fresh_answer(&self.model, *pod);
             let leads = answer.is_some_and(|answer| Some(answer.member_id) == leader);
-            let healthy = quorum::is_healthy_voter_seen(&self.model, *pod);
+            let healthy = member_status::of(&self.model, *pod).is_serving();
             (!leads, !healthy, *pod)
         });
         members.into_iter().map(|(_, url)| url).collect()

@@ -143,6 +143,7 @@ async fn run_active(
         () = stopped(shutdown.clone()) => return Ok(()),
     };
     look_after_members(&api, &results_sender);
+    tokio::spawn(crate::api::fault_events::announce(api.clone()));
     tokio::spawn(Arc::clone(&api.history).keep(api.published.clone()));
     let wiring = Wiring {
         session,

@@ -12,7 +12,9 @@ use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
-use etcd_planner::health::{planned, tolerance};
+use etcd_planner::health::{member_status, planned, tolerance};
+use etcd_planner::model::evidence::Restarts;
+use etcd_planner::model::member_status::MemberStatus;
 use etcd_planner::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
 };
@@ -99,6 +101,17 @@ pub struct Published {
     pub conditions: Vec<Condition>,
     /// The pods whose members the scheduler removes on request.
     pub being_removed: BTreeSet<PodIndex>,
+    /// How each pod's member is.
+    pub members: BTreeMap<PodIndex, PublishedMember>,
+}
+
+/// One member's row in `status`.
+#[derive(Clone, Debug)]
+pub struct PublishedMember {
+    pub(crate) status: MemberStatus,
+    pub(crate) restarts: Restarts,
+    /// Committed entries that it has not applied, if it answers.
+    pub(crate) lag: Option<u64>,
 }
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
@@ -119,12 +132,21 @@ impl Published {
         service_waiting: Option<WaitingReason>,
         at: Timestamp,
     ) -> Self {
-        let healthy = model
+        let member = |pod| PublishedMember {
+            status: member_status::of(model, pod),
+            restarts: model.restarts(pod).clone(),
+            lag: member_status::lag(model, pod),
+        };
+        let members: BTreeMap<_, _> = model
             .record
             .seats
             .names()
-            .filter(|pod| quorum::is_healthy_voter_seen(model, *pod))
+            .map(|pod| (pod, member(pod)))
             .collect();
+        let serving = members
+            .iter()
+            .filter(|(_, member)| member.status.is_serving());
+        let healthy = serving.map(|(pod, _)| *pod).collect();
         let plans = plans(model, &waiting);
         Published {
             conditions: etcd_planner::conditions::all(
@@ -160,6 +182,7 @@ impl Published {
             hashes: model.observed.hashes.clone(),
             certificates: model.seen_of_all(|seen| seen.certificates.clone()),
             healthy,
+            members,
             tolerated_failures: tolerance::tolerated_failures(model),
             connected_unmanaged: model
                 .record

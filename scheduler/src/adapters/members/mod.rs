@@ -1,6 +1,8 @@
 //! What is asked of the members' etcd beside the planner's steps.
 
+mod auth_state;
 pub(crate) mod breaker;
+mod client_check;
 mod growth;
 pub mod hashing;
 pub mod maintenance;
@@ -30,6 +32,21 @@ const LIMITS: CallLimits = CallLimits {
 
 pub(crate) async fn connect(url: &str) -> Result<MemberClient, EtcdError> {
     MemberClient::connect_with(url, tls::for_url(url), LIMITS).await
+}
+
+/// The error without the member's URL. Members that fail alike then have the same text.
+fn describe(error: &EtcdError) -> String {
+    match error {
+        EtcdError::Unreachable { detail, .. } => {
+            // tonic's own wrapper says nothing.
+            detail.trim_end_matches(": transport error").to_owned()
+        }
+        EtcdError::TimedOut { limit, .. } => {
+            format!("timeout after {} s", limit.as_secs())
+        }
+        EtcdError::NoQuorum { message, .. } => message.clone(),
+        error => error.to_string(),
+    }
 }
 
 /// The smallest memory limit of a member. During an update, some still have the former one.

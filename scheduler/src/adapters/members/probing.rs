@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::Event;
+use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::observed::{MemberAnswer, MemberSeen, NoAnswer, Probe};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::words::{Cause, WaitingReason};
@@ -14,8 +15,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::connect;
 use super::next_entry::NextEntry;
+use super::{client_check, connect, describe};
 use crate::state::clock;
 use crate::state::published::Published;
 
@@ -48,12 +49,14 @@ pub async fn probe_members(
 ) {
     let mut clients: BTreeMap<PodIndex, Connection> = BTreeMap::new();
     let mut asked: BTreeSet<PodIndex> = BTreeSet::new();
-    let mut rounds: JoinSet<(PodIndex, Option<Connection>, Probe)> = JoinSet::new();
+    let mut rounds: JoinSet<Round> = JoinSet::new();
     let mut next_entry = NextEntry::default();
+    let mut checked: BTreeMap<PodIndex, Instant> = BTreeMap::new();
     loop {
         let now = published.borrow_and_update().clone();
         let running = running_members(&now);
-        let needs_entry = now.store_failure().is_none() && next_entry.is_due(&running);
+        let may_commit = now.store_failure().is_none();
+        let needs_entry = may_commit && next_entry.is_due(&running);
         for (pod, url) in running {
             if !asked.insert(pod) {
                 continue;
@@ -62,7 +65,13 @@ pub async fn probe_members(
                 known.client.endpoint() == url && known.since.elapsed() < CONNECTION_LASTS
             };
             let known = clients.remove(&pod).filter(is_usable);
-            rounds.spawn(ask(pod, url, known, needs_entry));
+            // The check commits an entry. A member that has just come back has none that counts.
+            let is_check_due = needs_entry
+                || !now.healthy.contains(&pod)
+                || checked
+                    .get(&pod)
+                    .is_none_or(|at| at.elapsed() >= client_check::INTERVAL);
+            rounds.spawn(ask(pod, url, known, is_check_due.then_some(may_commit)));
         }
         let mut answers = now.probes.values().flat_map(|probe| &probe.answer);
         let is_in_transition =
@@ -79,10 +88,15 @@ pub async fn probe_members(
                 () = &mut round_ends => break,
                 Some(first) = rounds.join_next(), if !rounds.is_empty() => {
                     let answers = with_others(first.ok(), &mut rounds).await;
-                    for (pod, connection, probe) in answers {
+                    for Round { pod, connection, probe, check } in answers {
                         asked.remove(&pod);
                         next_entry.note(pod, &probe);
                         clients.extend(connection.map(|connection| (pod, connection)));
+                        if let Some((began, result)) = check {
+                            checked.insert(pod, began);
+                            // The next send fails too if the loop is gone.
+                            let _ = results.send(Event::ClientChecked { pod, result }).await;
+                        }
                         if results.send(Event::Probed { pod, probe }).await.is_err() {
                             return;
                         }
@@ -149,12 +163,22 @@ struct Connection {
     since: Instant,
 }
 
+/// What one round has found out about a member.
+struct Round {
+    pod: PodIndex,
+    connection: Option<Connection>,
+    probe: Probe,
+    /// When the client check began, and its result.
+    check: Option<(Instant, Result<(), ClientCheckError>)>,
+}
+
+/// `check_may_commit` is `None` if no client check is due.
 async fn ask(
     pod: PodIndex,
     url: String,
     known: Option<Connection>,
-    needs_entry: bool,
-) -> (PodIndex, Option<Connection>, Probe) {
+    check_may_commit: Option<bool>,
+) -> Round {
     // What it says was so at this moment or later.
     let at = clock::now();
     let since = Instant::now();
@@ -173,12 +197,18 @@ async fn ask(
         Err(error) => (None, Err(error.to_string().into())),
     };
     let is_confirmed = answer.as_ref().is_ok_and(|it| it.linearizable);
-    if let Some(connection) = connection.as_ref().filter(|_| needs_entry && is_confirmed)
-    {
-        // This commits an entry and changes nothing. If it fails, there is a next time.
-        let _ = connection.client.alarms().await;
+    let check = match check_may_commit.filter(|_| is_confirmed) {
+        Some(may_commit) => {
+            Some((since, Box::pin(client_check::run(&url, may_commit)).await))
+        }
+        None => None,
+    };
+    Round {
+        pod,
+        connection,
+        probe: Probe { at, answer },
+        check,
     }
-    (pod, connection, Probe { at, answer })
 }
 
 /// Asks a member that no record knows. `None` if it does not answer.
@@ -203,7 +233,7 @@ async fn answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer> {
         Err(error) => {
             let is_refused = matches!(error, EtcdError::Permission { .. });
             return Err(NoAnswer {
-                why: error.to_string(),
+                why: describe(&error),
                 wants_user: is_refused && client.serves().await.is_ok(),
             });
         }

@@ -3,14 +3,17 @@
 use etcd_planner::Event;
 use tokio::sync::mpsc;
 
+use super::auth_state::AuthReader;
 use crate::adapters::credential_file;
 use crate::adapters::secrets;
+use crate::state::clock;
 use crate::state::published::PublishedReceiver;
 
 /// Tells the event loop of each new password until the loop ends. Other places than files are
-/// read once: they may count requests.
+/// read once: they may count requests. Also reads back what etcd has.
 pub async fn watch_password(published: PublishedReceiver, results: mpsc::Sender<Event>) {
     let mut known = None::<(String, String)>;
+    let mut reader = AuthReader::default();
     while !results.is_closed() {
         let now = published.borrow().clone();
         let place = now.target.root_password.as_deref();
@@ -25,6 +28,14 @@ pub async fn watch_password(published: PublishedReceiver, results: mpsc::Sender<
                 // Fails only when the event loop is gone.
                 let _ = results.send(Event::RootPasswordRead).await;
             }
+        }
+        let at = clock::now();
+        let password = known.as_ref().filter(|(known, _)| place == Some(known));
+        if let Some(state) = reader
+            .read(&now, password.map(|(_, password)| password.as_str()))
+            .await
+        {
+            let _ = results.send(Event::AuthenticationRead { at, state }).await;
         }
         credential_file::next_check().await;
     }

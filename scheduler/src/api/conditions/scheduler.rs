@@ -169,3 +169,21 @@ pub(super) fn standbys(facts: &Facts<'_>) -> Vec<Condition> {
     }
     conditions
 }
+
+/// The event loop publishes at least every 5 s, also while it waits for its store.
+const PUBLISHED_EXPIRES_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
+
+pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Condition> {
+    let published = facts.published;
+    // Before its first subscription, the loop may not have begun.
+    let is_connected = matches!(
+        published.mesos,
+        etcd_planner::observed::MesosLink::Connected(_)
+    );
+    if !is_connected || published.taken.elapsed() < PUBLISHED_EXPIRES_AFTER {
+        return Vec::new();
+    }
+    let cause = "the scheduler's event loop hangs, so all else here is outdated";
+    let remedy = Remedy::manual("Restart the scheduler. The members keep running");
+    vec![Condition::of_service(Code::SchedulerStalled, cause).with([remedy])]
+}

@@ -430,7 +430,9 @@ impl Certificates {
                 vec![Remedy::manual("The DC/OS CA needs a new certificate")]
             }
             (_, Some(_)) => vec![
-                Remedy::manual("Replace it with a new CA"),
+                Remedy::manual(
+                    "Put a new CA into etcd.tls_ca_certificate and etcd.tls_ca_key",
+                ),
                 Remedy::command("Then run", rotate),
             ],
             (_, None) => vec![Remedy::command("Run", rotate)],

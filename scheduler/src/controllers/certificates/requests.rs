@@ -17,7 +17,8 @@ use crate::state::clock;
 
 /// With a larger difference, certificates would not be valid yet on the agent: see
 /// [`super::authorities::VALID_BEFORE`].
-const CLOCKS_DIFFER_AT_MOST_MS: u64 = 9 * 60_000;
+const CLOCKS_DIFFER_AT_MOST_MS: u64 =
+    etcd_launch::certificates::MAX_CLOCK_SKEW.as_secs() * 1000;
 
 /// Why an executor gets no certificates.
 #[derive(Debug, thiserror::Error)]

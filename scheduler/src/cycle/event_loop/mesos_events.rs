@@ -17,7 +17,7 @@ use crate::adapters::mesos::executor_messages::{self, Told};
 use crate::adapters::mesos::translate::tasks::WRONG_ARCHITECTURE;
 use crate::adapters::mesos::translate::{agents, offers, operations, statuses};
 use crate::controllers::certificates::{Certificates, NoCertificates};
-use crate::cycle::effects::MesosJob;
+use crate::cycle::effects::{self, MesosJob};
 use crate::state::clock;
 
 /// Mesos asks again after so many seconds whether an agent can be emptied.
@@ -46,6 +46,7 @@ impl EventLoop {
                     framework_id: FrameworkId(framework_id),
                     master_region: master_info.as_deref().and_then(agents::region),
                 });
+                self.request_health_reports(epoch);
             }
             SessionEvent::Disconnected { why, .. } => {
                 warn!(why, "lost the connection to the Mesos master");
@@ -55,7 +56,10 @@ impl EventLoop {
                 warn!(why, "not connected to a Mesos master");
                 self.apply(Event::Disconnected { why });
             }
-            SessionEvent::Event { epoch, event } => self.take_mesos_event(epoch, *event),
+            SessionEvent::Event { epoch, event } => {
+                self.apply(Event::MasterHeard);
+                self.take_mesos_event(epoch, *event);
+            }
             SessionEvent::Failed {
                 error: SubscriptionError::FrameworkRemoved,
             } if self.model.record.uninstall.is_some() => {
@@ -73,6 +77,24 @@ impl EventLoop {
             }
         }
         Ok(())
+    }
+
+    /// The verdict needs each executor's report, and the next periodic one may take 10 s.
+    fn request_health_reports(&mut self, epoch: Epoch) {
+        let seats = self.model.record.seats.values();
+        let calls: Vec<Call> = seats
+            .filter_map(|seat| {
+                effects::message_call(seat.running()?, &SchedulerMessage::ReportHealth)
+                    .ok()
+            })
+            .collect();
+        for call in calls {
+            self.send_to_master(MesosJob {
+                epoch,
+                call,
+                effect: None,
+            });
+        }
     }
 
     fn take_mesos_event(&mut self, epoch: Epoch, event: mesos_v1::scheduler::Event) {
@@ -136,6 +158,7 @@ impl EventLoop {
                     self.take_failure(failure);
                 }
             }
+            event::Type::Heartbeat => {}
             other => debug!(event = other.as_str_name(), "ignored a Mesos event"),
         }
     }

@@ -69,3 +69,23 @@ async fn every_interface_gives_each_code_the_same_severity() {
         assert_eq!(page.contains(&mark), condition.is_fault(), "{code}");
     }
 }
+
+#[tokio::test]
+async fn health_and_events_have_the_faults_that_the_planner_does_not_know() {
+    let mut published = samples::published(&samples::healthy_model());
+    published.taken -= std::time::Duration::from_secs(31);
+    assert!(!published.conditions.iter().any(Condition::is_fault));
+    let service = Service::showing(published);
+
+    let health = service.get("/v1/health?verbose").await;
+    assert_ne!(health.json()["value"], 200);
+    assert!(health.body.contains("event loop hangs"), "{}", health.body);
+
+    crate::api::fault_events::announce_once(&service.state, &mut Faults::default());
+    let began = What::FaultBegan {
+        code: Code::SchedulerStalled.to_string(),
+        severity: Severity::Serious,
+    };
+    let events = service.state.events.after(None, 10).events;
+    assert!(events.iter().any(|event| event.what == began));
+}

@@ -170,6 +170,13 @@ async fn the_status_page() {
             "failures": {"in_a_row": 0, "last": null, "retry_at_ms": null},
             "down_since_ms": null,
             "replaced_from_ms": null,
+            "member": {
+                "state": "serving",
+                "since_ms": null,
+                "restarts": 0,
+                "last_restart_ms": null,
+                "lag_entries": 0,
+            },
         })
     );
     assert_eq!(value["pods"][0]["leader"], true);

@@ -15,11 +15,17 @@ pub(crate) struct Faults(BTreeSet<(Option<PodIndex>, Code)>);
 
 impl Faults {
     pub(crate) fn update(&mut self, now: &Published) -> Vec<NewEvent> {
+        self.update_with(&now.conditions, now)
+    }
+
+    /// The same for a list that the event loop does not have.
+    pub(crate) fn update_with(
+        &mut self,
+        conditions: &[Condition],
+        now: &Published,
+    ) -> Vec<NewEvent> {
         let key = |fault: &Condition| (fault.pod(), fault.code);
-        let faults = now
-            .conditions
-            .iter()
-            .filter(|condition| condition.is_fault());
+        let faults = conditions.iter().filter(|condition| condition.is_fault());
         let mut events = Vec::new();
         self.0.retain(|&(pod, code)| {
             let holds = faults.clone().any(|fault| key(fault) == (pod, code))

@@ -83,7 +83,7 @@ fn mesos() {
     check(
         |model| {
             if let MesosLink::Connected(session) = &mut model.observed.mesos {
-                session.epoch = 2;
+                (session.epoch, session.since) = (2, samples::NOW);
             }
         },
         &["the scheduler connected to the Mesos master"],
@@ -163,6 +163,10 @@ fn members() {
     use etcd_planner::record::Membership;
     let to = |membership: Membership| {
         move |model: &mut Model| {
+            if matches!(membership, Membership::Learner(_)) {
+                // The new member has not been probed.
+                model.seen_mut(ONE).unwrap().probe = None;
+            }
             pod(model).membership = membership;
         }
     };

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition};
+use etcd_launch::health::Diagnostics;
 use etcd_launch::{EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::adoption::NotAdopted;
+use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::observed::{
     CertificateSeen, CertificatesSeen, HashRound, HashSeen, TaskEnd,
 };
@@ -26,7 +28,34 @@ type Trigger = fn(&mut Scenario);
 const POD: PodIndex = PodIndex(1);
 
 pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
+    // Evidence that is missing, or speaks against a member.
+    (Code::MasterSilent, |scenario| scenario.advance(21)),
+    (Code::ExecutorSilent, |scenario| {
+        scenario.advance(31);
+        scenario.answer(&PODS, |_| {});
+        scenario.apply(Event::MasterHeard);
+    }),
+    (Code::ClientCheckFailed, |scenario| {
+        scenario.advance(16);
+        scenario.answer(&PODS, |_| {});
+    }),
+    (Code::CaExpired, |scenario| {
+        let result = Err(ClientCheckError::CaExpired);
+        scenario.apply(Event::ClientChecked { pod: POD, result });
+    }),
+    (Code::ClockSkew, |scenario| {
+        let mut diagnostics = Diagnostics::default();
+        diagnostics.clock_ms = Some(scenario.model.clock.0 + 3_600_000);
+        scenario.report_health(POD, diagnostics);
+    }),
+    (Code::SettingDiffers, |scenario| {
+        let (at, state) = (scenario.model.clock, AuthState::Enabled);
+        scenario.apply(Event::AuthenticationRead { at, state });
+    }),
     // What members and executors report.
+    (Code::RepeatedCrashes, |scenario| {
+        (1..=3).for_each(|crashes| scenario.crash(POD, crashes));
+    }),
     (Code::Alarm, |scenario| {
         scenario.answer(&[POD], |answer| {
             answer.errors.push("etcdserver: no leader".into())

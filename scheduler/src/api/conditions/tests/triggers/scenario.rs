@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_launch::{FORMAT, Phase, PodIndex, Refusal, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::{MemberAnswer, MemberSeen, Probe, TaskEnd};
+use etcd_planner::observed::{MemberAnswer, MemberSeen, Probe, TaskEnd, TaskState};
 use etcd_planner::offer::{
     AgentFacts, Bundle, FrameworkId, Offer, OfferId, ReservedBundle, ReservedFor,
     ReservedPorts,
@@ -63,10 +64,29 @@ impl Scenario {
         self.model.apply(Event::Tick, now);
     }
 
-    /// Time passes, and then each member repeats its last answer.
+    /// Time passes, and then each member repeats its last answer, and the other sources report that all is well.
     pub(super) fn wait(&mut self, seconds: u64) {
         self.advance(seconds);
         self.answer(&PODS, |_| {});
+        self.apply(Event::MasterHeard);
+        for pod in PODS {
+            self.apply(Event::ClientChecked {
+                pod,
+                result: Ok(()),
+            });
+            self.report_health(pod, Diagnostics::default());
+        }
+    }
+
+    pub(super) fn report_health(&mut self, pod: PodIndex, diagnostics: Diagnostics) {
+        self.apply(Event::HealthReported(HealthReport {
+            format: FORMAT,
+            pod,
+            generation: samples::formed_record().seats[pod].generation,
+            links: Default::default(),
+            is_data_deleted: false,
+            diagnostics,
+        }));
     }
 
     /// One pass of the planner. Its calls succeed, but no task, offer or member changes because of them.
@@ -145,6 +165,28 @@ impl Scenario {
                 pod,
                 generation: launch.generation,
                 phase: Phase::Refused(refusal),
+            }),
+        }));
+    }
+
+    /// The executor reports that etcd has exited once more.
+    pub(super) fn crash(&mut self, pod: PodIndex, crashes: u32) {
+        let launch = self.model.record.seats[pod].launch.clone().unwrap();
+        self.apply(Event::TaskStatus(TaskStatus {
+            task_id: launch.task_id,
+            agent_id: Some(launch.agent_id),
+            verdict: TaskVerdict::Alive(TaskState::Running),
+            words: String::new(),
+            report: Some(Report {
+                format: FORMAT,
+                pod,
+                generation: launch.generation,
+                phase: Phase::Crashed {
+                    exit: "exited with code 2".into(),
+                    last_log_lines: Vec::new(),
+                    crashes,
+                    restart_in_ms: 1000,
+                },
             }),
         }));
     }

@@ -58,6 +58,11 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scheduler.configure(r#"{"etcd": {"tls_enabled": true, "use_auto_tls": true}}"#);
     }),
     // The event loop's own reasons.
+    (Code::SchedulerStalled, |scheduler| {
+        let mut published = Scenario::healthy().plan();
+        published.taken -= Duration::from_secs(31);
+        scheduler.publish(published);
+    }),
     (Code::AgentsNotListed, |scheduler| {
         // On a slow disk, the loop first reports the commit.
         scheduler.run_event_loop(|published| published.store_failure().is_none());

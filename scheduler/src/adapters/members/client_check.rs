@@ -1,0 +1,93 @@
+//! Uses a member as a new client would: with a new connection, a verified certificate, and a request that Raft
+//! has to commit.
+
+use std::time::Duration;
+
+use etcd_admin::{EtcdError, MemberClient, TlsFiles};
+use etcd_planner::model::evidence::ClientCheckError;
+use etcd_planner::words::UNKNOWN_ISSUER;
+use x509_parser::prelude::parse_x509_certificate;
+
+use super::{LIMITS, describe, tls};
+
+/// How often a member that serves is checked.
+pub(super) const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Only the holder of the lock commits anything. Another scheduler reads.
+pub(super) async fn run(url: &str, may_commit: bool) -> Result<(), ClientCheckError> {
+    let failed = |error: EtcdError| ClientCheckError::Failed(describe(&error));
+    let (client, has_expired_ca) = match tls::for_url(url) {
+        Some(files) => connect_strictly(url, files).await?,
+        None => (super::connect(url).await.map_err(failed)?, false),
+    };
+    let result = if may_commit {
+        // Listing the alarms commits an entry, and changes no key or revision.
+        client.alarms().await.map(drop)
+    } else {
+        client.serves().await
+    };
+    match result {
+        Err(error) if has_expired_ca && error.to_string().contains(UNKNOWN_ISSUER) => {
+            Err(ClientCheckError::CaExpired)
+        }
+        result => result.map_err(failed),
+    }
+}
+
+/// rustls accepts a CA whatever its dates, while Go and OpenSSL do not. Also returns whether one was left out.
+async fn connect_strictly(
+    url: &str,
+    files: &TlsFiles,
+) -> Result<(MemberClient, bool), ClientCheckError> {
+    let trusted = tokio::fs::read(&files.ca).await.map_err(|error| {
+        ClientCheckError::Failed(format!("cannot read the CAs: {error}"))
+    })?;
+    let (expired, valid) = split_expired(&trusted);
+    if valid.is_empty() && !expired.is_empty() {
+        return Err(ClientCheckError::CaExpired);
+    }
+    let valid = pem::encode_many(&valid);
+    let client = MemberClient::connect_trusting(
+        url,
+        valid.as_bytes(),
+        files.identity.as_ref(),
+        LIMITS,
+    )
+    .await
+    .map_err(|error| ClientCheckError::Failed(describe(&error)))?;
+    Ok((client, !expired.is_empty()))
+}
+
+/// The expired certificates of a PEM file, and the others.
+fn split_expired(file: &[u8]) -> (Vec<pem::Pem>, Vec<pem::Pem>) {
+    let now = x509_parser::time::ASN1Time::now();
+    let blocks = pem::parse_many(file).unwrap_or_default();
+    blocks.into_iter().partition(|block| {
+        parse_x509_certificate(block.contents())
+            .is_ok_and(|(_, certificate)| certificate.validity().not_after < now)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn an_expired_ca_is_not_trusted() {
+        let certificate = |days| {
+            let mut params = CertificateParams::default();
+            params.not_after =
+                time::OffsetDateTime::now_utc() + time::Duration::days(days);
+            params
+                .self_signed(&KeyPair::generate().unwrap())
+                .unwrap()
+                .pem()
+        };
+        let (old, new) = (certificate(-1), certificate(1));
+        let (expired, valid) = split_expired(format!("{old}{new}").as_bytes());
+        assert_eq!(expired, [pem::parse(old).unwrap()]);
+        assert_eq!(valid, [pem::parse(new).unwrap()]);
+    }
+}

@@ -1,0 +1,32 @@
+//! Events for the faults that the scheduler finds outside the planner. The event loop announces the planner's.
+
+use std::time::Duration;
+
+use super::{ApiState, conditions};
+use crate::state::clock;
+use crate::told::events::faults::Faults;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs for as long as the scheduler does.
+pub(crate) async fn announce(state: ApiState) {
+    let mut faults = Faults::default();
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        announce_once(&state, &mut faults);
+    }
+}
+
+pub(crate) fn announce_once(state: &ApiState, faults: &mut Faults) {
+    let published = state.published();
+    let mut own = conditions::all(state, &published);
+    own.retain(|condition| {
+        let mut of_planner = published.conditions.iter();
+        !of_planner.any(|known| {
+            (known.code, &known.subject) == (condition.code, &condition.subject)
+        })
+    });
+    state
+        .events
+        .add(faults.update_with(&own, &published), clock::now());
+}
