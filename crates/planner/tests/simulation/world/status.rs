@@ -11,6 +11,7 @@ use etcd_planner::{WaitingReason, conditions, plans};
 use super::World;
 use super::hidden_faults::SEEN_WITHIN_TICKS;
 use super::injected::Injected;
+use super::sources::Source;
 
 const READS_EVERY: u64 = 10;
 const CHECK_EVERY: u64 = 7;
@@ -80,7 +81,15 @@ impl World {
         }
         let conditions =
             self.conditions_of(&(decision.waiting, decision.service_waiting));
-        if Verdict::of(&conditions) == Verdict::Healthy && !self.serves_with_all_voters()
+        self.check_symptoms(&conditions)?;
+        // With a source that fails, the others need some time. `check_symptoms` bounds it.
+        let is_informed = self
+            .sources
+            .fault
+            .is_none_or(|fault| fault.source != Source::Probe);
+        if Verdict::of(&conditions) == Verdict::Healthy
+            && is_informed
+            && !self.serves_with_all_voters()
         {
             return Err(format!(
                 "the verdict is healthy, and etcd is not: {conditions:?}"
@@ -103,12 +112,13 @@ impl World {
 
     /// Each lasting fault has its condition, and no more failures are said to be tolerated than are.
     pub(super) fn check_faults(&mut self) -> Result<(), String> {
-        if !self.follows_status() || !self.tick.is_multiple_of(READS_EVERY) {
+        if !self.tick.is_multiple_of(READS_EVERY) {
             return Ok(());
         }
         let is_same_scheduler =
             std::mem::replace(&mut self.reader.epoch, self.epoch) == self.epoch;
         let hears_all = is_same_scheduler
+            && self.sources.fault.is_none()
             && self
                 .agents
                 .iter()
