@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use etcd_launch::{ClusterId, Identity, MemberId};
 use etcd_planner::programs::EtcdVersion;
 
+mod quota;
 mod raft;
 mod tls;
 mod versions;
@@ -61,6 +62,9 @@ pub(crate) struct Member {
     pub(crate) uncommitted: u64,
     /// Its process exists, and does nothing.
     pub(crate) hangs: bool,
+    /// It votes and answers, but applies nothing, and so serves no read.
+    pub(crate) is_stuck_at: Option<u64>,
+    pub(crate) file_bytes: u64,
     /// It does not reach the leader.
     pub(crate) is_cut_off: bool,
     /// Answers clients: it has once been part of a quorum in this run.
@@ -102,6 +106,8 @@ impl Member {
             term: 1,
             uncommitted: 0,
             hangs: false,
+            is_stuck_at: None,
+            file_bytes: 0,
             is_cut_off: false,
             serving: false,
             started_at: 0,
@@ -121,6 +127,11 @@ impl Member {
         self.peer_url.contains(&self.listens_at)
     }
 
+    /// Whether it takes a client's request, given a leader.
+    pub(crate) fn serves(&self, tick: u64) -> bool {
+        self.takes_part(tick) && !self.is_cut_off && self.is_stuck_at.is_none()
+    }
+
     fn takes_part(&self, tick: u64) -> bool {
         self.running.is_some() && !self.is_busy(tick) && !self.hangs
     }
@@ -133,6 +144,7 @@ pub(crate) struct Cluster {
     pub(crate) term: u64,
     pub(crate) leader: Option<MemberId>,
     pub(crate) agreed: Agreed,
+    pub(crate) space: quota::Space,
 }
 
 /// All clusters that ever existed: there must never be two that matter.
@@ -217,6 +229,7 @@ impl Etcd {
         {
             member.running = None;
             member.hangs = false;
+            member.is_stuck_at = None;
             member.serving = false;
         }
     }

@@ -365,6 +365,9 @@ suites! {
     all_hidden_faults_at_once [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
         Faults { hidden: 30, kinds: &HiddenFault::ALL, stalls: 80, deaths: by_seed(seed / 3, &[0, 1]),
             ..faults(250, 60, 60) };
+    /// A source goes silent or repeats itself, a member applies nothing, or the database is full.
+    faults_without_a_name [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5, 1]), 1),
+        Faults { hidden: 40, kinds: &HiddenFault::UNNAMED, ..at_times(seed, faults(250, 60, 60)) };
     /// No stop costs the quorum, although a member hangs or a link is broken.
     restarts_meet_hidden_faults [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
         Faults { hidden: 60, kinds: &[HiddenFault::BlockedLink, HiddenFault::Hang], restarts: 10, ..in_peace(250) };

@@ -51,7 +51,9 @@ mod planned_work;
 mod power_cuts;
 mod restores;
 mod shut_out;
+mod sources;
 mod status;
+mod symptoms;
 mod wishes;
 mod year;
 
@@ -288,6 +290,8 @@ pub(crate) struct World {
     restores: restores::Restores,
     hidden: hidden_faults::HiddenFaults,
     reader: status::Reader,
+    sources: sources::Sources,
+    symptoms: symptoms::Symptoms,
     /// Those of the present pass, if each pass is checked.
     reasons: Option<status::Reasons>,
     /// The codes of all passes, if they are collected.
@@ -537,6 +541,8 @@ impl World {
             restores: restores::Restores::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::Reader::default(),
+            sources: sources::Sources::default(),
+            symptoms: symptoms::Symptoms::default(),
             reasons: None,
             codes: None,
             obeys,
@@ -599,8 +605,10 @@ impl World {
         self.etcd.step(self.tick)?;
         self.save_logs();
         self.copy_volumes();
+        self.sources_step();
         self.report_health();
         if self.is_stalled() {
+            self.symptoms = symptoms::Symptoms::default();
             self.tell_room();
             return Ok(());
         }
@@ -633,6 +641,7 @@ impl World {
             self.check_record_size()?;
         }
         self.scheduler_step()?;
+        self.track_symptoms();
         self.check_faults()?;
         self.check_status()
     }

@@ -104,8 +104,7 @@ impl Cluster {
     /// Whether clients can write, and every voter takes part.
     pub(crate) fn works(&self, tick: u64) -> bool {
         let mut voters = self.members.values().filter(|member| !member.is_learner);
-        self.leader.is_some()
-            && voters.all(|voter| voter.takes_part(tick) && !voter.is_cut_off)
+        self.takes_writes() && voters.all(|voter| voter.serves(tick))
     }
 
     /// Whether there is a leader after any so many voters have failed.
@@ -159,6 +158,7 @@ impl Cluster {
                 member.uncommitted = if Some(*id) == winner { UNCOMMITTED } else { 0 };
             }
         }
+        self.check_quota();
         self.agree(tick);
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The stand-ins for agents and executors, and what probes see.
 
+use super::sources::{self, Source};
 use super::*;
 use crate::etcd::Wal;
 
@@ -334,12 +335,12 @@ impl World {
             leader,
             raft_term: member.term,
             raft_index: member.running.unwrap_or(0),
-            raft_applied_index: member.running.unwrap_or(0),
-            db_size_bytes: 0,
-            db_size_in_use_bytes: 0,
+            raft_applied_index: member.is_stuck_at.or(member.running).unwrap_or(0),
+            db_size_bytes: member.file_bytes,
+            db_size_in_use_bytes: cluster.space.history_bytes,
             is_learner: member.is_learner,
-            errors: Vec::new(),
-            linearizable: leader.is_some() && !member.is_busy(self.tick),
+            errors: cluster.alarms(),
+            linearizable: leader.is_some() && member.serves(self.tick),
             members: members.collect(),
         })
     }
@@ -355,7 +356,10 @@ impl World {
             // Without a quorum, etcd does not come to ask for a user.
             let serves = answer.as_ref().is_some_and(|it| it.linearizable);
             let unheard = task.and_then(|task| self.why_unheard(task.agent));
-            let answer = match unheard.filter(|unheard| serves || !unheard.wants_user) {
+            let answer = match unheard
+                .clone()
+                .filter(|unheard| serves || !unheard.wants_user)
+            {
                 Some(unheard) => Err(unheard),
                 None => answer.ok_or_else(|| "connection refused".into()),
             };
@@ -363,7 +367,30 @@ impl World {
                 at: self.now,
                 answer,
             };
-            self.inbox.push(Event::Probed { pod, probe });
+            let agent = task.map_or(usize::MAX, |task| task.agent);
+            let probed = self.sources.deliver(
+                Source::Probe,
+                agent,
+                Event::Probed { pod, probe },
+                self.now,
+            );
+            let is_confirmed = matches!(
+                &probed,
+                Some(Event::Probed { probe: Probe { answer: Ok(answer), .. }, .. }) if answer.linearizable
+            );
+            let is_check_due = self.tick.is_multiple_of(sources::CLIENT_CHECK_EVERY)
+                || !quorum::is_healthy_voter_seen(&self.model, pod);
+            if is_confirmed && is_check_due {
+                let result = sources::client_check(serves && unheard.is_none());
+                let checked = Event::ClientChecked { pod, result };
+                self.inbox.extend(self.sources.deliver(
+                    Source::ClientCheck,
+                    agent,
+                    checked,
+                    self.now,
+                ));
+            }
+            self.inbox.extend(probed);
         }
     }
 
@@ -406,28 +433,23 @@ impl World {
         }
     }
 
+    pub(super) fn hears_executor(&self, agent: usize) -> bool {
+        self.agents[agent].down_until <= self.tick
+            && !self.is_deaf()
+            && !self.sources.is_silent(Source::Executor, agent)
+    }
+
     /// What executors tell of their volumes: full ones are found, and emptied in the end.
     pub(super) fn tell_room(&mut self) {
         let is_due = self.tick.is_multiple_of(TELLS_ROOM_EVERY);
-        // Real executors always tell. Here it would make each seed slower.
-        let is_asked = self.faults.maintenance > 0
-            || self.faults.reseeds
-            || self.obeys
-            || self.agents.iter().any(|agent| agent.is_dead)
-            || self.model.record.adopted.is_some()
-            || is_due && self.tick > self.faults.until && self.is_quorum_lost_for_good();
-        if !is_asked {
-            return;
-        }
         let is_troubled = self.faults.maintenance > 0 && self.faults.until > self.tick;
         for (id, task) in &self.tasks {
             let agent = &self.agents[task.agent];
             let answer = self.answer_of(&task.spec.identity);
             let serves = answer.is_some_and(|answer| answer.linearizable);
             let is_news = self.shut_out.told.insert(id.clone(), serves) != Some(serves);
-            let is_due = is_due
-                || self.obeys && (is_news || !serves && self.tick.is_multiple_of(10));
-            if agent.down_until > self.tick || !is_due || self.is_deaf() {
+            let is_due = is_due || is_news || !serves && self.tick.is_multiple_of(10);
+            if !is_due || !self.hears_executor(task.agent) {
                 continue;
             }
             let held = agent.reserved.get(&task.placement.reservation_id);

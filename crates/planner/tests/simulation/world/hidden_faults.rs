@@ -10,6 +10,7 @@ use etcd_planner::event::TaskStatus;
 use etcd_planner::offer::{ReservationId, TaskId, VolumeId};
 use etcd_planner::record::{Cluster, HowToReplace, NewPlace, VolumeFault};
 
+use super::sources::Source;
 use super::{TaskPhase, World};
 use crate::etcd::{Block, Disk, Member};
 
@@ -31,14 +32,21 @@ pub(crate) enum HiddenFault {
     LockingFlag,
     /// A pod is replaced, and all spare agents have a closed peer port.
     ClosedSparePorts,
+    SilentSource,
+    RepeatingSource,
+    AppliesNothing,
+    FullDatabase,
 }
 
 use HiddenFault::{
-    AddedByHand, BlockedLink, ClosedSparePorts, Damaged, Deleted, ExpiredCertificate,
-    Hang, LockingFlag, ReadOnly, RemovedByHand, Unmounted,
+    AddedByHand, AppliesNothing, BlockedLink, ClosedSparePorts, Damaged, Deleted,
+    ExpiredCertificate, FullDatabase, Hang, LockingFlag, ReadOnly, RemovedByHand,
+    RepeatingSource, SilentSource, Unmounted,
 };
 
 pub(super) const SEEN_WITHIN_TICKS: u64 = 15;
+
+const STUCK_FOR_AT_MOST: u64 = 300;
 
 /// The heartbeat interval that stands for [`LockingFlag`].
 pub(super) const LOCKS_OUT: u64 = 15;
@@ -49,6 +57,14 @@ impl HiddenFault {
         [BlockedLink, Hang, AddedByHand, RemovedByHand];
     pub(crate) const OF_SETTINGS: [Self; 3] =
         [ExpiredCertificate, LockingFlag, ClosedSparePorts];
+    /// Most have no check of their own. A hang is among them, so that the sources have something to miss.
+    pub(crate) const UNNAMED: [Self; 5] = [
+        SilentSource,
+        RepeatingSource,
+        AppliesNothing,
+        Hang,
+        FullDatabase,
+    ];
     pub(crate) const ALL: [Self; 8] = [
         Unmounted,
         Damaged,
@@ -70,6 +86,7 @@ pub(super) struct HiddenFaults {
     pub(super) expired: BTreeSet<usize>,
     stalled_until: u64,
     injected_at: Option<u64>,
+    is_report_requested: bool,
     reported: BTreeMap<TaskId, PeerLinks>,
 }
 
@@ -119,6 +136,13 @@ impl World {
             {
                 member.hangs = member.running.is_some();
             }
+        }
+        // No stop is allowed while a majority applies nothing, so this fault also ends by itself.
+        if self.tick.is_multiple_of(STUCK_FOR_AT_MOST) {
+            let clusters = self.etcd.clusters.values_mut();
+            clusters
+                .flat_map(|cluster| cluster.members.values_mut())
+                .for_each(|member| member.is_stuck_at = None);
         }
         if !self.faulty() {
             return;
@@ -276,6 +300,22 @@ impl World {
                     .entry(identity.member_id)
                     .and_modify(|member| member.hangs = true);
             }
+            AppliesNothing => {
+                let cluster = self.etcd.clusters.get_mut(&identity.cluster_id).unwrap();
+                let member = cluster.members.get_mut(&identity.member_id).unwrap();
+                member.is_stuck_at = member.is_stuck_at.or(member.running);
+            }
+            FullDatabase => {
+                let quota = self.model.target.tuning.quota_backend_bytes;
+                self.etcd
+                    .clusters
+                    .get_mut(&identity.cluster_id)
+                    .unwrap()
+                    .fill(quota);
+            }
+            SilentSource | RepeatingSource => {
+                self.break_a_source(agent, fault == RepeatingSource)
+            }
             ExpiredCertificate => drop(self.hidden.expired.insert(agent)),
             LockingFlag if self.is_well() => {
                 self.set_target(self.model.target.members, LOCKS_OUT)
@@ -404,6 +444,8 @@ impl World {
                 || self.stored.unread_volumes.contains(id)
         };
         !members().all(is_reached)
+            || cluster.space.alarm.is_some()
+            || self.sources.fault.is_some()
             || reserved.any(needs_operator)
             || self.tasks.keys().any(|id| self.runs_on_deleted_data(id))
     }
@@ -450,32 +492,37 @@ impl World {
         })
     }
 
-    /// Real executors always report. Here only those do whose reports can matter, which keeps seeds quick.
+    /// The scheduler asks for them when it has subscribed.
+    pub(super) fn request_health_reports(&mut self) {
+        self.hidden.is_report_requested = true;
+    }
+
     pub(super) fn report_health(&mut self) {
+        let is_requested = std::mem::take(&mut self.hidden.is_report_requested);
         for (id, task) in &self.tasks {
-            if !self.obeys && !task.spec.tls.has_certificates() {
-                continue;
-            }
             let links = self.links_of(id).unwrap_or_default();
             if self.hidden.reported.get(id) == Some(&links)
+                && !is_requested
                 && !self.tick.is_multiple_of(REPORT_INTERVAL.as_secs())
             {
                 continue;
             }
             self.hidden.reported.insert(id.clone(), links.clone());
-            if self.connected
-                && self.agents[task.agent].down_until <= self.tick
-                && !self.is_deaf()
-            {
-                let (pod, generation) = (task.spec.pod, task.spec.generation);
-                let is_data_deleted = self.runs_on_deleted_data(id);
-                self.inbox.push(Event::HealthReported(HealthReport {
+            if self.connected && self.hears_executor(task.agent) {
+                let report = Event::HealthReported(HealthReport {
                     format: FORMAT,
-                    pod,
-                    generation,
+                    pod: task.spec.pod,
+                    generation: task.spec.generation,
                     links,
-                    is_data_deleted,
-                }));
+                    is_data_deleted: self.runs_on_deleted_data(id),
+                    diagnostics: Default::default(),
+                });
+                self.inbox.extend(self.sources.deliver(
+                    Source::Executor,
+                    task.agent,
+                    report,
+                    self.now,
+                ));
             }
         }
     }

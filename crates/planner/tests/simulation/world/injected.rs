@@ -147,6 +147,7 @@ impl World {
             let blocks = &self.etcd.blocks;
             let cut_off = cluster.members.iter().filter(|(id, other)| {
                 **id != member_id
+                    && member.running.is_some()
                     && other.running.is_some()
                     && !other.hangs
                     && !other.is_learner

@@ -42,6 +42,7 @@ impl World {
             master_region: None,
         });
         self.list_agents();
+        self.request_health_reports();
         let again = self.unacknowledged.clone();
         self.inbox.extend(again.into_iter().map(Event::TaskStatus));
     }
@@ -357,9 +358,7 @@ impl World {
                 }
                 Ok(())
             }
-            Effect::Drain { .. }
-            | Effect::Disarm { .. }
-            | Effect::SwitchAuthentication { .. } => Ok(()),
+            Effect::Drain { .. } | Effect::SwitchAuthentication { .. } => Ok(()),
             Effect::TryRecipe {
                 agent_id,
                 id,
@@ -372,7 +371,17 @@ impl World {
                 }
                 Ok(())
             }
-            Effect::Compact { .. } => self.with_quorum(|_| Ok(())),
+            Effect::Disarm { alarm } => self.with_quorum(|cluster| {
+                cluster
+                    .space
+                    .alarm
+                    .take_if(|member| *member == alarm.member_id);
+                Ok(())
+            }),
+            Effect::Compact { .. } => self.with_quorum(|cluster| {
+                cluster.space.history_bytes = 0;
+                Ok(())
+            }),
             Effect::Defragment { member_id, .. } => self.defragment(*member_id),
             Effect::TakeSnapshot { target } => self.take_snapshot(target),
             Effect::PrepareRestore { since, .. } => self.prepare_restore(*since),
@@ -466,6 +475,7 @@ impl World {
             return Err("connection refused".into());
         }
         member.busy_until = until;
+        member.file_bytes = cluster.space.history_bytes;
         Ok(())
     }
 

@@ -1,0 +1,118 @@
+//! The scheduler's sources of observations, and their faults: one goes silent, or repeats its last value.
+
+use std::collections::BTreeMap;
+
+use etcd_planner::model::evidence::ClientCheckError;
+use etcd_planner::{Event, Timestamp};
+
+use super::World;
+
+const HEARTBEAT_EVERY: u64 = 15;
+pub(super) const CLIENT_CHECK_EVERY: u64 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Probe,
+    ClientCheck,
+    Executor,
+    /// Its heartbeats, and the executors' messages that it forwards.
+    Master,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SourceFault {
+    pub(super) source: Source,
+    /// `None` for all agents.
+    pub(super) agent: Option<usize>,
+    pub(super) repeats: bool,
+    pub(super) until: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Sources {
+    /// Only one source fails at a time.
+    pub(super) fault: Option<SourceFault>,
+    /// What each source has first said about each agent since it began to repeat itself.
+    repeated: BTreeMap<usize, Event>,
+}
+
+impl Sources {
+    fn fault_of(&self, source: Source, agent: usize) -> Option<SourceFault> {
+        self.fault.filter(|fault| match fault.source {
+            Source::Master => [Source::Master, Source::Executor].contains(&source),
+            failing => failing == source && fault.agent.is_none_or(|only| only == agent),
+        })
+    }
+
+    pub(super) fn is_silent(&self, source: Source, agent: usize) -> bool {
+        self.fault_of(source, agent)
+            .is_some_and(|fault| !fault.repeats)
+    }
+
+    /// What reaches the scheduler of an observation about this agent.
+    pub(super) fn deliver(
+        &mut self,
+        source: Source,
+        agent: usize,
+        event: Event,
+        now: Timestamp,
+    ) -> Option<Event> {
+        let Some(fault) = self.fault_of(source, agent) else {
+            return Some(event);
+        };
+        let mut old = self.repeated.entry(agent).or_insert(event).clone();
+        if let Event::Probed { probe, .. } = &mut old {
+            probe.at = now;
+        }
+        fault.repeats.then_some(old)
+    }
+}
+
+impl World {
+    pub(super) fn break_a_source(&mut self, agent: usize, repeats: bool) {
+        let all = [
+            Source::Probe,
+            Source::ClientCheck,
+            Source::Executor,
+            Source::Master,
+        ];
+        // A heartbeat has no value to repeat.
+        let source = all[self.pick(if repeats { 3 } else { 4 })];
+        let fault = SourceFault {
+            source,
+            agent: self.chance.once_in(2).then_some(agent),
+            repeats,
+            until: self.tick + 30 + self.chance.below(120),
+        };
+        if self.sources.fault.is_none() {
+            self.note(|| format!("{fault:?}"));
+            self.sources.fault = Some(fault);
+        }
+    }
+
+    pub(super) fn sources_step(&mut self) {
+        if self
+            .sources
+            .fault
+            .is_some_and(|fault| fault.until <= self.tick)
+        {
+            self.sources = Sources::default();
+        }
+        if self.tick.is_multiple_of(HEARTBEAT_EVERY)
+            && self.connected
+            && self.masters_off_until <= self.tick
+            && !self.sources.is_silent(Source::Master, 0)
+        {
+            self.inbox.push(Event::MasterHeard);
+        }
+    }
+}
+
+/// A request through Raft succeeds wherever a linearizable read does.
+pub(super) fn client_check(serves: bool) -> Result<(), ClientCheckError> {
+    if serves {
+        Ok(())
+    } else {
+        Err(ClientCheckError::Failed("timeout".into()))
+    }
+}

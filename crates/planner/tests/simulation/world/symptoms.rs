@@ -1,0 +1,180 @@
+//! No missed fault, whatever its name: the verdict follows what clients would see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::{Condition, Verdict};
+use etcd_launch::{MemberId, PodIndex};
+use etcd_planner::observed::MesosLink;
+use etcd_planner::offer::TaskId;
+
+use super::World;
+use super::sources::Source;
+use crate::etcd::Cluster;
+
+/// The verdict is true after so many ticks.
+const REPORTED_WITHIN: u64 = 20;
+
+/// There is a next step after so many.
+const ADVISED_WITHIN: u64 = 45;
+
+/// Since which tick each symptom has lasted, under the eyes of one scheduler.
+#[derive(Default)]
+pub(super) struct Symptoms {
+    epoch: u64,
+    outage_since: Option<u64>,
+    /// An outage with a leader is an alarm, and another fault than one without.
+    has_leader: bool,
+    /// Voters that take no write, and whether they have served since their start.
+    unavailable_since: BTreeMap<MemberId, (u64, PodIndex, bool)>,
+    /// Serving voters of which a source is silent. Each new task has time for its first reports.
+    silent_source_since: BTreeMap<TaskId, u64>,
+    /// Whether the probes repeat an old answer.
+    is_misled: bool,
+    /// Members that are being defragmented.
+    busy: BTreeSet<MemberId>,
+}
+
+impl World {
+    pub(super) fn current_cluster(&self) -> Option<&Cluster> {
+        let cluster = &self.model.record.cluster;
+        let formed = cluster.incarnation().filter(|_| cluster.is_formed())?;
+        self.etcd.clusters.get(&formed.cluster_id)
+    }
+
+    /// Whether a member answers the scheduler, or an executor reports to it. Executors know no alarms.
+    fn is_anything_heard(&self, cluster: &Cluster) -> bool {
+        let voters = self
+            .model
+            .record
+            .seats
+            .values()
+            .filter(|seat| seat.membership.has_vote());
+        let mut tasks =
+            voters.filter_map(|seat| self.tasks.get(&seat.running()?.task_id));
+        tasks.any(|task| {
+            let answers = self.answer_of(&task.spec.identity).is_some()
+                && self.why_unheard(task.agent).is_none()
+                && !self.sources.is_silent(Source::Probe, task.agent);
+            answers
+                || self.hears_executor(task.agent)
+                    && !task.spec.paused
+                    && cluster.leader.is_none()
+        })
+    }
+
+    /// Called in each tick in which the scheduler runs.
+    pub(super) fn track_symptoms(&mut self) {
+        let tick = self.tick;
+        let mut before = std::mem::take(&mut self.symptoms);
+        let has_just_started = self.model.observed.mesos == MesosLink::default();
+        if before.epoch != self.epoch || has_just_started {
+            before = Symptoms::default();
+        }
+        self.symptoms.epoch = self.epoch;
+        let record = &self.model.record;
+        let Some(cluster) = self
+            .current_cluster()
+            .filter(|_| record.uninstall.is_none())
+        else {
+            return;
+        };
+        // Nobody can know more than its sources tell.
+        let is_misled = self
+            .sources
+            .fault
+            .is_some_and(|fault| fault.repeats && fault.source == Source::Probe);
+        let is_outage =
+            !cluster.takes_writes() && self.is_anything_heard(cluster) && !is_misled;
+        if before.is_misled && !is_misled {
+            // The scheduler counts from its first true answer. Until then the client check has stood in.
+            before.unavailable_since.clear();
+        }
+        let members = cluster.members.iter();
+        let busy: BTreeSet<MemberId> = members
+            .filter(|(_, member)| member.is_busy(tick))
+            .map(|(id, _)| *id)
+            .collect();
+        // A defragmentation may begin in the very tick in which its member serves again.
+        for id in busy.difference(&before.busy) {
+            before.unavailable_since.remove(id);
+        }
+        let (mut unavailable, mut silent) = (BTreeMap::new(), BTreeMap::new());
+        for (pod, seat) in record
+            .seats
+            .iter()
+            .filter(|(_, seat)| seat.wish.paused.is_none())
+        {
+            let id = seat.membership.enrolled().map(|member| member.member_id);
+            let Some((id, member)) = id.and_then(|id| cluster.members.get_key_value(&id))
+            else {
+                continue;
+            };
+            if member.is_learner {
+                continue;
+            }
+            let task_id = seat.running().map(|launch| &launch.task_id);
+            if cluster.leader.is_none() || !member.serves(tick) {
+                let since = before
+                    .unavailable_since
+                    .get(id)
+                    .map_or(tick, |(since, ..)| *since);
+                unavailable
+                    .insert(*id, (since, pod, member.serving && !member.is_busy(tick)));
+            } else if let Some((id, task)) =
+                task_id.and_then(|id| self.tasks.get_key_value(id))
+                && [Source::Probe, Source::ClientCheck, Source::Executor]
+                    .into_iter()
+                    .any(|source| self.sources.is_silent(source, task.agent))
+            {
+                let since = before.silent_source_since.get(id).unwrap_or(&tick);
+                silent.insert(id.clone(), *since);
+            }
+        }
+        let has_leader = cluster.leader.is_some();
+        let outage_since = before
+            .outage_since
+            .filter(|_| before.has_leader == has_leader);
+        self.symptoms.has_leader = has_leader;
+        self.symptoms.outage_since = is_outage.then(|| outage_since.unwrap_or(tick));
+        self.symptoms.unavailable_since = unavailable;
+        self.symptoms.silent_source_since = silent;
+        (self.symptoms.is_misled, self.symptoms.busy) = (is_misled, busy);
+    }
+
+    pub(super) fn check_symptoms(&self, conditions: &[Condition]) -> Result<(), String> {
+        let has_lasted = |since: u64, ticks| self.tick - since >= ticks;
+        let verdict = Verdict::of(conditions);
+        let is_called_fine = verdict <= Verdict::Changing;
+        let has_next_step = most_urgent(conditions).is_some();
+        let missed = |what: String| {
+            let said: Vec<String> = conditions.iter().map(Condition::statement).collect();
+            Err(format!(
+                "missed fault: {what}, and the verdict is {verdict:?} with {said:?}"
+            ))
+        };
+        let symptoms = &self.symptoms;
+        if let Some(since) = symptoms.outage_since
+            && has_lasted(since, REPORTED_WITHIN)
+            && verdict != Verdict::Down
+        {
+            return missed(format!("no member has taken a write since tick {since}"));
+        }
+        for (since, pod, has_served) in symptoms.unavailable_since.values() {
+            if *has_served && has_lasted(*since, REPORTED_WITHIN) && is_called_fine {
+                return missed(format!("{pod} has not served since tick {since}"));
+            }
+            if has_lasted(*since, ADVISED_WITHIN) && !has_next_step {
+                return missed(format!(
+                    "{pod} has no next step, and has not served since tick {since}"
+                ));
+            }
+        }
+        match symptoms.silent_source_since.values().min() {
+            Some(since) if has_lasted(*since, ADVISED_WITHIN) && !has_next_step => {
+                missed(format!("{:?} has no next step", self.sources.fault))
+            }
+            _ => Ok(()),
+        }
+    }
+}
