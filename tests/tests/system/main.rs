@@ -24,6 +24,7 @@ mod dist;
 mod doctor;
 mod emptied_volumes;
 mod extra_flags;
+mod fault_matrix;
 mod faults;
 mod fencing;
 mod forming;

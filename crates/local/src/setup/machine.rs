@@ -73,6 +73,11 @@ pub fn ensure_emulators(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
     )
 }
 
+/// Installs what drops packets between test hosts.
+pub fn ensure_firewall(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
+    ensure_programs(&[("nft", "nftables")], scratch, progress)
+}
+
 /// Installs what gives hosts and containers networks of their own.
 pub fn ensure_networks(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
     let plugin = format!("{PLUGINS}/bridge");

@@ -1,0 +1,203 @@
+//! The verdict against an observer that writes to each etcd directly.
+//!
+//! `ETCD_MATRIX_SEED` picks the moment of each fault. Three seeds in a row cover all moments.
+
+mod faults;
+mod hosts;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use etcd_api::status::ServiceStatus;
+use etcd_conditions::{Code, Condition, Verdict};
+use etcd_tests::scheduler::PATIENCE;
+
+use self::faults::Fault;
+use self::hosts::Site;
+
+const REPORTED_WITHIN: Duration = Duration::from_secs(20);
+const ADVISED_WITHIN: Duration = Duration::from_secs(45);
+
+/// From when the members take writes again. Before that, TCP and the executor back off.
+const GONE_WITHIN: Duration = Duration::from_secs(30);
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Moment {
+    AtRest,
+    AfterRollingRestart,
+    DuringReplacement,
+}
+
+/// A status, and the agents whose etcd took a write just before and just after it.
+struct Sample {
+    status: ServiceStatus,
+    before: BTreeSet<usize>,
+    after: BTreeSet<usize>,
+}
+
+impl Sample {
+    fn faults(&self) -> Vec<Condition> {
+        let conditions = self.status.all_conditions();
+        conditions
+            .iter()
+            .filter(|condition| condition.is_fault())
+            .cloned()
+            .collect()
+    }
+
+    fn describe(&self) -> String {
+        let faults: Vec<String> = self
+            .faults()
+            .iter()
+            .map(|fault| format!("{} of {}: {fault}", fault.code, fault.subject))
+            .collect();
+        format!(
+            "{:?}, writes on agents {:?}, {faults:#?}",
+            self.status.verdict, self.after
+        )
+    }
+
+    /// The two sides are not read at the same instant, so only what holds before and after counts.
+    fn check(&self, victims: &[usize]) {
+        let takes_writes =
+            |agent| self.before.contains(agent) || self.after.contains(agent);
+        let verdict = self.status.verdict.unwrap();
+        if self.before.is_empty() && self.after.is_empty() {
+            assert_eq!(verdict, Verdict::Down, "missed outage: {}", self.describe());
+        }
+        if !self.before.is_disjoint(&self.after) {
+            assert_ne!(verdict, Verdict::Down, "false outage: {}", self.describe());
+        }
+        if !victims.iter().all(takes_writes) {
+            assert!(
+                verdict > Verdict::Changing,
+                "missed member: {}",
+                self.describe()
+            );
+        }
+    }
+}
+
+async fn sample(site: &Site, previous: Option<Sample>) -> Sample {
+    let status = site.service.status().await.unwrap();
+    let (after, ()) = tokio::join!(
+        site.agents_that_write(),
+        tokio::time::sleep(SAMPLE_INTERVAL)
+    );
+    Sample {
+        status,
+        before: previous.map_or_else(|| after.clone(), |previous| previous.after),
+        after,
+    }
+}
+
+async fn run(fault: Fault) {
+    let seed: usize =
+        std::env::var("ETCD_MATRIX_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let moments = fault.moments();
+    let moment = moments[(seed + fault as usize) % moments.len()];
+    println!("{fault:?}, {moment:?}, seed {seed}");
+    let mut site = Site::deploy(fault).await;
+    match moment {
+        Moment::AtRest => {}
+        Moment::AfterRollingRestart => {
+            site.shell.run("dcos-etcd plan start rolling-restart && dcos-etcd plan watch rolling-restart");
+        }
+        Moment::DuringReplacement => {
+            site.shell.run("dcos-etcd pod replace etcd-2 --elsewhere");
+            let has_begun = |status: &ServiceStatus| status.pods.len() > 3;
+            site.service
+                .wait_for("the replacement begins", has_begun)
+                .await
+                .unwrap();
+        }
+    }
+
+    let victims = fault.inject(&mut site).await;
+    let injected = Instant::now();
+    let mut last = sample(&site, None).await;
+    loop {
+        fault.sustain(&mut site);
+        let elapsed = injected.elapsed();
+        last = sample(&site, Some(last)).await;
+        if elapsed >= REPORTED_WITHIN {
+            last.check(&victims);
+        }
+        if elapsed >= ADVISED_WITHIN {
+            break;
+        }
+    }
+    println!("{}", site.shell.run("dcos-etcd status"));
+    if fault.is_repaired_unasked() {
+        let events = site.shell.run("dcos-etcd events");
+        assert!(events.contains(fault.named_by()), "{events}");
+    } else {
+        assert!(
+            last.status.next_step().is_some(),
+            "no next step: {}",
+            last.describe()
+        );
+        assert!(
+            last.describe().contains(fault.named_by()),
+            "{}",
+            last.describe()
+        );
+    }
+
+    fault.repair(&mut site).await;
+    let (repaired, mut serving) = (Instant::now(), None);
+    loop {
+        last = sample(&site, Some(last)).await;
+        let are_all_back = last.after.len() >= 3;
+        if are_all_back
+            && last
+                .faults()
+                .iter()
+                .all(|fault| fault.code == Code::RepeatedCrashes)
+        {
+            break;
+        }
+        serving = are_all_back.then(|| serving.unwrap_or_else(Instant::now));
+        let is_late = serving.is_some_and(|since| since.elapsed() > GONE_WITHIN);
+        assert!(
+            !is_late && repaired.elapsed() < PATIENCE,
+            "not gone: {}",
+            last.describe()
+        );
+    }
+}
+
+macro_rules! matrix {
+    ($($name:ident: $fault:ident,)+) => { $(
+        #[tokio::test]
+        async fn $name() {
+            Box::pin(run(Fault::$fault)).await;
+        }
+    )+ };
+}
+
+matrix! {
+    peer_traffic_stops: PeerTrafficStops,
+    a_rack_is_lost_with_the_master: RackIsLost,
+    a_peer_port_is_closed: PeerPortIsClosed,
+    a_disk_hangs: DiskHangs,
+    a_member_keeps_crashing: CrashLoop,
+    the_learner_of_the_last_voter_crashes: LearnerCrashes,
+    the_ca_expires: CaExpires,
+    authentication_is_disabled: AuthIsDisabled,
+    the_database_cannot_be_opened: DatabaseBelongsToRoot,
+    a_snapshot_never_arrives: SnapshotNeverArrives,
+    the_schedulers_clock_is_ahead: ClockIsAhead,
+    a_member_is_suspended: MemberIsSuspended,
+    all_members_are_suspended: AllAreSuspended,
+    an_executor_is_suspended: ExecutorIsSuspended,
+    the_master_is_suspended: MasterIsSuspended,
+    the_scheduler_is_cut_off: SchedulerIsCutOff,
+    a_client_port_takes_no_new_connections: ClientPortRejects,
+    a_peer_url_is_changed: PeerUrlIsChanged,
+    the_password_of_root_is_changed: RootPasswordIsChanged,
+    the_database_is_full: DatabaseIsFull,
+    an_agent_is_suspended: AgentIsSuspended,
+}

@@ -1,0 +1,405 @@
+//! How each fault begins and ends. A fault of one member hits `etcd-1`.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::time::{Duration, SystemTime};
+
+use etcd_api::status::{Role, ServiceStatus};
+use etcd_tests::service::pod;
+use etcd_tests::{etcd, tls};
+use futures_util::{StreamExt, stream};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::Moment;
+use super::hosts::{LoopDisk, Site};
+
+const ROOT_PASSWORD: &str = "only-for-this-test";
+const CA_IS_VALID_FOR: Duration = Duration::from_secs(60);
+const DROP_PEER_TRAFFIC: &str = "tcp dport 2380 drop; tcp sport 2380 drop";
+const DROP_LARGE_PEER_PACKETS: &str =
+    "meta length > 1000 tcp dport 2380 drop; meta length > 1000 tcp sport 2380 drop";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    PeerTrafficStops,
+    RackIsLost,
+    PeerPortIsClosed,
+    DiskHangs,
+    CrashLoop,
+    LearnerCrashes,
+    CaExpires,
+    AuthIsDisabled,
+    DatabaseBelongsToRoot,
+    SnapshotNeverArrives,
+    ClockIsAhead,
+    MemberIsSuspended,
+    AllAreSuspended,
+    ExecutorIsSuspended,
+    MasterIsSuspended,
+    SchedulerIsCutOff,
+    ClientPortRejects,
+    PeerUrlIsChanged,
+    RootPasswordIsChanged,
+    DatabaseIsFull,
+    AgentIsSuspended,
+}
+
+impl Fault {
+    pub(super) fn moments(self) -> &'static [Moment] {
+        match self {
+            // The calendar picks the moment.
+            Fault::CaExpires => &[Moment::AtRest],
+            // These begin replacements of their own.
+            Fault::LearnerCrashes | Fault::SnapshotNeverArrives => {
+                &[Moment::AtRest, Moment::AfterRollingRestart]
+            }
+            _ => &[
+                Moment::AtRest,
+                Moment::AfterRollingRestart,
+                Moment::DuringReplacement,
+            ],
+        }
+    }
+
+    /// What the list of faults has after 45 s.
+    pub(super) fn named_by(self) -> &'static str {
+        match self {
+            Fault::PeerTrafficStops | Fault::AllAreSuspended => "no_quorum",
+            Fault::RackIsLost => "has no leader",
+            Fault::PeerPortIsClosed => "2380",
+            Fault::DiskHangs => "blocked on disk I/O",
+            Fault::CrashLoop => "repeated_crashes",
+            Fault::LearnerCrashes => "member count is unequal",
+            Fault::CaExpires => "rotate-ca",
+            Fault::AuthIsDisabled => "disabled by hand",
+            Fault::DatabaseBelongsToRoot => "permission denied",
+            Fault::SnapshotNeverArrives => "receives no data from the leader",
+            Fault::ClockIsAhead => "400 days ahead",
+            Fault::MemberIsSuspended => "process is suspended",
+            Fault::ExecutorIsSuspended => "executor_silent",
+            Fault::MasterIsSuspended => "master_silent",
+            Fault::SchedulerIsCutOff => "shut_out",
+            Fault::ClientPortRejects => "port 2379",
+            Fault::PeerUrlIsChanged => "etcdctl member update",
+            Fault::RootPasswordIsChanged => "etcdctl user passwd root",
+            Fault::DatabaseIsFull => "no_space",
+            Fault::AgentIsSuspended => "agent_unreachable",
+        }
+    }
+
+    pub(super) fn is_repaired_unasked(self) -> bool {
+        self == Fault::AuthIsDisabled
+    }
+
+    /// Before the scheduler's first start.
+    pub(super) fn prepare(self, site: &mut Site) {
+        let root = site.service.root().to_owned();
+        match self {
+            Fault::DiskHangs => {
+                let agents = site.service.cluster.agents().iter();
+                site.disks = agents
+                    .map(|agent| {
+                        LoopDisk::mount(&site.shell, agent.work_dir().join("volumes"))
+                    })
+                    .collect();
+            }
+            Fault::DatabaseBelongsToRoot => {
+                site.service.set_option("service", "user", json!("nobody"))
+            }
+            Fault::CaExpires => {
+                let ca = write_ca(site, CA_IS_VALID_FOR);
+                site.service.set_option("etcd", "tls_enabled", json!(true));
+                site.service.set_option(
+                    "etcd",
+                    "tls_ca_certificate",
+                    json!(root.join("ca.crt")),
+                );
+                site.service
+                    .set_option("etcd", "tls_ca_key", json!(root.join("ca.key")));
+                trust(site, &ca, []);
+            }
+            Fault::AuthIsDisabled
+            | Fault::RootPasswordIsChanged
+            | Fault::ClockIsAhead => {
+                tls::switch_on(&mut site.service);
+                let password = root.join("root-password");
+                fs::write(&password, ROOT_PASSWORD).unwrap();
+                fs::set_permissions(&password, fs::Permissions::from_mode(0o600))
+                    .unwrap();
+                site.service.set_option("etcd", "auth_enabled", json!(true));
+                site.service
+                    .set_option("etcd", "root_password", json!(password));
+                trust(site, &tls::authority().unwrap().0, tls::flags());
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the agents whose members the fault may keep from serving.
+    pub(super) async fn inject(self, site: &mut Site) -> Vec<usize> {
+        let (victim, everyone) = (site.agents[1], 0..site.addresses.len());
+        let status = site.service.status().await.unwrap();
+        let member_id = |name| pod(&status, name).unwrap().member_id.clone().unwrap();
+        match self {
+            Fault::PeerTrafficStops => {
+                everyone.for_each(|agent| site.filter(agent, DROP_PEER_TRAFFIC))
+            }
+            Fault::RackIsLost => {
+                site.service.cluster.master().kill(Signal::STOP).unwrap();
+                for agent in everyone.filter(|agent| *agent != site.agents[0]) {
+                    site.service.cluster.agents()[agent].host_reboot().unwrap();
+                }
+            }
+            Fault::PeerPortIsClosed => site.filter(victim, DROP_PEER_TRAFFIC),
+            Fault::DiskHangs => assert!(site.disks[victim].set_frozen(true)),
+            Fault::CrashLoop => site.signal("etcd", victim, Signal::KILL),
+            Fault::LearnerCrashes => {
+                // The learner must not get the member list before the second removal.
+                site.filter(victim, "tcp sport 2380 reject with tcp reset");
+                site.by_hand(&["member", "remove", &member_id("etcd-1")])
+                    .await;
+                let is_launched = |now: &ServiceStatus| {
+                    pod(now, "etcd-1").is_ok_and(|pod| {
+                        pod.role == Role::Learner && pod.executor.is_some()
+                    })
+                };
+                site.service
+                    .wait_for("the learner is launched", is_launched)
+                    .await
+                    .unwrap();
+                site.by_hand(&["member", "remove", &member_id("etcd-2")])
+                    .await;
+                site.remove_filters();
+            }
+            Fault::CaExpires => {
+                let written = fs::metadata(site.service.root().join("ca.crt"))
+                    .unwrap()
+                    .modified()
+                    .unwrap();
+                tokio::time::sleep(
+                    CA_IS_VALID_FOR.saturating_sub(written.elapsed().unwrap()),
+                )
+                .await;
+            }
+            Fault::AuthIsDisabled => {
+                wait_for_authentication(site);
+                site.by_hand(&["auth", "disable"]).await;
+            }
+            Fault::DatabaseBelongsToRoot => {
+                let database = site
+                    .service
+                    .volume_on(victim)
+                    .unwrap()
+                    .join("member/snap/db");
+                chown(database, Some(0), None).unwrap();
+                site.signal("etcd", victim, Signal::KILL);
+            }
+            Fault::SnapshotNeverArrives => {
+                // The leader keeps 5,000 entries for slow followers.
+                write(&status, 5_500, 10).await;
+                let spare = everyone
+                    .into_iter()
+                    .find(|agent| !site.agents.contains(agent))
+                    .unwrap();
+                site.filter(spare, DROP_LARGE_PEER_PACKETS);
+                site.shell.run("dcos-etcd pod replace etcd-1 --elsewhere");
+                let has_started = |now: &ServiceStatus| {
+                    pod(now, "etcd-1").is_ok_and(|pod| {
+                        pod.role == Role::Learner && pod.executor.is_some()
+                    })
+                };
+                site.service
+                    .wait_for("the learner starts", has_started)
+                    .await
+                    .unwrap();
+            }
+            Fault::ClockIsAhead => site.shift_scheduler_clock(400 * 86_400),
+            Fault::MemberIsSuspended => site.signal("etcd", victim, Signal::STOP),
+            Fault::AllAreSuspended => signal_all_members(site, Signal::STOP),
+            Fault::ExecutorIsSuspended => signal_executors(site, victim, Signal::STOP),
+            Fault::MasterIsSuspended => {
+                site.service.cluster.master().kill(Signal::STOP).unwrap();
+            }
+            Fault::SchedulerIsCutOff => {
+                let scheduler = site.service.cluster.scheduler_address(0);
+                let rule = format!("ip saddr {} tcp dport 2379 drop", scheduler.ip());
+                everyone.for_each(|agent| site.filter(agent, &rule));
+            }
+            Fault::ClientPortRejects => {
+                site.filter(
+                    victim,
+                    "iif != lo tcp dport 2379 tcp flags == syn reject with tcp reset",
+                );
+            }
+            Fault::PeerUrlIsChanged => {
+                let url = format!("--peer-urls=http://{}:2381", site.addresses[victim]);
+                site.by_hand(&["member", "update", &member_id("etcd-1"), &url])
+                    .await;
+            }
+            Fault::RootPasswordIsChanged => {
+                wait_for_authentication(site);
+                set_root_password(site, "changed-by-hand");
+            }
+            Fault::DatabaseIsFull => write(&status, 90, 1 << 20).await,
+            Fault::AgentIsSuspended => {
+                site.service.cluster.agents()[victim]
+                    .kill(Signal::STOP)
+                    .unwrap();
+            }
+        }
+        vec![victim]
+    }
+
+    /// Called before each sample.
+    pub(super) fn sustain(self, site: &mut Site) {
+        if self == Fault::CrashLoop
+            && let Ok(etcd) = site.service.process_on("etcd", site.agents[1])
+        {
+            let process = fs::metadata(format!("/proc/{}", etcd.as_raw_nonzero()));
+            let age = process
+                .and_then(|process| process.modified())
+                .map(|started| started.elapsed());
+            if matches!(age, Ok(Ok(age)) if age > Duration::from_secs(3)) {
+                site.service.signal(etcd, Signal::KILL).unwrap();
+            }
+        }
+    }
+
+    pub(super) async fn repair(self, site: &mut Site) {
+        let victim = site.agents[1];
+        site.remove_filters();
+        match self {
+            Fault::RackIsLost => {
+                site.service.cluster.master().kill(Signal::CONT).unwrap();
+                for agent in site.service.cluster.agents() {
+                    if !agent.is_running() {
+                        agent.start_again().unwrap();
+                    }
+                }
+            }
+            Fault::DiskHangs => assert!(site.disks[victim].set_frozen(false)),
+            Fault::LearnerCrashes => drop(site.shell.run("dcos-etcd pod restart etcd-1")),
+            Fault::CaExpires => {
+                let ca = write_ca(site, Duration::from_secs(365 * 86_400));
+                site.shell.run("dcos-etcd plan start rotate-ca");
+                crate::hidden_faults::wait_for_advice(
+                    &mut site.service,
+                    "connect again only after",
+                )
+                .await;
+                trust(site, &ca, []);
+                site.shell.run("dcos-etcd plan resume rotate-ca");
+            }
+            Fault::AuthIsDisabled => wait_for_authentication(site),
+            Fault::DatabaseBelongsToRoot => {
+                let volume = site.service.volume_on(victim).unwrap();
+                let owner = fs::metadata(volume.join("member")).unwrap().uid();
+                chown(volume.join("member/snap/db"), Some(owner), None).unwrap();
+            }
+            Fault::AgentIsSuspended => {
+                site.service.cluster.agents()[victim]
+                    .kill(Signal::CONT)
+                    .unwrap();
+            }
+            Fault::ClockIsAhead => site.shift_scheduler_clock(0),
+            Fault::MemberIsSuspended => site.signal("etcd", victim, Signal::CONT),
+            Fault::AllAreSuspended => signal_all_members(site, Signal::CONT),
+            Fault::ExecutorIsSuspended => signal_executors(site, victim, Signal::CONT),
+            Fault::MasterIsSuspended => {
+                site.service.cluster.master().kill(Signal::CONT).unwrap();
+            }
+            Fault::PeerUrlIsChanged => {
+                let status = site.service.status().await.unwrap();
+                let id = pod(&status, "etcd-1").unwrap().member_id.clone().unwrap();
+                let url = format!("--peer-urls=http://{}:2380", site.addresses[victim]);
+                site.by_hand(&["member", "update", &id, &url]).await;
+            }
+            Fault::RootPasswordIsChanged => set_root_password(site, ROOT_PASSWORD),
+            Fault::DatabaseIsFull => {
+                drop(site.shell.run("dcos-etcd defragment --free-space"))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Overwrites one key. Writes that a full database refuses are part of the plan.
+async fn write(status: &ServiceStatus, times: usize, bytes: usize) {
+    let serving = status.pods.iter().filter(|pod| pod.name == "etcd-0");
+    let client =
+        etcd::client_at(serving.filter_map(|pod| pod.client_url.clone()).collect())
+            .await
+            .unwrap();
+    let put = |_| {
+        let mut client = client.clone();
+        async move { drop(client.put("filler", vec![b'x'; bytes], None).await) }
+    };
+    let at_once = if bytes > 1000 { 1 } else { 50 };
+    stream::iter(0..times)
+        .for_each_concurrent(at_once, put)
+        .await;
+}
+
+/// Writes `ca.crt` and `ca.key`, and returns the certificate.
+fn write_ca(site: &Site, valid_for: Duration) -> String {
+    let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    params
+        .distinguished_name
+        .push(DnType::CommonName, format!("valid for {valid_for:?}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_after = (SystemTime::now() + valid_for).into();
+    let certificate = params.self_signed(&key).unwrap().pem();
+    fs::write(site.service.root().join("ca.crt"), &certificate).unwrap();
+    fs::write(site.service.root().join("ca.key"), key.serialize_pem()).unwrap();
+    certificate
+}
+
+/// Makes the observer use TLS.
+fn trust(site: &mut Site, ca: &str, identity: impl IntoIterator<Item = String>) {
+    let file = site.service.root().join("observer-ca.crt");
+    fs::write(&file, ca).unwrap();
+    let flags = [format!("--cacert={}", file.display())];
+    site.tls_flags = Some(flags.into_iter().chain(identity).collect());
+}
+
+fn etcdctl_line(site: &Site) -> String {
+    let flags = site.tls_flags.as_deref().unwrap_or_default().join(" ");
+    format!(
+        "etcdctl --endpoints=https://{}:2379 {flags}",
+        site.addresses[site.agents[0]]
+    )
+}
+
+fn wait_for_authentication(site: &Site) {
+    let line = format!("{} auth status", etcdctl_line(site));
+    site.shell
+        .wait_for(&line, |status| status.contains("Status: true"));
+}
+
+fn set_root_password(site: &Site, password: &str) {
+    site.shell.run(&format!(
+        "echo {password} | {} user passwd root --interactive=false",
+        etcdctl_line(site)
+    ));
+}
+
+fn signal_all_members(site: &Site, signal: Signal) {
+    for (etcd, _) in site.service.processes("etcd").unwrap() {
+        site.service.signal(etcd, signal).unwrap();
+    }
+}
+
+/// A container's first process may be a copy of the executor that only reaps.
+fn signal_executors(site: &Site, agent: usize, signal: Signal) {
+    let directory = site
+        .service
+        .root()
+        .join(format!("mesos-agent-{}", agent + 1));
+    for (executor, sandbox) in site.service.processes("etcd-executor").unwrap() {
+        if sandbox.starts_with(&directory) {
+            site.service.signal(executor, signal).unwrap();
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! A service on hosts with networks of their own, and what can be done to those hosts.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use etcd_api::status::ServiceStatus;
+use etcd_conditions::Verdict;
+use etcd_local::cluster::ClusterOptions;
+use etcd_local::mesos::Isolation;
+use etcd_tests::{Service, programs};
+use futures_util::future::join_all;
+use rustix::process::Signal;
+
+use super::faults::Fault;
+use crate::shell::Shell;
+
+const AGENTS: u8 = 4;
+
+pub(super) struct Site {
+    /// Dropped first: a frozen file system would keep the members from ending.
+    pub(super) disks: Vec<LoopDisk>,
+    pub(super) service: Service,
+    pub(super) shell: Shell,
+    pub(super) addresses: Vec<Ipv4Addr>,
+    /// `https`, with the flags that etcdctl then needs.
+    pub(super) tls_flags: Option<Vec<String>>,
+    /// The agents of `etcd-0`, `etcd-1` and `etcd-2` after the deployment.
+    pub(super) agents: Vec<usize>,
+}
+
+impl Site {
+    pub(super) async fn deploy(fault: Fault) -> Self {
+        let cache = etcd_local::cache_directory().unwrap();
+        etcd_local::setup::machine::ensure_firewall(&cache, &|step| eprintln!("{step}"))
+            .unwrap();
+        let options = ClusterOptions::with_agents(AGENTS).isolation(Isolation::Linux);
+        let mut service = Service::on(options).await.unwrap();
+        let agents = service.cluster.agents().iter();
+        let mut site = Site {
+            disks: Vec::new(),
+            addresses: agents.map(|agent| *agent.config().address.ip()).collect(),
+            shell: Shell::for_service(&service, ""),
+            service,
+            tls_flags: None,
+            agents: Vec::new(),
+        };
+        fault.prepare(&mut site);
+        site.service.start_scheduler(None).unwrap();
+        let is_healthy =
+            |status: &ServiceStatus| status.verdict == Some(Verdict::Healthy);
+        let status = site
+            .service
+            .wait_for("the verdict is healthy", is_healthy)
+            .await
+            .unwrap();
+        site.agents = site.service.hosts_of(&status);
+        site
+    }
+
+    /// etcdctl for the member on one agent. It verifies certificates as Go does.
+    pub(super) fn etcdctl(&self, agent: usize) -> tokio::process::Command {
+        let scheme = if self.tls_flags.is_some() {
+            "https"
+        } else {
+            "http"
+        };
+        let mut command = tokio::process::Command::new(
+            programs::etcd_directory().unwrap().join("etcdctl"),
+        );
+        command
+            .arg(format!(
+                "--endpoints={scheme}://{}:2379",
+                self.addresses[agent]
+            ))
+            .args(["--dial-timeout=2s", "--command-timeout=2s"])
+            .args(self.tls_flags.iter().flatten())
+            .kill_on_drop(true);
+        command
+    }
+
+    /// The observer.
+    pub(super) async fn agents_that_write(&self) -> BTreeSet<usize> {
+        let write = async |agent| {
+            let output = self
+                .etcdctl(agent)
+                .args(["put", "/observer", "1"])
+                .output()
+                .await
+                .unwrap();
+            output.status.success().then_some(agent)
+        };
+        join_all((0..self.addresses.len()).map(write))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Runs etcdctl on the member of `etcd-0` until it succeeds. etcd refuses some changes for a few seconds.
+    pub(super) async fn by_hand(&self, arguments: &[&str]) {
+        for _ in 0..60 {
+            let output = self
+                .etcdctl(self.agents[0])
+                .args(arguments)
+                .output()
+                .await
+                .unwrap();
+            if output.status.success() {
+                return;
+            }
+            println!("etcdctl {arguments:?}: {output:?}");
+            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        }
+        panic!("etcdctl {arguments:?} keeps failing");
+    }
+
+    fn nft(&self, agent: usize, script: &str) {
+        let network = self.service.cluster.lease().network().unwrap();
+        let enter = network.enter(self.addresses[agent]);
+        let status = Command::new(&enter[0])
+            .args(&enter[1..])
+            .args(["nft", script])
+            .status();
+        assert!(status.unwrap().success(), "nft {script}");
+    }
+
+    /// Adds a rule for the packets that reach a host.
+    pub(super) fn filter(&self, agent: usize, rule: &str) {
+        self.nft(agent, &format!("table ip faults {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"));
+    }
+
+    pub(super) fn remove_filters(&self) {
+        (0..self.addresses.len()).for_each(|agent| self.nft(agent, "flush ruleset"));
+    }
+
+    pub(super) fn signal(&self, program: &str, agent: usize, signal: Signal) {
+        let process = self.service.process_on(program, agent).unwrap();
+        self.service.signal(process, signal).unwrap();
+    }
+
+    /// Shifts the wall clock of the scheduler's process. No namespace does that, and the binary is static, so
+    /// its private copy of the vDSO gets a `clock_gettime` that adds to what the kernel says. x86-64 only.
+    pub(super) fn shift_scheduler_clock(&self, seconds: i32) {
+        let scheduler = self.service.scheduler_pid().unwrap();
+        let process = PathBuf::from(format!("/proc/{}", scheduler.as_raw_nonzero()));
+        let maps = fs::read_to_string(process.join("maps")).unwrap();
+        let mapping = maps.lines().find(|line| line.ends_with("[vdso]")).unwrap();
+        let hex = |digits: &str| u64::from_str_radix(digits, 16).unwrap();
+        let mut bounds = mapping.split(['-', ' ']).map(hex);
+        let (start, end) = (bounds.next().unwrap(), bounds.next().unwrap());
+        let memory = fs::File::options()
+            .read(true)
+            .write(true)
+            .open(process.join("mem"))
+            .unwrap();
+
+        let mut image = vec![0; usize::try_from(end - start).unwrap()];
+        memory.read_exact_at(&mut image, start).unwrap();
+        fs::write(self.shell.0.join("vdso.so"), image).unwrap();
+        let symbols = self.shell.run(
+            "nm --dynamic vdso.so | awk '$3 ~ /^__vdso_clock_gettime/ { print $1 }'",
+        );
+        let (entry, replacement) = (start + hex(symbols.trim()), end - 24);
+
+        let code = [
+            &[0xb8, 228, 0, 0, 0][..], // mov eax, SYS_clock_gettime
+            &[0x0f, 0x05],             // syscall
+            &[0x85, 0xff],             // test edi, edi: CLOCK_REALTIME is 0
+            &[0x75, 0x07],             // jnz to the end
+            &[0x48, 0x81, 0x06],       // add qword [rsi], seconds
+            &seconds.to_le_bytes(),
+            &[0xc3], // ret
+        ];
+        let jump = i32::try_from(replacement - entry - 5)
+            .unwrap()
+            .to_le_bytes();
+        memory.write_all_at(&code.concat(), replacement).unwrap();
+        memory
+            .write_all_at(&[&[0xe9][..], &jump].concat(), entry)
+            .unwrap();
+    }
+}
+
+/// A file system of its own, which can be frozen.
+pub(super) struct LoopDisk(PathBuf);
+
+impl LoopDisk {
+    pub(super) fn mount(shell: &Shell, directory: PathBuf) -> Self {
+        let path = directory.display();
+        shell.run(&format!(
+            "PATH=$PATH:/usr/sbin; mkdir -p {path}; truncate -s 1G {path}.image; mkfs.ext4 -q {path}.image; \
+             mount -o loop {path}.image {path}"
+        ));
+        LoopDisk(directory)
+    }
+
+    /// Returns whether the state has changed.
+    pub(super) fn set_frozen(&self, is_frozen: bool) -> bool {
+        let flag = if is_frozen { "--freeze" } else { "--unfreeze" };
+        let output = Command::new("/usr/sbin/fsfreeze")
+            .arg(flag)
+            .arg(&self.0)
+            .output();
+        output.is_ok_and(|output| output.status.success())
+    }
+}
+
+impl Drop for LoopDisk {
+    fn drop(&mut self) {
+        self.set_frozen(false);
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).output();
+    }
+}
