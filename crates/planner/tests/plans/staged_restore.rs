@@ -473,3 +473,28 @@ fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
     run.keeps(2, (2, 40));
     assert_eq!(run.exporter(), Some(2));
 }
+
+#[test]
+fn an_upload_that_was_given_up_releases_nothing() {
+    for has_next_upload_begun in [false, true] {
+        let mut run = Run::restored();
+        run.model.record.replaced[0].copies.truncate(1);
+        run.keeps(0, (2, 20));
+        assert_eq!(run.exporter(), Some(0));
+        run.model.record.replaced[0].upload = None;
+        run.keeps(1, (2, 30));
+        if has_next_upload_begun {
+            assert_eq!(run.exporter(), Some(1));
+        }
+        let late = Event::ReplacedDataReceived {
+            cluster_id: ClusterId(1),
+            secret: "that of the first upload".into(),
+            result: Ok(()),
+        };
+        run.model.apply(late, run.now);
+        assert_eq!(run.model.record.unsaved().count(), 1);
+        assert_eq!(run.exporter(), Some(1));
+        run.upload_ends(Ok(()));
+        assert_eq!(run.model.record.unsaved().count(), 0);
+    }
+}

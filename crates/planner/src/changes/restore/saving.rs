@@ -255,7 +255,7 @@ fn rank_for_rollback(record: &mut Record) {
     }
 }
 
-/// Takes in how an upload has ended. A backup counts even if its attempt was given up.
+/// Takes in how an upload has ended. One that was given up releases nothing: newer copies may have turned up.
 pub(crate) fn note_received(
     model: &mut Model,
     cluster_id: ClusterId,
@@ -266,14 +266,19 @@ pub(crate) fn note_received(
     let Some(data) = all.find(|it| it.cluster_id == cluster_id) else {
         return;
     };
-    match result {
-        Ok(()) if has_newer_copy(data) => data.upload = None,
-        Ok(()) => release(data),
-        Err(why) if data.upload.take_if(|it| it.secret == secret).is_some() => {
-            data.failures.note(&why, model.clock);
-        }
-        Err(_) => {}
+    if data
+        .upload
+        .as_ref()
+        .is_none_or(|upload| upload.secret != secret)
+    {
+        return;
     }
+    match result {
+        Ok(()) if has_newer_copy(data) => {}
+        Ok(()) => release(data),
+        Err(why) => data.failures.note(&why, model.clock),
+    }
+    data.upload = None;
 }
 
 /// Whether a copy that has turned up during the upload makes the uploaded one incomplete.
