@@ -4,7 +4,8 @@
 //! Sources: etcd's changelogs of 3.4 to 3.7, its post-mortem on 3.5 data inconsistency,
 //! and the named issues. Not listed: bugs of versions before 3.4, bugs that only stop or
 //! slow etcd, and bugs that no version is free of yet (etcd#21178 and etcd#21610: a member
-//! that joins anew at an old address can stop or remove itself).
+//! that joins anew at an old address can stop or remove itself; etcd#22376: a compaction can
+//! drop keys, which `compaction.rs` avoids).
 
 use std::fmt;
 

@@ -9,6 +9,7 @@ mod auth_tokens;
 mod backlog;
 mod birth;
 mod calls;
+mod compaction;
 mod copies;
 mod downgrade;
 mod keys;

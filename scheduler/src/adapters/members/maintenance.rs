@@ -52,7 +52,11 @@ pub(crate) async fn compact(
     if revision <= 0 {
         return Ok(());
     }
-    match client.compact_and_clear(revision, limit).await {
+    let compacted = async {
+        let revision = client.safe_compaction_revision(revision, limit).await?;
+        client.compact_and_clear(revision, limit).await
+    };
+    match compacted.await {
         // Another client did it, or this scheduler before its restart.
         Ok(()) | Err(EtcdError::Compacted) => Ok(()),
         Err(error) => Err(error),
