@@ -33,6 +33,10 @@ const ASK_AGAIN_AFTER: Duration =
 const CLOCK_STEPS: Duration = Duration::from_secs(60);
 const LOOK_AT_CLOCK_EVERY: Duration = Duration::from_secs(60);
 
+/// A job that cleans the agent's work directory may delete the files.
+const CHECK_FILES_EVERY: Duration =
+    Duration::from_millis(if cfg!(test) { 20 } else { 2000 });
+
 /// How long to wait before the clock is looked at again. `None` if certificates have to be renewed
 /// now. They are not valid yet if a clock that was ahead has been corrected.
 fn pause(made: SystemTime, renew_after: Duration, now: SystemTime) -> Option<Duration> {
@@ -47,12 +51,74 @@ fn pause(made: SystemTime, renew_after: Duration, now: SystemTime) -> Option<Dur
 
 /// The key of a member, and where its certificates go.
 pub struct Keeper {
-    directory: PathBuf,
     request: CertificateRequest,
     to_scheduler: mpsc::Sender<Vec<u8>>,
     from_scheduler: mpsc::Receiver<SchedulerMessage>,
+    files: Files,
+}
+
+/// What the directory has to contain.
+struct Files {
+    directory: PathBuf,
+    key_pem: String,
     /// The key is in memory as long as this is open.
-    _key: Option<OwnedFd>,
+    key_in_memory: Option<(OwnedFd, PathBuf)>,
+    certificates: Option<Certificates>,
+}
+
+impl Files {
+    /// Writes the files that differ from what they should be. Returns whether there were any.
+    fn write(&self) -> io::Result<bool> {
+        let differs = |path: &Path, text: &str| {
+            !fs::read(path).is_ok_and(|found| found == text.as_bytes())
+        };
+        fs::create_dir_all(&self.directory)?;
+        let mut has_written = false;
+        for file in ["server.key", "peer.key"] {
+            let path = self.directory.join(file);
+            if !differs(&path, &self.key_pem) {
+                continue;
+            }
+            has_written = true;
+            match &self.key_in_memory {
+                Some((_, memory)) => {
+                    let _ = fs::remove_file(&path);
+                    symlink(memory, path)?;
+                }
+                None => write_private(&path, self.key_pem.as_bytes())?,
+            }
+        }
+        let Some(certificates) = &self.certificates else {
+            return Ok(has_written);
+        };
+        let of_clients = &certificates.client_authority;
+        let of_server = certificates.server_authority.as_ref();
+        for (file, text) in [
+            (CA_FILE, of_clients),
+            (SERVER_CA_FILE, of_server.unwrap_or(of_clients)),
+            (PEER_CA_FILE, &certificates.peer_authority),
+            ("peer.crt", &certificates.peer),
+            ("server.crt", &certificates.server),
+            (CLIENT_FILE, &certificates.client),
+        ] {
+            let path = self.directory.join(file);
+            if differs(&path, text) {
+                has_written = true;
+                write_private(&path, text.as_bytes())?;
+            }
+        }
+        Ok(has_written)
+    }
+
+    fn restore(&self) {
+        match self.write() {
+            Ok(false) => {}
+            Ok(true) => {
+                warn!("certificate files were deleted or changed, and are written again")
+            }
+            Err(error) => warn!(%error, "cannot write the certificates"),
+        }
+    }
 }
 
 impl Keeper {
@@ -67,20 +133,15 @@ impl Keeper {
         to_scheduler: mpsc::Sender<Vec<u8>>,
         from_scheduler: mpsc::Receiver<SchedulerMessage>,
     ) -> anyhow::Result<Self> {
-        let directory = sandbox.join(CERTIFICATE_DIRECTORY);
-        fs::create_dir_all(&directory)?;
         let key = KeyPair::generate()?;
-        let pem = key.serialize_pem();
-        let in_memory = in_memory(pem.as_bytes());
-        for file in ["server.key", "peer.key"].map(|file| directory.join(file)) {
-            match &in_memory {
-                Some((_, path)) => {
-                    let _ = fs::remove_file(&file);
-                    symlink(path, file)?;
-                }
-                None => write_private(&file, pem.as_bytes())?,
-            }
-        }
+        let key_pem = key.serialize_pem();
+        let files = Files {
+            directory: sandbox.join(CERTIFICATE_DIRECTORY),
+            key_in_memory: in_memory(key_pem.as_bytes()),
+            key_pem,
+            certificates: None,
+        };
+        files.write()?;
         let mut names = CertificateParams::new([spec.pod.task_name()])?;
         // The CA of DC/OS would copy a common name into the client port's certificate, which must have none.
         names.distinguished_name = rcgen::DistinguishedName::new();
@@ -93,11 +154,10 @@ impl Keeper {
             reads_server_authority: true,
         };
         Ok(Keeper {
-            directory,
             request,
             to_scheduler,
             from_scheduler,
-            _key: in_memory.map(|(key, _)| key),
+            files,
         })
     }
 
@@ -124,12 +184,15 @@ impl Keeper {
             let answer = self.from_scheduler.recv();
             let answer = tokio::time::timeout(ASK_AGAIN_AFTER, answer).await;
             let Ok(Some(SchedulerMessage::Certificates(certificates))) = answer else {
+                self.files.restore();
                 continue;
             };
-            match self.write(&certificates) {
-                Ok(()) => {
+            let renew_after = Duration::from_secs(certificates.renew_after_s);
+            self.files.certificates = Some(certificates);
+            match self.files.write() {
+                Ok(_) => {
                     info!("etcd has new certificates");
-                    return Duration::from_secs(certificates.renew_after_s);
+                    return renew_after;
                 }
                 Err(error) => {
                     warn!(%error, "cannot write the certificates");
@@ -156,7 +219,8 @@ impl Keeper {
             let made = SystemTime::now();
             let is_time = async {
                 while let Some(pause) = pause(made, renew_after, SystemTime::now()) {
-                    tokio::time::sleep(pause).await;
+                    tokio::time::sleep(pause.min(CHECK_FILES_EVERY)).await;
+                    self.files.restore();
                 }
             };
             tokio::select! {
@@ -165,22 +229,6 @@ impl Keeper {
             }
             renew_after = self.renew().await;
         }
-    }
-
-    fn write(&self, certificates: &Certificates) -> io::Result<()> {
-        let of_clients = &certificates.client_authority;
-        let of_server = certificates.server_authority.as_ref();
-        for (file, text) in [
-            (CA_FILE, of_clients),
-            (SERVER_CA_FILE, of_server.unwrap_or(of_clients)),
-            (PEER_CA_FILE, &certificates.peer_authority),
-            ("peer.crt", &certificates.peer),
-            ("server.crt", &certificates.server),
-            (CLIENT_FILE, &certificates.client),
-        ] {
-            write_private(&self.directory.join(file), text.as_bytes())?;
-        }
-        Ok(())
     }
 }
 
@@ -247,6 +295,7 @@ mod tests {
         assert_eq!(read("server.crt"), "server 1");
         sender.send(certificates(0)).await.unwrap();
         let renewed = async {
+            fs::remove_file(directory.join("server.crt")).unwrap();
             requests.recv().await.unwrap();
             assert!(started.elapsed() >= after);
             assert_eq!(read("server.crt"), "server 1", "a late answer counts");
@@ -263,6 +312,17 @@ mod tests {
             requests.recv().await.unwrap();
             assert!(told.elapsed() < after, "it waits although it was told");
             assert_eq!(read("server.key"), key);
+
+            // Also while the scheduler does not answer.
+            fs::remove_dir_all(&directory).unwrap();
+            while !directory.join(CLIENT_FILE).exists() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                assert!(told.elapsed() < 10 * after, "the files stay lost");
+            }
+            assert_eq!(
+                (read("server.key"), read("server.crt")),
+                (key.clone(), "server 2".into())
+            );
         };
         tokio::select! {
             () = keeper.keep(after) => unreachable!(),
