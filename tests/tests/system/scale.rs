@@ -106,8 +106,10 @@ async fn from_one_to_three_to_five_and_back_to_three() {
     let refused = refused.unwrap_err();
     assert!(refused.contains("service.allow_scale_in"), "{refused}");
     assert_eq!(service.status().await.unwrap().pods.len(), 5);
-    let smaller = json!({"node": {"count": 3}, "service": {"allow_scale_in": true}});
-    update(&service, smaller).await.unwrap();
+    let shrink =
+        "update start --set node.count=3 --set service.allow_scale_in=true --wait";
+    service.dcos_etcd(shrink).await.unwrap();
+    assert_eq!(service.status().await.unwrap().pods.len(), 3);
     let after = wait_for_members(&mut service, 3).await;
     assert_eq!(removed(&service).await, ["etcd-4", "etcd-3"]);
     // The permission has ended with its use.

@@ -28,6 +28,9 @@ pub(crate) const AWAY_FOR: Duration = Duration::from_secs(120);
 /// takes the name for that of the deployment.
 const UPDATE: &str = "update";
 
+/// The plan that removes the members of a lower `node.count`.
+const DECOMMISSION: &str = "decommission";
+
 /// The exit code that a shell reports after SIGINT.
 const INTERRUPTED: i32 = 130;
 
@@ -139,6 +142,9 @@ pub(crate) async fn until_so(
         if complete < SAME_LOOKS {
             return Ok(Look::Waits(phases::rows(&status, plan)));
         }
+        if *plan == UPDATE && has_members_to_remove(client, &status).await? {
+            return Ok(Look::Waits(phases::rows(&status, DECOMMISSION)));
+        }
         // A plan is also complete if it has given up.
         let request = Request::get(&["v1", "plans", plan]);
         let found: PlanInfo = client.read(&request).await?;
@@ -160,6 +166,21 @@ pub(crate) async fn until_so(
         eprintln!("Plan {plan} is complete. {how_it_is}");
     }
     Ok(())
+}
+
+/// The step of a member that has left is `WAITING` while its volume is retained.
+async fn has_members_to_remove(
+    client: &Client,
+    status: &ServiceStatus,
+) -> Result<bool, Failure> {
+    let mut plans = status.plans.iter();
+    if !plans.any(|plan| plan.name == DECOMMISSION && plan.total_steps > 0) {
+        return Ok(false);
+    }
+    let request = Request::get(&["v1", "plans", DECOMMISSION]);
+    let plan: PlanInfo = client.read(&request).await?;
+    let mut steps = plan.phases.iter().flat_map(|phase| &phase.steps);
+    Ok(steps.any(|step| ["PENDING", "IN_PROGRESS"].contains(&step.status.as_str())))
 }
 
 /// Whether a complete plan has left nothing undone.

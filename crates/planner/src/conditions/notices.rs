@@ -5,7 +5,7 @@ use etcd_launch::OpenFiles;
 
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::record::Fate;
+use crate::model::record::{AbandonedPlacement, Fate};
 use crate::places::placing;
 use crate::view::notes;
 use crate::view::plans::left_undone;
@@ -91,20 +91,29 @@ fn volumes(model: &Model) -> Vec<Condition> {
         Condition::of_service(Code::UnknownReservation, cause)
             .with([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
     });
-    let left = record.abandoned.iter().map(|old| {
-        let what_follows = if record.is_unwritable(&old.placement) {
-            "The volume is unwritable, and is kept until you release it."
-        } else if old.fate == Fate::GiveBack {
-            "The volume is deleted when the agent offers it."
-        } else {
-            "The volume is kept until all members are healthy without it."
-        };
-        let (volume, host) = (&old.placement.volume_id, &old.placement.hostname);
-        let cause = format!(
-            "{} left its volume {volume} on agent {host} ({}). {what_follows}",
-            old.pod, old.why
-        );
-        Condition::new(Code::VolumeLeft, old.pod, cause)
-    });
+    // A volume that only an operator releases has a condition of its own.
+    let is_explained = |old: &&AbandonedPlacement| {
+        record.kept_for_operator().any(|kept| kept == *old)
+            && !record.is_unwritable(&old.placement)
+    };
+    let left = record
+        .abandoned
+        .iter()
+        .filter(|old| !is_explained(old))
+        .map(|old| {
+            let what_follows = if record.is_unwritable(&old.placement) {
+                "The volume is unwritable, and is kept until you release it."
+            } else if old.fate == Fate::GiveBack {
+                "The volume is deleted when the agent offers it."
+            } else {
+                "The volume is kept until all members are healthy without it."
+            };
+            let (volume, host) = (&old.placement.volume_id, &old.placement.hostname);
+            let cause = format!(
+                "{} left its volume {volume} on agent {host} ({}). {what_follows}",
+                old.pod, old.why
+            );
+            Condition::new(Code::VolumeLeft, old.pod, cause)
+        });
     unknown.chain(left).collect()
 }

@@ -512,7 +512,7 @@ fn words(cause: StopCause) -> &'static str {
         StopCause::Restart => "an operator requested a restart",
         StopCause::Roll => "members are restarted one after the other",
         StopCause::Pause => "the pod is being paused or resumed",
-        StopCause::Replace => "a new member replaces the old one",
+        StopCause::Replace => "its member leaves the cluster",
         StopCause::Uninstall => "the service is being uninstalled",
         StopCause::AbandonedBirth => "a new cluster replaces this one",
     }
