@@ -90,7 +90,7 @@ impl Fault {
     }
 
     pub(super) fn is_repaired_unasked(self) -> bool {
-        self == Fault::AuthIsDisabled
+        matches!(self, Fault::AuthIsDisabled | Fault::LearnerCrashes)
     }
 
     /// Before the scheduler's first start.
@@ -280,7 +280,7 @@ impl Fault {
                 }
             }
             Fault::DiskHangs => assert!(site.disks[victim].set_frozen(false)),
-            Fault::LearnerCrashes => drop(site.shell.run("dcos-etcd pod restart etcd-1")),
+            Fault::LearnerCrashes => {}
             Fault::CaExpires => {
                 let ca = write_ca(site, Duration::from_secs(365 * 86_400));
                 site.shell.run("dcos-etcd plan start rotate-ca");
