@@ -105,8 +105,11 @@ fn a_member_that_serves_is_not_down() {
             }
             let decision = plan(&run.model, &turn_at(run.now));
             run.model.absorb(decision, run.now);
+            if run.model.record.seats[PodIndex(1)].duty.request().is_some() {
+                return true;
+            }
         }
-        run.model.record.seats[PodIndex(1)].duty.request().is_some()
+        false
     };
     assert!(!is_replaced(true));
     assert!(is_replaced(false));
