@@ -191,6 +191,7 @@ codes! {
     NoRoomToGrow = "no_room_to_grow", Some(Warning), Attention, Waiting(Exceptional), "The member has to grow, and its agent lacks the capacity";
     NoPlaceToMove = "no_place_to_move", Some(Warning), Attention, Waiting(Exceptional), "The member has to grow, and no agent has the capacity";
     GrowthRefused = "growth_refused", Some(Warning), Attention, Waiting(Exceptional), "The agent did not reserve more resources";
+    OperationRefused = "operation_refused", Some(Warning), Attention, Health, "Mesos refuses to delete a former volume, or to unreserve its resources";
     SlowDisk = "slow_disk", Some(Warning), Attention, Health, "WAL fsyncs of a member are slow";
     Degraded = "degraded", Some(Warning), Degraded, Health, "A member does not serve, and no planned work explains it";
     DataDeleted = "data_deleted", Some(Serious), Degraded, Waiting(Exceptional), "The member runs on deleted files, and would not survive a restart";

@@ -20,7 +20,7 @@ use crate::model::offer::{Offer, ReservationId};
 use crate::model::record::{Record, ReplaceCause, Resize, ResizeStage, Seat, TargetId};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
-use crate::places::{amounts, giving_back};
+use crate::places::{amounts, giving_back, refused_operations};
 use crate::procedure::trial;
 use crate::turn::decision::Decision;
 
@@ -340,7 +340,7 @@ impl Model {
                 giving_back::forget_what_was_given_back(&mut self.record, &status.id);
                 return;
             }
-            OperationVerdict::Failed => {}
+            OperationVerdict::Failed => refused_operations::record(self, &status),
         }
         for seat in self.record.seats.values_mut() {
             let Some(placement) = &mut seat.placement else {
@@ -462,6 +462,7 @@ impl Model {
         now: Timestamp,
     ) -> Vec<(EffectId, Effect)> {
         tracking::record_lost_voters(self, &decision.record);
+        tracking::record_member_list(self, &decision.record);
         self.record = decision.record;
         self.observed.refusals = decision.refusals;
         self.observed.volumes_seen = decision.volumes_seen;

@@ -22,6 +22,7 @@ use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
 use crate::model::record::{HowToReplace, NewPlace};
+use crate::places::refused_operations;
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, risks};
 use crate::words::WaitingReason;
@@ -69,6 +70,7 @@ pub fn all(
         conditions.extend(risks::conditions(model));
         conditions.extend(kept_volumes::conditions(&model.record));
     }
+    conditions.extend(refused_operations::conditions(model));
     let of_pods = waiting
         .iter()
         .filter_map(|(pod, reason)| waiting::of_pod(model, *pod, reason));

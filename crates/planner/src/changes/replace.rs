@@ -31,8 +31,8 @@ use crate::health::{member_list, member_status, quorum, quorum_loss};
 use crate::members::{giving_up, removal};
 use crate::model::member_status::{MemberStatus, Symptom};
 use crate::model::record::{
-    Duty, Enrolled, Exchange, Failures, HowToReplace, Membership, ReplaceCause, Restore,
-    Seat, StopCause,
+    Duty, Enrolled, Exchange, Failures, Fate, HowToReplace, Membership, ReplaceCause,
+    Restore, Seat, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{Cause, StopWouldCostQuorum, WaitingReason};
@@ -43,6 +43,9 @@ const LOOKS_ELSEWHERE_FOR: Duration = Duration::from_secs(60);
 /// A member that leaves last is restarted if it goes down. If it stays down for this
 /// long, it leaves first, since otherwise its successor could never join.
 const DOWN_LEAVES_FIRST_AFTER: Duration = Duration::from_secs(60);
+
+/// A failing member whose task has not ended this long after its kill is removed all the same.
+const STOP_IS_AWAITED_FOR: Duration = Duration::from_secs(10);
 
 /// Records the request to replace a pod's member.
 pub(crate) fn ask(
@@ -308,7 +311,8 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
         }
         return false;
     }
-    if draft.has_task_to_stop(index) {
+    let is_hung = how != Exchange::InPlace && does_not_stop(draft, index);
+    if draft.has_task_to_stop(index) && !is_hung {
         // Without a quorum for its removal, a member that crashes would only be launched again, and its
         // executor would never get to report damaged data.
         let seat = draft.seat(index);
@@ -350,6 +354,10 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
     seat.failures = Failures::default();
     if how != Exchange::InPlace {
         giving_up::abandon_placement(draft, index, why);
+        if let Some(place) = draft.record.abandoned.last_mut().filter(|_| is_hung) {
+            // Its disk may hang, and so would the agent that deletes the volume.
+            place.fate = Fate::KeepForOperator;
+        }
         look_again_for_successor(draft, index);
     }
     giving_up::lose_member(draft, index, why);
@@ -357,6 +365,15 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
         *may_return = returns;
     }
     true
+}
+
+/// Whether a failing member's task outlasts its kill, although its agent is reachable.
+fn does_not_stop(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let since = draft.model.evidence_of(index).stopping_since;
+    draft.has_task_to_stop(index)
+        && draft.seat(index).is_told_to_stop()
+        && draft.status(index).is_fault()
+        && since.is_some_and(|since| draft.now().since(since) >= STOP_IS_AWAITED_FOR)
 }
 
 /// Members that have left for new ones on their volumes return if the others lose their quorum

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use etcd_launch::{Phase, PodIndex};
+
 use crate::health::links;
 use crate::members::giving_up;
 use crate::model::Model;
@@ -72,7 +74,7 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
             false => LOST_AFTER,
         };
         let due = progress.since.plus(patience);
-        if draft.now() < due {
+        if draft.now() < due && !has_outdated_member_list(draft, index) {
             draft.wake_at(due);
             continue;
         }
@@ -94,6 +96,20 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         };
         draft.seat_mut(index).duty.choose(how);
     }
+}
+
+/// A learner's etcd exits unless it is started with exactly the cluster's member list.
+fn has_outdated_member_list(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let report = draft
+        .model
+        .task(index)
+        .and_then(|task| task.report.as_ref());
+    let changed_at = draft.model.evidence.members_changed_at;
+    report.is_some_and(|report| matches!(report.phase, Phase::Crashed { .. }))
+        && draft
+            .seat(index)
+            .running()
+            .is_some_and(|launch| launch.issued < changed_at)
 }
 
 /// Gives members that do not vote yet another place if the target no longer accepts the

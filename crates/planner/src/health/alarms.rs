@@ -1,9 +1,9 @@
 //! etcd's alarms. Each member's status lists all alarms of the cluster.
 
-use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Report};
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{member_list, quorum};
+use crate::health::{member_list, member_status, quorum};
 use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::effect::Effect;
@@ -166,6 +166,20 @@ pub(crate) fn full_databases(model: &Model, record: &Record) -> Option<Condition
         .maintenance
         .open()
         .is_some_and(|round| round.space.is_some());
+    let mut voters = quorum::voters(record).into_iter();
+    let failing = voters.find(|voter| member_status::of(model, *voter).is_fault());
+    if let Some(pod) = failing.filter(|_| is_mended) {
+        let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
+        let replace = Action::ReplacePod {
+            pod: Pod(pod),
+            elsewhere: false,
+        };
+        let remedy = Remedy::command(
+            format!("Writes depend on {pod}: bring it back, or run"),
+            replace,
+        );
+        return Some(Condition::of_service(Code::NoSpace, cause).with([remedy]));
+    }
     if is_mended {
         let cause =
             format!("{cause}. Space is being freed, see `plan status maintenance`");

@@ -1,8 +1,9 @@
 //! Keeps the [evidence](crate::model::evidence) current, from events and after each pass.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{MemberId, Phase, PodIndex};
 
 use crate::health::{member_status, planned, quorum};
 use crate::model::Model;
@@ -147,6 +148,19 @@ pub(crate) fn record_lost_voters(model: &mut Model, next: &Record) {
         .map(|(pod, _)| pod)
         .collect();
     model.evidence.failed_pods.extend(lost);
+}
+
+/// Before the model takes over `next`.
+pub(crate) fn record_member_list(model: &mut Model, next: &Record) {
+    let member_ids = |record: &Record| -> BTreeSet<MemberId> {
+        let seats = record.seats.values();
+        let managed = seats.filter_map(|seat| seat.membership.member_id());
+        let unmanaged = record.unmanaged.iter().map(|member| member.member_id);
+        managed.chain(unmanaged).collect()
+    };
+    if member_ids(&model.record) != member_ids(next) {
+        model.evidence.members_changed_at = model.clock;
+    }
 }
 
 /// After each pass. Only what a pass has seen counts as a failure, since the events before it come in any order.

@@ -7,6 +7,7 @@ use etcd_launch::{MemberId, PodGeneration, PodIndex};
 
 use crate::model::Model;
 use crate::model::offer::ReservationId;
+use crate::model::record::Failures;
 use crate::model::time::Timestamp;
 
 /// Why a new client could not use a member.
@@ -43,6 +44,10 @@ pub(crate) struct Evidence {
     pub(crate) authentication: Option<AuthState>,
     /// When that change ended.
     pub(crate) authentication_changed_at: Timestamp,
+    /// When a member was last seen to be added or removed.
+    pub(crate) members_changed_at: Timestamp,
+    /// The operations that Mesos has refused in a row, for each reservation that is given back or resized.
+    pub(crate) refused_operations: BTreeMap<ReservationId, Failures>,
 }
 
 /// What is known of one member beyond its newest observations.

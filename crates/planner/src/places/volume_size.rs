@@ -7,6 +7,7 @@ use crate::model::offer::{Bundle, Megabytes, OfferId};
 use crate::model::record::Placement;
 use crate::model::target::Needs;
 use crate::places::amounts::{NOT_RESERVED_AFTER, note_missing};
+use crate::places::refused_operations;
 use crate::turn::draft::Draft;
 
 /// Resizes the volume to the size for the next launch. Mesos resizes a volume only while
@@ -47,6 +48,9 @@ pub(crate) fn resize_volume(
     let is_late =
         was_tried.is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
     let hostname = placement.hostname.clone();
+    let refusal = refused_operations::reason(draft.model, &placement.reservation_id)
+        .map(|reason| format!(": {reason}"))
+        .unwrap_or_default();
     let reason = waits!(
         ResizingVolume,
         "waiting for agent {hostname} to resize the volume to {}",
@@ -59,7 +63,7 @@ pub(crate) fn resize_volume(
             // Another attempt would also stop the member without success.
             let (target, why) = (
                 &draft.model.target_id,
-                cause!("the volume could not be resized to {}", to.volume),
+                cause!("the volume could not be resized to {}{refusal}", to.volume),
             );
             draft.seat_mut(index).keep_back(target, why.into(), true);
         }

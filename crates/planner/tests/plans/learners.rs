@@ -1,7 +1,8 @@
 //! When a learner is promoted, and when it is given up.
 
-use etcd_launch::{FORMAT, PodGeneration, RoomReport};
+use etcd_launch::{FORMAT, Phase, PodGeneration, Report, RoomReport};
 use etcd_planner::Effect;
+use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::record::{Duty, Exchange, StopCause};
 
 use super::lost_hosts::take_turn;
@@ -96,4 +97,44 @@ fn only_a_learner_that_receives_nothing_is_replaced() {
     assert!(!is_replaced(8 << 30));
     assert!(!is_replaced(8 << 30));
     assert!(is_replaced(8 << 30));
+}
+
+#[test]
+fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
+    for has_changed in [false, true] {
+        let mut run = with_a_learner();
+        run.wait(1);
+        let answers = run.model.observed.probes_mut();
+        for answer in answers.filter_map(|probe| probe.answer.as_mut().ok()) {
+            answer
+                .members
+                .retain(|member| !has_changed || member.member_id != member_id(1));
+        }
+        let launch = run.model.record.seats[TWO].launch.clone().unwrap();
+        let status = TaskStatus {
+            task_id: launch.task_id,
+            agent_id: None,
+            verdict: TaskVerdict::Alive(TaskState::Running),
+            words: "TASK_RUNNING".into(),
+            report: Some(Report {
+                format: FORMAT,
+                pod: TWO,
+                generation: launch.generation,
+                phase: Phase::Crashed {
+                    exit: "exited with code 1".into(),
+                    last_log_lines: Vec::new(),
+                    crashes: 1,
+                    restart_in_ms: 1000,
+                },
+            }),
+        };
+        run.model.apply(Event::TaskStatus(status), run.now);
+        take_turn(&mut run);
+        take_turn(&mut run);
+        let is_replaced = matches!(
+            run.model.record.seats[TWO].duty,
+            Duty::Leave(Exchange::InPlace, _)
+        );
+        assert_eq!(is_replaced, has_changed);
+    }
 }

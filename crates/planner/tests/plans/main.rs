@@ -24,6 +24,7 @@ mod moved_hosts;
 mod moving;
 mod only_voter;
 mod planned_maintenance;
+mod refused_operations;
 mod replacing;
 mod resizing;
 mod restoring;

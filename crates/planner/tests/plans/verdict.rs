@@ -605,3 +605,55 @@ fn observations_expire_after_the_clock_was_set_back() {
             .any(|effect| matches!(effect, Effect::Kill { .. }))
     );
 }
+
+#[test]
+fn a_failing_member_that_does_not_stop_is_removed_unless_its_volume_is_needed() {
+    use etcd_planner::record::{Fate, HowToReplace, NewPlace};
+    for (place, was_restarted, is_removed) in [
+        (NewPlace::Elsewhere, false, true),
+        (NewPlace::Elsewhere, true, true),
+        (NewPlace::InPlace, false, false),
+    ] {
+        let mut service = Service::healthy(3);
+        let hangs = || only(ONE, |sources| answer_of(sources).linearizable = false);
+        service.pass(11, hangs());
+        if was_restarted {
+            service.apply(Event::RestartAsked { pod: ONE });
+            service.pass(2, hangs());
+        }
+        let how = HowToReplace {
+            place,
+            ..HowToReplace::default()
+        };
+        service.apply(Event::ReplaceAsked { pod: ONE, how });
+        service.pass(15, hangs());
+        let removes = |effect: &Effect| matches!(effect, Effect::RemoveMember { .. });
+        assert_eq!(service.effects.iter().any(removes), is_removed, "{place:?}");
+        let kept = service.model.record.abandoned.first().map(|old| old.fate);
+        assert_eq!(kept, is_removed.then_some(Fate::KeepForOperator));
+    }
+}
+
+#[test]
+fn a_full_database_names_the_member_that_its_repair_waits_for() {
+    let mut service = Service::healthy(3);
+    let is_full_and_down = |pod, sources: &mut Sources| {
+        let answer = answer_of(sources);
+        answer.db_size_bytes = 3 << 30;
+        answer.errors = vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
+        if pod == ONE {
+            refused(sources);
+        }
+    };
+    service.pass(6, is_full_and_down);
+    service.apply(Event::MaintenanceAsked(
+        etcd_planner::record::MaintenanceRequest {
+            pod: None,
+            keep_revisions: Some(0),
+            by: "an operator".into(),
+        },
+    ));
+    assert_eq!(service.pass(2, is_full_and_down), Verdict::Down);
+    service
+        .assert_next_step(Code::NoSpace, "cannot be freed while etcd-1 does not serve");
+}

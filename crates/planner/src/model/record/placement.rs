@@ -219,6 +219,11 @@ impl Placement {
         OperationId(format!("unreserve__{}", self.reservation_id))
     }
 
+    /// The id of the operation that deletes the volume.
+    pub fn destroy_operation(&self) -> OperationId {
+        OperationId(format!("destroy__{}", self.volume_id))
+    }
+
     /// The id of the operation that creates the volume.
     pub fn create_operation(&self) -> OperationId {
         OperationId(format!("create__{}", self.volume_id))

@@ -95,7 +95,7 @@ pub fn release(
 ) -> Vec<Operation> {
     let mut operations = Vec::new();
     if has_volume {
-        let id = OperationId(format!("destroy__{}", placement.volume_id));
+        let id = placement.destroy_operation();
         let volume = reserver.volume(pod, placement);
         operations.extend(named(vec![volume], Operation::destroy, &id, feedback));
     }

@@ -7,6 +7,7 @@ use etcd_launch::health::Diagnostics;
 use etcd_launch::{EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::adoption::NotAdopted;
+use etcd_planner::event::{OperationStatus, OperationVerdict};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::observed::{
     CertificateSeen, CertificatesSeen, HashRound, HashSeen, TaskEnd,
@@ -158,6 +159,19 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::VolumeUnread, |scenario| {
         let id = keep_former_volume(scenario);
         scenario.model.record.unread_volumes.insert(id);
+    }),
+    (Code::OperationRefused, |scenario| {
+        keep_former_volume(scenario);
+        let id = scenario.model.record.abandoned[0]
+            .placement
+            .destroy_operation();
+        for _ in 0..3 {
+            scenario.apply(Event::OperationStatus(OperationStatus {
+                id: id.clone(),
+                verdict: OperationVerdict::Failed,
+                words: "not authorized".into(),
+            }));
+        }
     }),
     (Code::VolumeUnwritable, |scenario| {
         let id = keep_former_volume(scenario);
