@@ -5,9 +5,9 @@ use std::time::Duration;
 /// After the first crash. etcd may have been killed by mistake, and until it is back the
 /// cluster has one voter less.
 const FIRST: Duration = Duration::from_secs(1);
-/// The longest delay. Restarts at this rate cost little, and etcd is back within a minute
+/// The longest delay. Restarts at this rate cost little, and etcd is back within 30 s
 /// after a host is repaired.
-const AT_MOST: Duration = Duration::from_secs(60);
+const AT_MOST: Duration = Duration::from_secs(20);
 
 /// After etcd has answered for this long, the next crash counts as the first.
 pub const STEADY_AFTER: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ mod tests {
     #[test]
     fn doubles_to_a_limit() {
         let seconds: Vec<u64> = (1..9).map(|crashes| pause(crashes).as_secs()).collect();
-        assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 60, 60]);
+        assert_eq!(seconds, [1, 2, 4, 8, 16, 20, 20, 20]);
         assert_eq!(pause(0), FIRST);
         assert_eq!(pause(u32::MAX), AT_MOST);
     }
