@@ -1,6 +1,7 @@
 //! Sends the scheduler a [`HealthReport`] at once, at regular intervals, when a link changes, and on request.
 
 use std::convert::Infallible;
+use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -77,14 +78,25 @@ async fn is_data_deleted(data: &Path) -> bool {
     let (database, wal) = (data.join(volume::DATABASE), data.join("member/wal"));
     let check = tokio::task::spawn_blocking(move || {
         let lacks_wal = match wal.read_dir() {
-            Ok(files) => !files
+            Ok(files) => files
                 .flatten()
-                .any(|file| file.path().extension() == Some("wal".as_ref())),
+                .map(|file| file.path())
+                .filter(|path| path.extension() == Some("wal".as_ref()))
+                .max()
+                .is_none_or(|newest| is_emptied(&newest)),
             Err(error) => error.kind() == std::io::ErrorKind::NotFound,
         };
         lacks_wal || matches!(database.try_exists(), Ok(false))
     });
     check.await.unwrap_or(false)
+}
+
+/// etcd names a segment `.wal` only after it has written the first record, which begins with its length. If the
+/// file is truncated, etcd writes on at its offset, and leaves zeros before.
+fn is_emptied(segment: &Path) -> bool {
+    let mut length = [0; 8];
+    let read = std::fs::File::open(segment).and_then(|mut file| file.read(&mut length));
+    read.is_ok() && length == [0; 8]
 }
 
 #[cfg(test)]
@@ -105,6 +117,10 @@ mod tests {
             }
             assert!(!is_data_deleted(volume.path()).await);
             fs::remove_file(deleted).unwrap();
+            assert!(is_data_deleted(volume.path()).await);
+        }
+        for emptied in [&b""[..], b"\0\0\0\0\0\0\0\0later records"] {
+            fs::write(&files[1], emptied).unwrap();
             assert!(is_data_deleted(volume.path()).await);
         }
     }
