@@ -8,7 +8,7 @@ use etcd_api::ServiceStatus;
 use etcd_api::next_step::most_urgent;
 use etcd_api::status::{ClusterState, MesosState, PlanSummary, PodStatus, Role};
 use etcd_api::summary::Safety;
-use etcd_conditions::{Condition, Subject, Verdict, advice, explanation};
+use etcd_conditions::{Code, Condition, Subject, Verdict, advice, explanation};
 
 use crate::output::table::{self, Cell};
 use crate::output::tree;
@@ -131,7 +131,12 @@ impl Said {
         let is_minor = !condition.is_fault() && condition.remedies.is_empty();
         self.conditions.iter().any(|said| {
             let is_same_pod = said.pod().is_some() && said.pod() == condition.pod();
+            // The row has the member's cause, its restarts and this advice.
+            let is_symptom = said.is_fault()
+                && ([Code::Degraded, Code::RepeatedCrashes].contains(&condition.code)
+                    || !said.remedies.is_empty() && said.remedies == condition.remedies);
             said == condition
+                || is_same_pod && is_symptom
                 || is_minor && (is_same_pod || said.cause == condition.cause)
         })
     }

@@ -360,3 +360,22 @@ fn sizes() {
     assert_eq!(bytes(24_576), "1 MB");
     assert_eq!(bytes(2048 << 20), "2048 MB");
 }
+
+#[test]
+fn the_symptoms_of_a_members_cause_are_not_repeated() {
+    let mut service = serving();
+    silence(&mut service, 2, MemberState::Failing);
+    let repair = || {
+        [Remedy::manual(
+            "Correct the failure on agent 192.168.100.102",
+        )]
+    };
+    service.conditions = Some(vec![
+        of_pod(Code::VolumeUnusable, 2, "volume unusable: a torn WAL").with(repair()),
+        of_pod(Code::BackOff, 2, "3 launches have failed: a torn WAL").with(repair()),
+        of_pod(Code::Degraded, 2, "does not run: a torn WAL"),
+        of_pod(Code::RepeatedCrashes, 2, "has crashed 3 times: a torn WAL"),
+    ]);
+    let page = screen(&service);
+    assert_eq!(page.matches("a torn WAL").count(), 1, "{page}");
+}
