@@ -17,6 +17,9 @@ const MAX_QUOTE_BYTES: usize = 160;
 /// An error that was not logged for this long has ended.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(30);
 
+/// An older error says nothing about a fault that has just begun.
+const ERROR_IS_QUOTED_FOR: Duration = Duration::from_secs(10);
+
 /// Bounds the memory for errors whose text differs each time.
 const MAX_ERRORS: usize = 64;
 
@@ -143,7 +146,9 @@ impl LogFindings {
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
         let findings = self.current(now);
         let errors = findings.errors.values();
-        let repeated = errors.filter(|streak| streak.last > streak.first);
+        let repeated = errors.filter(|streak| {
+            streak.last > streak.first && now - streak.last < ERROR_IS_QUOTED_FOR
+        });
         let oldest = repeated.min_by_key(|streak| streak.first)?;
         Some(oldest.text.clone())
     }

@@ -81,6 +81,7 @@ pub fn all(
         conditions.extend(of_members);
     }
     conditions.extend(notices::conditions(model));
+    settings::explain_failed_links(&mut conditions);
 
     conditions.sort_by(|one, other| {
         (one.code, &one.subject).cmp(&(other.code, &other.subject))

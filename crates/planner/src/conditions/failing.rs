@@ -78,7 +78,14 @@ fn explanation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<String> {
     if let Serving::Seen(serving::Witness::Executor) = serving::of_member(model, pod) {
         return Some("its executor sees it serve".to_owned());
     }
-    let error = diagnostics?.repeated_error.as_ref()?;
+    // What etcd logged before the fault is not its cause.
+    let (reported_at, report) = links::report(model, pod)?;
+    let since = model.evidence_of(pod).unavailable_since;
+    let error = report
+        .diagnostics
+        .repeated_error
+        .as_ref()
+        .filter(|_| Some(reported_at) > since)?;
     Some(format!("etcd logs \"{error}\""))
 }
 
@@ -112,7 +119,11 @@ pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition
     let restarts = model.restarts(pod);
     let is_recent =
         model.clock.since(restarts.last_at?) < tracking::CRASH_SERIES_ENDS_AFTER;
-    if !is_recent || restarts.in_series < REPEATED_CRASHES {
+    // With an unusable volume, no etcd was started.
+    if !is_recent
+        || restarts.in_series < REPEATED_CRASHES
+        || model.record.volume_fault(pod).is_some()
+    {
         return None;
     }
     let cause = format!(
@@ -261,7 +272,7 @@ fn on_host(
         && diagnostics.is_some_and(|found| found.exit_reason.is_some())
     {
         let text = format!(
-            "Correct the fatal error in {} on agent {host}; etcd then starts by itself",
+            "Correct the fatal error in {} on agent {host}; etcd then starts again within 20 s",
             logs(pod)
         );
         return Some(Remedy::new(text, [logs(pod)]));

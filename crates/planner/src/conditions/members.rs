@@ -199,8 +199,14 @@ fn volume_fault(model: &Model, pod: PodIndex) -> Option<Condition> {
         .record
         .volume_fault(pod)
         .or_else(|| is_missing_in_offers(model, pod).then_some(VolumeFault::Missing))?;
-    let condition = |code| Condition::new(code, pod, fault.as_str());
     let seat = &model.record.seats[pod];
+    let cause = match &seat.failures.last {
+        Some(last) if fault == VolumeFault::Unusable => {
+            format!("{}: {last}", fault.as_str())
+        }
+        _ => fault.as_str().to_owned(),
+    };
+    let condition = |code| Condition::new(code, pod, cause);
     Some(match fault {
         VolumeFault::Missing => {
             condition(Code::DataMissing).with(Observation::of_model(model).repairs(pod))

@@ -217,6 +217,10 @@ impl<'a> Observation<'a> {
                     .iter()
                     .filter_map(|pod| if_host_is_lost(model, *pod)),
             );
+            remedies.extend(
+                down.iter()
+                    .find_map(|(pod, _)| self.if_port_is_blocked(*pod)),
+            );
             // With fewer, the silent ones only wait for a quorum.
             let running = with_data
                 .iter()
@@ -243,6 +247,24 @@ impl<'a> Observation<'a> {
             left.len()
         );
         Some(self.no_quorum(cause, remedies))
+    }
+
+    /// An etcd that runs unhindered and answers nobody may only be cut off from its clients.
+    fn if_port_is_blocked(&self, pod: PodIndex) -> Option<Remedy> {
+        let (_, report) = links::report(self.model, pod)?;
+        let is_silent = matches!(
+            member_status::of(self.model, pod),
+            MemberStatus::Failing {
+                symptom: Symptom::NoAnswer,
+                ..
+            }
+        );
+        let port = self.record.seats[pod].placement.as_ref()?.needs.client_port;
+        (is_silent && report.diagnostics.process.is_none()).then(|| {
+            let text =
+                format!("If their etcd runs, check that no firewall blocks port {port}");
+            Remedy::new(text, [Action::CheckNetwork])
+        })
     }
 
     /// What the first voter that is heard of, or its executor, says against a quorum.

@@ -57,7 +57,7 @@ fn unmanaged_member(member: &UnmanagedMember) -> Condition {
         cause,
     )
     .with([Remedy::command(
-        "Start it, or run",
+        format!("Start member {member_id}, or run"),
         Action::RemoveMember { member_id },
     )])
 }

@@ -566,6 +566,23 @@ fn a_peer_url_that_was_changed_by_hand_is_reported() {
 }
 
 #[test]
+fn an_error_from_before_the_fault_is_not_quoted() {
+    let mut service = Service::healthy(3);
+    service.pass(1, |_, sources| {
+        sources.executor.as_mut().unwrap().repeated_error = Some("an old error".into());
+    });
+    let verdict = service.pass(
+        8,
+        only(ONE, |sources| {
+            refused(sources);
+            sources.executor = None;
+        }),
+    );
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(!format!("{:?}", service.conditions).contains("an old error"));
+}
+
+#[test]
 fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let mut service = Service::healthy(3);
     let how = etcd_planner::record::HowToReplace::default();
