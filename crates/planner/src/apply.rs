@@ -83,6 +83,7 @@ impl Model {
             Event::ClientChecked { pod, result } => {
                 tracking::record_client_check(self, pod, result)
             }
+            Event::RevisionRead { revision } => reached::record_revision(self, revision),
             Event::AuthenticationRead { at, state } => {
                 authentication::record_reading(self, at, state)
             }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use etcd_launch::{LogPosition, PodIndex};
 
 use crate::model::Model;
+use crate::model::evidence::RevisionSeen;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::{Reached, Seat};
 use crate::model::time::Timestamp;
@@ -23,6 +24,37 @@ use crate::model::time::Timestamp;
 /// crashes, newer positions are lost. Whenever a launch ends, the newest position is
 /// recorded at once.
 const WRITTEN_DOWN_EVERY: Duration = Duration::from_secs(10);
+
+/// The scheduler's own checks commit entries too. So do leases and users, which change no revision.
+const IDLE_WRITE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Each member is probed again within this time.
+const PROBED_WITHIN: Duration = Duration::from_secs(2);
+
+pub(crate) fn record_revision(model: &mut Model, revision: i64) {
+    let known = model
+        .evidence
+        .revision
+        .filter(|known| known.revision == revision);
+    model.evidence.revision = Some(RevisionSeen {
+        revision,
+        first_read_at: known.map_or(model.clock, |known| known.first_read_at),
+        last_read_at: model.clock,
+    });
+}
+
+/// How long a position that was recorded at this time may stay.
+fn write_interval(model: &Model, recorded_at: Timestamp) -> Duration {
+    let is_idle = model.evidence.revision.is_some_and(|seen| {
+        recorded_at.since(seen.first_read_at) >= PROBED_WITHIN
+            && model.clock.since(seen.last_read_at) < WRITTEN_DOWN_EVERY
+    });
+    if is_idle {
+        IDLE_WRITE_INTERVAL
+    } else {
+        WRITTEN_DOWN_EVERY
+    }
+}
 
 /// Notes the log position that a member's answer proves.
 pub(crate) fn note_answer(
@@ -59,7 +91,7 @@ pub(crate) fn note_answer(
         Some((recorded, at)) => {
             let later = recorded.or_later(newest.position);
             later.term > recorded.term
-                || (later != recorded && now.since(at) >= WRITTEN_DOWN_EVERY)
+                || (later != recorded && now.since(at) >= write_interval(model, at))
         }
     };
     if due {

@@ -232,6 +232,11 @@ pub enum Event {
         /// Whether it could.
         result: Result<(), ClientCheckError>,
     },
+    /// A member has served a linearizable read.
+    RevisionRead {
+        /// That of the key space.
+        revision: i64,
+    },
     /// etcd's authentication was read back.
     AuthenticationRead {
         /// When the reading began.

@@ -44,10 +44,19 @@ pub(crate) struct Evidence {
     pub(crate) authentication: Option<AuthState>,
     /// When that change ended.
     pub(crate) authentication_changed_at: Timestamp,
+    pub(crate) revision: Option<RevisionSeen>,
     /// When a member was last seen to be added or removed.
     pub(crate) members_changed_at: Timestamp,
     /// The operations that Mesos has refused in a row, for each reservation that is given back or resized.
     pub(crate) refused_operations: BTreeMap<ReservationId, Failures>,
+}
+
+/// The revision of the key space.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RevisionSeen {
+    pub(crate) revision: i64,
+    pub(crate) first_read_at: Timestamp,
+    pub(crate) last_read_at: Timestamp,
 }
 
 /// What is known of one member beyond its newest observations.

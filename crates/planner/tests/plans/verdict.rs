@@ -583,6 +583,26 @@ fn an_error_from_before_the_fault_is_not_quoted() {
 }
 
 #[test]
+fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
+    let mut service = Service::healthy(3);
+    let mut writes_in = |seconds, revision: Option<i64>| {
+        let changes = (0..seconds).filter(|_| {
+            let before = service.model.record.clone();
+            if let Some(revision) = revision {
+                service.apply(Event::RevisionRead { revision });
+            }
+            service.pass(1, |_, _| {});
+            service.model.record != before
+        });
+        changes.count()
+    };
+    writes_in(20, Some(7));
+    assert_eq!(writes_in(300, Some(7)), 0);
+    assert_eq!(writes_in(300, Some(8)), 2);
+    assert_eq!(writes_in(60, None), 6);
+}
+
+#[test]
 fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let mut service = Service::healthy(3);
     let how = etcd_planner::record::HowToReplace::default();

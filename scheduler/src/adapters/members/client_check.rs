@@ -13,8 +13,11 @@ use super::{LIMITS, describe, tls};
 /// How often a member that serves is checked.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Only the holder of the lock commits anything. Another scheduler reads.
-pub(super) async fn run(url: &str, may_commit: bool) -> Result<(), ClientCheckError> {
+/// Only the holder of the lock commits anything. Another scheduler reads. Returns the revision, if it may be read.
+pub(super) async fn run(
+    url: &str,
+    may_commit: bool,
+) -> Result<Option<i64>, ClientCheckError> {
     let failed = |error: EtcdError| ClientCheckError::Failed(describe(&error));
     let (client, has_expired_ca) = match tls::for_url(url) {
         Some(files) => connect_strictly(url, files).await?,
@@ -30,7 +33,8 @@ pub(super) async fn run(url: &str, may_commit: bool) -> Result<(), ClientCheckEr
         Err(error) if has_expired_ca && error.to_string().contains(UNKNOWN_ISSUER) => {
             Err(ClientCheckError::CaExpired)
         }
-        result => result.map_err(failed),
+        Err(error) => Err(failed(error)),
+        Ok(()) => Ok(client.linearizable_read().await.ok()),
     }
 }
 

@@ -95,6 +95,10 @@ pub async fn probe_members(
                         if let Some((began, result)) = check {
                             checked.insert(pod, began);
                             // The next send fails too if the loop is gone.
+                            if let Ok(Some(revision)) = result {
+                                let _ = results.send(Event::RevisionRead { revision }).await;
+                            }
+                            let result = result.map(drop);
                             let _ = results.send(Event::ClientChecked { pod, result }).await;
                         }
                         if results.send(Event::Probed { pod, probe }).await.is_err() {
@@ -169,7 +173,7 @@ struct Round {
     connection: Option<Connection>,
     probe: Probe,
     /// When the client check began, and its result.
-    check: Option<(Instant, Result<(), ClientCheckError>)>,
+    check: Option<(Instant, Result<Option<i64>, ClientCheckError>)>,
 }
 
 /// `check_may_commit` is `None` if no client check is due.
