@@ -91,10 +91,10 @@ pub fn all(
             && (later.code, &later.subject) == (first.code, &first.subject);
         is_same_fault && later.cause == first.cause
     });
-    let of_pods = conditions
+    let with_repairs = conditions
         .iter_mut()
-        .filter(|condition| condition.pod().is_some());
-    for remedy in of_pods.flat_map(|condition| &mut condition.remedies) {
+        .filter(|condition| condition.pod().is_some() || condition.code == Code::NoSpace);
+    for remedy in with_repairs.flat_map(|condition| &mut condition.remedies) {
         remedy.refused = refusal(model, remedy);
     }
     members::ensure_next_step(model, &mut conditions);
