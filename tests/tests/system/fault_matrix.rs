@@ -104,6 +104,8 @@ async fn run(fault: Fault) {
         Moment::AtRest => {}
         Moment::AfterRollingRestart => {
             site.shell.run("dcos-etcd plan start rolling-restart && dcos-etcd plan watch rolling-restart");
+            // The scheduler has closed our idle connection meanwhile.
+            site.service.wait_until_healthy().await.unwrap();
         }
         Moment::DuringReplacement => {
             site.shell.run("dcos-etcd pod replace etcd-2 --elsewhere");

@@ -71,7 +71,7 @@ impl Fault {
             Fault::PeerPortIsClosed => "2380",
             Fault::DiskHangs => "blocked on disk I/O",
             Fault::CrashLoop => "repeated_crashes",
-            Fault::LearnerCrashes => "member count is unequal",
+            Fault::LearnerCrashes => "cannot fetch cluster info",
             Fault::CaExpires => "rotate-ca",
             Fault::AuthIsDisabled => "disabled by hand",
             Fault::DatabaseBelongsToRoot => "permission denied",
@@ -90,7 +90,7 @@ impl Fault {
     }
 
     pub(super) fn is_repaired_unasked(self) -> bool {
-        matches!(self, Fault::AuthIsDisabled | Fault::LearnerCrashes)
+        self == Fault::AuthIsDisabled
     }
 
     /// Before the scheduler's first start.
@@ -156,7 +156,7 @@ impl Fault {
             Fault::DiskHangs => assert!(site.disks[victim].set_frozen(true)),
             Fault::CrashLoop => site.signal("etcd", victim, Signal::KILL),
             Fault::LearnerCrashes => {
-                // The learner must not get the member list before the second removal.
+                // The learner exits, since it cannot fetch the member list.
                 site.filter(victim, "tcp sport 2380 reject with tcp reset");
                 site.by_hand(&["member", "remove", &member_id("etcd-1")])
                     .await;
@@ -171,7 +171,6 @@ impl Fault {
                     .unwrap();
                 site.by_hand(&["member", "remove", &member_id("etcd-2")])
                     .await;
-                site.remove_filters();
             }
             Fault::CaExpires => {
                 let written = fs::metadata(site.service.root().join("ca.crt"))
