@@ -2,7 +2,7 @@
 
 use etcd_launch::PodIndex;
 
-use crate::health::{links, member_status, quorum};
+use crate::health::{defragmenting, links, member_status, quorum};
 use crate::model::Model;
 use crate::model::record::UnmanagedMember;
 
@@ -46,5 +46,9 @@ pub(crate) fn connected_voters(model: &Model, pods: &[PodIndex]) -> usize {
 /// Any so many voters may fail, and a majority still reaches each other.
 pub fn tolerated_failures(model: &Model) -> usize {
     let needed = quorum::majority(quorum::voter_count(&model.record));
-    connected_voters(model, &healthy_voters(model)).saturating_sub(needed)
+    // The last answer of a member that is being defragmented is from before.
+    let busy = defragmenting::busy(model, &model.record, model.clock);
+    let mut voters = healthy_voters(model);
+    voters.retain(|pod| Some(*pod) != busy);
+    connected_voters(model, &voters).saturating_sub(needed)
 }

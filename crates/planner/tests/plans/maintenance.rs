@@ -632,3 +632,12 @@ fn space_is_asked_for_meanwhile() {
     let said = cared.turn();
     assert!(said.starts_with("defragment etcd-1"), "{said}");
 }
+
+#[test]
+fn a_member_that_is_being_defragmented_adds_no_fault_tolerance() {
+    use etcd_planner::health::tolerance::tolerated_failures;
+    let mut cared = Cared::asked();
+    assert_eq!(tolerated_failures(&cared.model), 1);
+    assert!(cared.turn().starts_with("defragment etcd-1"));
+    assert_eq!(tolerated_failures(&cared.model), 0);
+}
