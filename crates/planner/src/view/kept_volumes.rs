@@ -25,7 +25,8 @@ pub(crate) fn conditions(record: &Record) -> impl Iterator<Item = Condition> {
             Condition::new(Code::VolumeUnread, pod, cause).with([remedy.only_if(Precondition::DataNotNeeded)])
         } else {
             let release = Action::plan(PlanCommand::Resume, plan);
-            let cause = format!("left the cluster. Its volume on {host} is kept until you run {release}");
+            let who = if record.seats.has(pod) { "its former member " } else { "" };
+            let cause = format!("{who}left the cluster. Its volume on {host} is kept until you run {release}");
             Condition::new(Code::VolumeKept, pod, cause)
         }
     })
