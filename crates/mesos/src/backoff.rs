@@ -8,32 +8,29 @@ use std::time::Duration;
 /// all return at the same time.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
-    first: Duration,
-    longest: Duration,
-    step: Duration,
+    steps: etcd_backoff::Backoff,
+    failures: u32,
     random: u64,
 }
 
 impl Backoff {
     pub(crate) fn new(first: Duration, longest: Duration, seed: u64) -> Self {
-        let first = first.min(longest);
         Self {
-            first,
-            longest,
-            step: first,
+            steps: etcd_backoff::Backoff::new(first, longest),
+            failures: 0,
             random: seed,
         }
     }
 
     /// The next delay: between half of the present step and all of it.
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let step = self.step;
-        self.step = step.saturating_mul(2).min(self.longest);
+        self.failures = self.failures.saturating_add(1);
+        let step = self.steps.delay(self.failures);
         step / 2 + (step / 2).mul_f64(self.next_fraction())
     }
 
     pub(crate) fn reset(&mut self) {
-        self.step = self.first;
+        self.failures = 0;
     }
 
     /// A number between 0 and 1, from SplitMix64 (Steele, Lea, Flood 2014). It is short,

@@ -1,6 +1,5 @@
 //! Work that runs beside the event loop and is decided outside the planner.
 
-mod backoff;
 mod backups;
 pub mod certificates;
 mod context;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use etcd_backoff::Backoff;
 use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
@@ -12,8 +13,7 @@ use crate::turn::draft::Draft;
 /// Delay between two requests about the same tasks. It doubles from the first value to
 /// the last, as in the SDK. A new leading master answers only for agents that have
 /// registered with it.
-const ASK_AGAIN_FIRST: Duration = Duration::from_secs(4);
-const ASK_AGAIN_AT_MOST: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::from_secs(4, 30);
 
 /// How often the master is asked about all tasks, also unknown ones.
 const ASK_FOR_ALL_EVERY: Duration = Duration::from_secs(3600);
@@ -34,10 +34,9 @@ pub(crate) fn ask_about_tasks(draft: &mut Draft<'_>) {
     if unknown.is_empty() {
         return;
     }
-    let ask_again_at = session.reconciled.map(|(asked, times)| {
-        let doubled = ASK_AGAIN_FIRST.saturating_mul(1 << times.saturating_sub(1).min(8));
-        asked.plus(doubled.min(ASK_AGAIN_AT_MOST))
-    });
+    let ask_again_at = session
+        .reconciled
+        .map(|(asked, times)| asked.plus(BACKOFF.delay(times.max(1))));
     match ask_again_at {
         Some(moment) if moment > now => draft.wake_at(moment),
         _ => draft.effects.push(Effect::Reconcile { tasks: unknown }),

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use etcd_api::What;
+use etcd_backoff::Backoff;
 use etcd_backup::catalog::Catalog;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -14,7 +15,6 @@ use super::repository::Repository;
 use super::snapshots::Snapshots;
 use super::verification::Verifier;
 use crate::adapters::members::snapshots::{Donors, can_be_taken};
-use crate::controllers::backoff::Backoff;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::state::clock;

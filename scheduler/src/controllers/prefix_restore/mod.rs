@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use etcd_api::What;
 use etcd_api::keys::{PartialRestore, PartialState, PrefixOrder};
+use etcd_backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::adapters::members::snapshots::{Donors, NO_FOLLOWER, can_be_taken};
 use crate::adapters::store::Store;
-use crate::controllers::backoff::Backoff;
 use crate::controllers::backups::full::FullBackups;
 use crate::controllers::backups::repository::Repository;
 use crate::controllers::backups::snapshots::Snapshots;
@@ -314,7 +314,7 @@ impl PrefixRestore {
             // At worst the next scheduler runs it again, and writes no key twice.
             warn!(%why, "the end of the partial restore is not stored");
             self.doing.set(why.to_string());
-            sleep(BACKOFF.first).await;
+            sleep(BACKOFF.delay(1)).await;
         }
         let id = ended.order.backup.clone();
         let how = format!("it {}: {}", ended.state.said(), ended.progress());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use etcd_backoff::Backoff;
 use etcd_launch::{MemberId, PodGeneration};
 use serde::{Deserialize, Serialize};
 
@@ -113,18 +114,13 @@ pub struct Failures {
     pub retry_at: Option<Timestamp>,
 }
 
-/// Delay after the first failed launch. It doubles with every further failure.
-const BACK_OFF_FIRST: Duration = Duration::from_secs(1);
-
-/// Longest delay between launches, as in the SDK. A repaired agent is in use again within
+/// The longest delay between launches is the SDK's. A repaired agent is in use again within
 /// minutes.
-const BACK_OFF_AT_MOST: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff::from_secs(1, 300);
 
 /// The delay before the next launch, given the number of failures before the newest one.
 pub(crate) fn back_off(failures_before: u32) -> Duration {
-    BACK_OFF_FIRST
-        .saturating_mul(1 << failures_before.min(16))
-        .min(BACK_OFF_AT_MOST)
+    BACKOFF.delay(failures_before.saturating_add(1))
 }
 
 impl Failures {
@@ -144,6 +140,6 @@ mod tests {
     fn back_off_doubles_to_a_limit() {
         let seconds: Vec<u64> = (0..11).map(|n| back_off(n).as_secs()).collect();
         assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert_eq!(back_off(u32::MAX), BACK_OFF_AT_MOST);
+        assert_eq!(back_off(u32::MAX), back_off(10));
     }
 }

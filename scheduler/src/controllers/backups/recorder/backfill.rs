@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_backoff::Backoff;
 use etcd_backup::catalog::View;
 use etcd_backup::timeline::Head;
 use etcd_backup::{BackupError, Manifest};
@@ -14,7 +15,6 @@ use tracing::{info, warn};
 
 use super::Recorder;
 use super::buffer::SegmentBuffer;
-use crate::controllers::backoff::Backoff;
 use crate::controllers::errors::{NoBackup, NoKeys};
 use crate::controllers::keyspace::aside;
 

@@ -1,0 +1,47 @@
+//! Delays that double with each failure. The caller counts the failures, and may store that count.
+
+#![forbid(unsafe_code)]
+
+use std::time::Duration;
+
+/// The bounds of an exponential backoff.
+#[derive(Clone, Copy, Debug)]
+pub struct Backoff {
+    first: Duration,
+    longest: Duration,
+}
+
+impl Backoff {
+    /// From the delay after the first failure up to `longest`.
+    #[must_use]
+    pub const fn new(first: Duration, longest: Duration) -> Self {
+        Backoff { first, longest }
+    }
+
+    /// The same in seconds.
+    #[must_use]
+    pub const fn from_secs(first: u64, longest: u64) -> Self {
+        Backoff::new(Duration::from_secs(first), Duration::from_secs(longest))
+    }
+
+    /// The delay after this many failures in a row. Zero without a failure.
+    #[must_use]
+    pub fn delay(self, failures: u32) -> Duration {
+        let factor = failures
+            .checked_sub(1)
+            .map_or(0, |doublings| 2_u32.saturating_pow(doublings));
+        self.first.saturating_mul(factor).min(self.longest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delays_double_up_to_the_longest() {
+        let seconds = [0, 1, 2, 3, 4, 5, u32::MAX]
+            .map(|failures| Backoff::from_secs(3, 30).delay(failures).as_secs());
+        assert_eq!(seconds, [0, 3, 6, 12, 24, 30, 30]);
+    }
+}
