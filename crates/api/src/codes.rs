@@ -98,14 +98,20 @@ mod tests {
         for (category, title) in [
             (
                 "waiting",
-                "Waiting reasons\n\nThese are also in `waiting.code` of the service, a pod or a plan.",
+                "Waiting reasons\n\nThese are also in `waiting.code` of the service, a pod or a plan. Past its\n\
+                 [deadline](../operations/monitoring.md#deadlines), a wait is `overdue`.",
             ),
             ("health", "Health of the members"),
             ("notice", "Warnings of `status`"),
             ("setup", "Production check"),
         ] {
+            let (column, rule) = if category == "waiting" {
+                (" Deadline |", "---|")
+            } else {
+                ("", "")
+            };
             page += &format!(
-                "\n## {title}\n\n| Code | Severity | Best verdict | Meaning |\n|---|---|---|---|\n"
+                "\n## {title}\n\n| Code | Severity | Best verdict |{column} Meaning |\n|---|---|---|{rule}---|\n"
             );
             let codes = Code::ALL
                 .iter()
@@ -115,8 +121,12 @@ mod tests {
             for row in rows {
                 let severity = row.severity.map_or("varies", |severity| severity.name());
                 let verdict = format!("{:?}", row.impact).to_lowercase();
+                let deadline = row
+                    .deadline
+                    .map(|deadline| format!(" {deadline} |"))
+                    .unwrap_or_default();
                 page += &format!(
-                    "| `{}` | {severity} | {verdict} | {} |\n",
+                    "| `{}` | {severity} | {verdict} |{deadline} {} |\n",
                     row.name, row.meaning
                 );
             }

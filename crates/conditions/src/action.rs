@@ -55,6 +55,10 @@ pub enum Action {
     RestartPod { pod: Pod },
     /// `pod replace`, on any agent or only on another one.
     ReplacePod { pod: Pod, elsewhere: bool },
+    /// `pod restart --force`
+    ForceRestartPod { pod: Pod },
+    /// `pod replace --cancel`
+    CancelReplacement { pod: Pod },
     /// `pod reset`
     ResetPod { pod: Pod },
     /// `debug pod resume`
@@ -180,6 +184,10 @@ impl Action {
                 "pod replace {pod}{}",
                 flag(*elsewhere, "--elsewhere")
             )),
+            Action::ForceRestartPod { pod } => Cli(format!("pod restart {pod} --force")),
+            Action::CancelReplacement { pod } => {
+                Cli(format!("pod replace {pod} --cancel"))
+            }
             Action::ResetPod { pod } => Cli(format!("pod reset {pod}")),
             Action::ResumePod { pod } => Cli(format!("debug pod resume {pod}")),
             Action::ShowLogs { pod, executor } => {

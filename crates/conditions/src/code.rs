@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use self::Category::{Health, Notice, Setup, Waiting};
 use self::Progress::{Exceptional, Pending, Queued, Working};
+use crate::Deadline::{self, AfterGrace, BySize, Fixed, Operator};
 use crate::Severity::{self, Info, Serious, Warning};
 use crate::Verdict::{self, Attention, Changing, Degraded, Down, Healthy};
 
@@ -61,12 +62,27 @@ pub struct Declaration {
     pub impact: Verdict,
     /// Where it is shown.
     pub category: Category,
+    /// How long it may last, if it is a waiting reason.
+    pub deadline: Option<Deadline>,
     /// One line for the reference.
     pub meaning: &'static str,
 }
 
+// No waiting reason compiles without a deadline.
+const _: () = {
+    let mut index = 0;
+    while index < Code::ALL.len() {
+        let row = Code::ALL[index].declaration();
+        assert!(
+            matches!(row.category, Waiting(_)) == row.deadline.is_some(),
+            "a waiting reason needs `=> Operator` or a deadline, and other codes have none"
+        );
+        index += 1;
+    }
+};
+
 macro_rules! codes {
-    ($($code:ident = $name:literal, $severity:expr, $impact:expr, $category:expr, $meaning:literal;)+) => {
+    ($($code:ident = $name:literal, $severity:expr, $impact:expr, $category:expr $(=> $deadline:expr)?, $meaning:literal;)+) => {
         /// What a condition is about. The order is that of urgency.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
         #[non_exhaustive]
@@ -89,7 +105,11 @@ macro_rules! codes {
                     $(Code::$code => ($name, $severity, $impact, $category, $meaning),)+
                     Code::Unknown => ("unknown", None, Healthy, Waiting(Exceptional), ""),
                 };
-                Declaration { name, severity, impact, category, meaning }
+                let deadline = match self {
+                    $($(Code::$code => Some($deadline),)?)+
+                    _ => None,
+                };
+                Declaration { name, severity, impact, category, deadline, meaning }
             }
 
             /// The code with this name.
@@ -146,101 +166,104 @@ impl fmt::Display for Code {
 
 codes! {
     // Causes of an outage, before their symptoms.
-    TooLittleMemory = "too_little_memory", Some(Warning), Degraded, Waiting(Exceptional), "etcd was killed at its memory limit";
+    TooLittleMemory = "too_little_memory", Some(Warning), Degraded, Waiting(Exceptional) => Operator, "etcd was killed at its memory limit";
     SchedulerStalled = "scheduler_stalled", Some(Serious), Degraded, Health, "The scheduler's event loop hangs, so all that it reports is outdated";
-    ClockSkew = "clock_skew", Some(Warning), Attention, Waiting(Exceptional), "The clocks of the scheduler and of a member's host differ";
+    ClockSkew = "clock_skew", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The clocks of the scheduler and of a member's host differ";
     CertificateExpired = "certificate_expired", Some(Serious), Degraded, Health, "A member's certificate has expired, so clients cannot connect to it";
     CaExpired = "ca_expired", Some(Serious), Degraded, Health, "The CA of a member's certificate has expired, so no new client connects";
-    Uninstalled = "uninstalled", Some(Info), Down, Waiting(Exceptional), "The service was uninstalled";
-    Uninstalling = "uninstalling", Some(Info), Down, Waiting(Working("uninstalling")), "The service is being uninstalled";
-    NoStore = "no_store", Some(Serious), Attention, Waiting(Exceptional), "The state store does not respond";
-    NotAdopted = "not_adopted", Some(Warning), Attention, Waiting(Exceptional), "The members of an earlier service have not been taken over yet";
-    NotConnected = "not_connected", Some(Warning), Attention, Waiting(Pending), "The scheduler has no connection to a Mesos master";
-    UsersAreOn = "users_are_on", Some(Serious), Degraded, Waiting(Exceptional), "etcd's authentication rejects the scheduler";
-    ShutOut = "shut_out", Some(Serious), Degraded, Waiting(Exceptional), "The scheduler cannot reach or verify members that may be serving";
-    QuorumMayReturn = "quorum_may_return", Some(Info), Down, Waiting(Exceptional), "A starting member may bring the quorum back, which cancels the restore";
-    NoQuorum = "no_quorum", Some(Serious), Down, Waiting(Exceptional), "Too few voters are up";
-    NoSpace = "no_space", Some(Serious), Down, Waiting(Exceptional), "The database has reached its quota, and etcd rejects writes";
-    DataDiffers = "data_differs", Some(Serious), Degraded, Waiting(Exceptional), "Members have different data at the same revision";
+    Uninstalled = "uninstalled", Some(Info), Down, Waiting(Exceptional) => Operator, "The service was uninstalled";
+    Uninstalling = "uninstalling", Some(Info), Down, Waiting(Working("uninstalling")) => AfterGrace(180), "The service is being uninstalled";
+    NoStore = "no_store", Some(Serious), Attention, Waiting(Exceptional) => Operator, "The state store does not respond";
+    NotAdopted = "not_adopted", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The members of an earlier service have not been taken over yet";
+    NotConnected = "not_connected", Some(Warning), Attention, Waiting(Pending) => Operator, "The scheduler has no connection to a Mesos master";
+    UsersAreOn = "users_are_on", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "etcd's authentication rejects the scheduler";
+    ShutOut = "shut_out", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "The scheduler cannot reach or verify members that may be serving";
+    QuorumMayReturn = "quorum_may_return", Some(Info), Down, Waiting(Exceptional) => BySize(180), "A starting member may bring the quorum back, which cancels the restore";
+    NoQuorum = "no_quorum", Some(Serious), Down, Waiting(Exceptional) => Operator, "Too few voters are up";
+    NoSpace = "no_space", Some(Serious), Down, Waiting(Exceptional) => Operator, "The database has reached its quota, and etcd rejects writes";
+    DataDiffers = "data_differs", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Members have different data at the same revision";
     CorruptAlarm = "corrupt_alarm", Some(Serious), Down, Health, "etcd has raised the alarm CORRUPT, and rejects writes";
     ClientCheckFailed = "client_check_failed", Some(Serious), Degraded, Health, "A member takes part in Raft, but a new client cannot connect to it or commit a request";
     // Faults of members and hosts.
     MasterSilent = "master_silent", Some(Warning), Attention, Health, "The Mesos master has sent no heartbeat, although the connection is open";
-    UnmanagedMember = "unmanaged_member", Some(Serious), Degraded, Waiting(Exceptional), "A member that was added by hand is down";
-    PeerLinkDown = "peer_link_down", Some(Serious), Degraded, Waiting(Exceptional), "One member cannot connect to another's peer port";
-    AgentUnreachable = "agent_unreachable", Some(Warning), Attention, Waiting(Exceptional), "Mesos cannot reach the pod's agent; its etcd may still run";
-    DataDamaged = "data_damaged", Some(Warning), Attention, Waiting(Exceptional), "etcd cannot open the member's data";
-    DataBehind = "data_behind", Some(Warning), Attention, Waiting(Exceptional), "The member's data is older than what it has acknowledged";
-    UpdateFailed = "update_failed", Some(Warning), Attention, Waiting(Exceptional), "The member did not work with the new options";
-    BackOff = "back_off", Some(Warning), Attention, Waiting(Exceptional), "Launches have failed, and the next one is delayed";
-    DataMissing = "data_missing", Some(Warning), Attention, Waiting(Exceptional), "The volume is empty or not mounted, and is checked again";
+    UnmanagedMember = "unmanaged_member", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "A member that was added by hand is down";
+    PeerLinkDown = "peer_link_down", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "One member cannot connect to another's peer port";
+    AgentUnreachable = "agent_unreachable", Some(Warning), Attention, Waiting(Exceptional) => Operator, "Mesos cannot reach the pod's agent; its etcd may still run";
+    DataDamaged = "data_damaged", Some(Warning), Attention, Waiting(Exceptional) => Operator, "etcd cannot open the member's data";
+    DataBehind = "data_behind", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The member's data is older than what it has acknowledged";
+    UpdateFailed = "update_failed", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The member did not work with the new options";
+    BackOff = "back_off", Some(Warning), Attention, Waiting(Exceptional) => Operator, "Launches have failed, and the next one is delayed";
+    DataMissing = "data_missing", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The volume is empty or not mounted, and is checked again";
     VolumeUnusable = "volume_unusable", Some(Warning), Attention, Health, "A member's volume is unwritable, or has another member's data";
-    Paused = "paused", Some(Info), Changing, Waiting(Exceptional), "An operator has paused the pod";
-    Interrupted = "interrupted", Some(Info), Attention, Waiting(Exceptional), "An operator has paused the plan";
-    NoAgentLeft = "no_agent_left", Some(Warning), Attention, Waiting(Exceptional), "No agent can hold the replacement";
-    AgentDrained = "agent_drained", Some(Info), Attention, Waiting(Exceptional), "Mesos has drained the pod's agent";
-    AgentDeactivated = "agent_deactivated", Some(Warning), Attention, Waiting(Exceptional), "The pod's agent is deactivated in Mesos, and makes no offers";
-    EarlierService = "earlier_service", Some(Warning), Attention, Waiting(Exceptional), "An earlier service of this name has left reservations";
-    AgentsNotListed = "agents_not_listed", Some(Warning), Attention, Waiting(Exceptional), "The master hides its agents, so an earlier service cannot be ruled out";
-    CannotBePlaced = "cannot_be_placed", Some(Warning), Attention, Waiting(Exceptional), "The agents can never hold all members";
-    NoSuitableOffer = "no_suitable_offer", Some(Info), Healthy, Waiting(Working("finding an agent")), "All offers so far were unsuitable";
-    NoCertificates = "no_certificates", Some(Warning), Attention, Waiting(Exceptional), "The member's certificates cannot be issued or read";
-    ProgramMissing = "program_missing", Some(Warning), Attention, Waiting(Exceptional), "A binary cannot be fetched";
-    EtcdRefused = "etcd_refused", Some(Warning), Attention, Waiting(Exceptional), "The requested etcd version cannot run on this data";
-    CannotMove = "cannot_move", Some(Warning), Attention, Waiting(Exceptional), "New options need another agent, and the member cannot be replaced now";
-    NoRoomToGrow = "no_room_to_grow", Some(Warning), Attention, Waiting(Exceptional), "The member has to grow, and its agent lacks the capacity";
-    NoPlaceToMove = "no_place_to_move", Some(Warning), Attention, Waiting(Exceptional), "The member has to grow, and no agent has the capacity";
-    GrowthRefused = "growth_refused", Some(Warning), Attention, Waiting(Exceptional), "The agent did not reserve more resources";
-    OperationRefused = "operation_refused", Some(Warning), Attention, Health, "Mesos refuses to delete a former volume, or to unreserve its resources";
+    Paused = "paused", Some(Info), Changing, Waiting(Exceptional) => Operator, "An operator has paused the pod";
+    Interrupted = "interrupted", Some(Info), Attention, Waiting(Exceptional) => Operator, "An operator has paused the plan";
+    NoAgentLeft = "no_agent_left", Some(Warning), Attention, Waiting(Exceptional) => Operator, "No agent can hold the replacement";
+    AgentDrained = "agent_drained", Some(Info), Attention, Waiting(Exceptional) => Operator, "Mesos has drained the pod's agent";
+    AgentDeactivated = "agent_deactivated", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The pod's agent is deactivated in Mesos, and makes no offers";
+    EarlierService = "earlier_service", Some(Warning), Attention, Waiting(Exceptional) => Operator, "An earlier service of this name has left reservations";
+    AgentsNotListed = "agents_not_listed", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The master hides its agents, so an earlier service cannot be ruled out";
+    CannotBePlaced = "cannot_be_placed", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The agents can never hold all members";
+    NoSuitableOffer = "no_suitable_offer", Some(Info), Healthy, Waiting(Working("finding an agent")) => Fixed(120), "All offers so far were unsuitable";
+    NoCertificates = "no_certificates", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The member's certificates cannot be issued or read";
+    ProgramMissing = "program_missing", Some(Warning), Attention, Waiting(Exceptional) => Operator, "A binary cannot be fetched";
+    EtcdRefused = "etcd_refused", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The requested etcd version cannot run on this data";
+    CannotMove = "cannot_move", Some(Warning), Attention, Waiting(Exceptional) => Operator, "New options need another agent, and the member cannot be replaced now";
+    NoRoomToGrow = "no_room_to_grow", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The member has to grow, and its agent lacks the capacity";
+    NoPlaceToMove = "no_place_to_move", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The member has to grow, and no agent has the capacity";
+    GrowthRefused = "growth_refused", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The agent did not reserve more resources";
     SlowDisk = "slow_disk", Some(Warning), Attention, Health, "WAL fsyncs of a member are slow";
     Degraded = "degraded", Some(Warning), Degraded, Health, "A member does not serve, and no planned work explains it";
-    DataDeleted = "data_deleted", Some(Serious), Degraded, Waiting(Exceptional), "The member runs on deleted files, and would not survive a restart";
+    DataDeleted = "data_deleted", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "The member runs on deleted files, and would not survive a restart";
+    OperationRefused = "operation_refused", Some(Warning), Attention, Health, "Mesos or etcd keeps refusing a call of the scheduler";
     SettingDiffers = "setting_differs", None, Attention, Health, "Authentication, the password of `root` or a peer URL was changed by hand. Serious if authentication is off";
     ExecutorSilent = "executor_silent", Some(Warning), Attention, Health, "A member serves, but its executor or Mesos reports nothing about it";
     RepeatedCrashes = "repeated_crashes", Some(Warning), Attention, Health, "A member has crashed several times in the last minutes";
-    VolumeUnread = "volume_unread", Some(Warning), Attention, Waiting(Exceptional), "A former volume may have data that is in no backup";
-    VolumeUnwritable = "volume_unwritable", Some(Warning), Attention, Waiting(Exceptional), "A former volume is unwritable, and deleting it would make the agent exit";
+    Overdue = "overdue", Some(Warning), Attention, Health, "A wait has passed its deadline without progress. The work continues";
+    VolumeUnread = "volume_unread", Some(Warning), Attention, Waiting(Exceptional) => Operator, "A former volume may have data that is in no backup";
+    VolumeUnwritable = "volume_unwritable", Some(Warning), Attention, Waiting(Exceptional) => Operator, "A former volume is unwritable, and deleting it would make the agent exit";
     // Planned work that waits for an operator.
-    AwaitsApproval = "awaits_approval", Some(Info), Attention, Waiting(Exceptional), "A canary step is complete, and the plan has to be resumed";
-    ClientsSwitch = "clients_switch", Some(Info), Attention, Waiting(Exceptional), "Clients have to change their scheme before the TLS switch continues";
-    ClientsRenew = "clients_renew", Some(Info), Attention, Waiting(Exceptional), "Clients need the new CA before its rotation continues";
-    VolumeKept = "volume_kept", Some(Info), Healthy, Waiting(Exceptional), "The volume of a removed pod is retained until an operator releases it";
+    AwaitsApproval = "awaits_approval", Some(Info), Attention, Waiting(Exceptional) => Operator, "A canary step is complete, and the plan has to be resumed";
+    ClientsSwitch = "clients_switch", Some(Info), Attention, Waiting(Exceptional) => Operator, "Clients have to change their scheme before the TLS switch continues";
+    ClientsRenew = "clients_renew", Some(Info), Attention, Waiting(Exceptional) => Operator, "Clients need the new CA before its rotation continues";
+    VolumeKept = "volume_kept", Some(Info), Healthy, Waiting(Exceptional) => Operator, "The volume of a removed pod is retained until an operator releases it";
     // Planned work.
     NoCluster = "no_cluster", Some(Info), Down, Health, "The cluster has not formed yet, or its members restart together";
     Subscribing = "subscribing", Some(Info), Healthy, Health, "The scheduler has just started, and connects to a Mesos master";
     MemberChanging = "member_changing", Some(Info), Changing, Health, "A member starts, stops, joins, leaves or has not been checked yet";
-    AbandoningBirth = "abandoning_birth", Some(Info), Healthy, Waiting(Working("stopping")), "All members stop, for a restore or a new bootstrap";
-    BeforeAnotherEtcd = "before_another_etcd", Some(Info), Healthy, Waiting(Working("preparing the upgrade")), "A precondition of an etcd upgrade, such as its backup, is not met yet";
-    CollectingOffers = "collecting_offers", Some(Info), Healthy, Waiting(Working("finding an agent")), "More offers are awaited briefly, for a better placement";
-    ComparingVolumes = "comparing_volumes", Some(Info), Healthy, Waiting(Working("comparing volumes")), "The volumes with the newest data are being determined";
-    EarlierStep = "earlier_step", Some(Info), Healthy, Waiting(Queued), "Another pod's step comes first";
-    Growing = "growing", Some(Info), Healthy, Waiting(Working("resizing")), "More resources are being reserved";
-    Launching = "launching", Some(Info), Healthy, Waiting(Working("starting")), "The task or its etcd is starting";
-    LearnerCatchingUp = "learner_catching_up", Some(Info), Healthy, Waiting(Working("copying data")), "The new member receives the data from the leader";
-    LookingElsewhere = "looking_elsewhere", Some(Info), Healthy, Waiting(Working("finding an agent")), "A replacement looks for another agent, for a limited time";
-    Maintenance = "maintenance", Some(Info), Healthy, Waiting(Working("in maintenance")), "A compaction or defragmentation runs, or waits for its turn or for disk space";
-    MembershipUnsettled = "membership_unsettled", Some(Info), Healthy, Waiting(Pending), "etcd would not accept a membership change yet";
-    MovingLeader = "moving_leader", Some(Info), Healthy, Waiting(Working("stopping")), "Leadership is transferred before the member stops";
-    NoOffer = "no_offer", Some(Info), Healthy, Waiting(Working("finding an agent")), "No agent has offered resources yet";
-    NotHealthy = "not_healthy", Some(Info), Healthy, Waiting(Pending), "etcd runs, but does not serve linearizable reads";
-    NotStarted = "not_started", Some(Info), Healthy, Waiting(Queued), "The plan runs only on request";
-    OneAtATime = "one_at_a_time", Some(Info), Healthy, Waiting(Queued), "Another member is being changed";
-    OtherFounders = "other_founders", Some(Info), Healthy, Waiting(Queued), "Another initial member has no agent yet";
-    OthersNotWell = "others_not_well", Some(Info), Healthy, Waiting(Pending), "Another member has to be healthy and in sync first";
-    OwnResourcesNotOffered = "own_resources_not_offered", Some(Info), Healthy, Waiting(Working("starting")), "The pod's agent has not offered its reservation yet";
-    PlacementUnconfirmed = "placement_unconfirmed", Some(Info), Healthy, Waiting(Working("finding an agent")), "The agent has not confirmed the reservation yet";
-    PreparingRestore = "preparing_restore", Some(Info), Healthy, Waiting(Working("checking and staging the data")), "A restore is checked and staged while the members serve";
-    Reconciling = "reconciling", Some(Info), Healthy, Waiting(Pending), "Mesos has not reported the task's status yet";
-    RemovalBlocked = "removal_blocked", Some(Info), Healthy, Waiting(Pending), "The lost member cannot be removed from the cluster yet";
-    RemovingLostMember = "removing_lost_member", Some(Info), Healthy, Waiting(Working("removing the old member")), "The old member is being removed from the cluster";
-    ResizingVolume = "resizing_volume", Some(Info), Healthy, Waiting(Working("resizing")), "The agent resizes the volume";
-    RestoreIsStaging = "restore_is_staging", Some(Info), Healthy, Waiting(Queued), "No member stops while a restore is staged";
-    RoomUnknown = "room_unknown", Some(Info), Healthy, Waiting(Working("resizing")), "The agent's free capacity is not known yet";
-    SavingReplacedData = "saving_replaced_data", Some(Info), Healthy, Waiting(Working("taking the safety backup")), "The data from before a restore is being saved";
-    StopWouldCostQuorum = "stop_would_cost_quorum", Some(Info), Healthy, Waiting(Pending), "The other members would have no quorum without this one";
-    Stopping = "stopping", Some(Info), Healthy, Waiting(Working("stopping")), "The member drains and stops";
-    TryingOptions = "trying_options", Some(Info), Healthy, Waiting(Working("checking the options")), "A trial etcd is started with the new options or binaries";
-    UpdateStopped = "update_stopped", Some(Info), Healthy, Waiting(Queued), "The update has failed at another pod";
+    AbandoningBirth = "abandoning_birth", Some(Info), Healthy, Waiting(Working("stopping")) => AfterGrace(60), "All members stop, for a restore or a new bootstrap";
+    BeforeAnotherEtcd = "before_another_etcd", Some(Info), Healthy, Waiting(Working("preparing the upgrade")) => BySize(180), "A precondition of an etcd upgrade, such as its backup, is not met yet";
+    CollectingOffers = "collecting_offers", Some(Info), Healthy, Waiting(Working("finding an agent")) => Fixed(120), "More offers are awaited briefly, for a better placement";
+    ComparingVolumes = "comparing_volumes", Some(Info), Healthy, Waiting(Working("comparing volumes")) => BySize(180), "The volumes with the newest data are being determined";
+    EarlierStep = "earlier_step", Some(Info), Healthy, Waiting(Queued) => Fixed(120), "Another pod's step comes first";
+    Growing = "growing", Some(Info), Healthy, Waiting(Working("resizing")) => Fixed(120), "More resources are being reserved";
+    Launching = "launching", Some(Info), Healthy, Waiting(Working("starting")) => BySize(180), "The task or its etcd is starting";
+    LearnerCatchingUp = "learner_catching_up", Some(Info), Healthy, Waiting(Working("copying data")) => BySize(120), "The new member receives the data from the leader";
+    LookingElsewhere = "looking_elsewhere", Some(Info), Healthy, Waiting(Working("finding an agent")) => Fixed(660), "A replacement looks for another agent, for a limited time";
+    Maintenance = "maintenance", Some(Info), Healthy, Waiting(Working("in maintenance")) => BySize(180), "A compaction or defragmentation runs, or waits for its turn or for disk space";
+    MembershipUnsettled = "membership_unsettled", Some(Info), Healthy, Waiting(Pending) => BySize(120), "etcd would not accept a membership change yet";
+    MovingLeader = "moving_leader", Some(Info), Healthy, Waiting(Working("stopping")) => Fixed(60), "Leadership is transferred before the member stops";
+    NoOffer = "no_offer", Some(Info), Healthy, Waiting(Working("finding an agent")) => Fixed(120), "No agent has offered resources yet";
+    NotHealthy = "not_healthy", Some(Info), Healthy, Waiting(Pending) => BySize(120), "etcd runs, but does not serve linearizable reads";
+    NotStarted = "not_started", Some(Info), Healthy, Waiting(Queued) => Operator, "The plan runs only on request";
+    OneAtATime = "one_at_a_time", Some(Info), Healthy, Waiting(Queued) => Fixed(120), "Another member is being changed";
+    OtherFounders = "other_founders", Some(Info), Healthy, Waiting(Queued) => Fixed(120), "Another initial member has no agent yet";
+    OthersNotWell = "others_not_well", Some(Info), Healthy, Waiting(Pending) => BySize(120), "Another member has to be healthy and in sync first";
+    OwnResourcesNotOffered = "own_resources_not_offered", Some(Info), Healthy, Waiting(Working("starting")) => Fixed(120), "The pod's agent has not offered its reservation yet";
+    PlacementUnconfirmed = "placement_unconfirmed", Some(Info), Healthy, Waiting(Working("finding an agent")) => Fixed(120), "The agent has not confirmed the reservation yet";
+    PreparingRestore = "preparing_restore", Some(Info), Healthy, Waiting(Working("checking and staging the data")) => BySize(300), "A restore is checked and staged while the members serve";
+    Reconciling = "reconciling", Some(Info), Healthy, Waiting(Pending) => Fixed(120), "Mesos has not reported the task's status yet";
+    RemovalBlocked = "removal_blocked", Some(Info), Healthy, Waiting(Pending) => Fixed(60), "The lost member cannot be removed from the cluster yet";
+    RemovingLostMember = "removing_lost_member", Some(Info), Healthy, Waiting(Working("removing the old member")) => Fixed(60), "The old member is being removed from the cluster";
+    ResizingVolume = "resizing_volume", Some(Info), Healthy, Waiting(Working("resizing")) => Fixed(60), "The agent resizes the volume";
+    RestoreIsStaging = "restore_is_staging", Some(Info), Healthy, Waiting(Queued) => Fixed(120), "No member stops while a restore is staged";
+    Retrying = "retrying", Some(Info), Healthy, Waiting(Pending) => Fixed(120), "A Mesos operation had no effect, and is repeated after a delay";
+    RoomUnknown = "room_unknown", Some(Info), Healthy, Waiting(Working("resizing")) => Fixed(120), "The agent's free capacity is not known yet";
+    SavingReplacedData = "saving_replaced_data", Some(Info), Healthy, Waiting(Working("taking the safety backup")) => BySize(300), "The data from before a restore is being saved";
+    StopWouldCostQuorum = "stop_would_cost_quorum", Some(Info), Healthy, Waiting(Pending) => Fixed(60), "The other members would have no quorum without this one";
+    Stopping = "stopping", Some(Info), Healthy, Waiting(Working("stopping")) => AfterGrace(30), "The member drains and stops";
+    SwitchingAuth = "switching_auth", Some(Info), Healthy, Waiting(Pending) => Fixed(60), "Authentication or the password of `root` does not match the options yet";
+    TryingOptions = "trying_options", Some(Info), Healthy, Waiting(Working("checking the options")) => Fixed(300), "A trial etcd is started with the new options or binaries";
+    UpdateStopped = "update_stopped", Some(Info), Healthy, Waiting(Queued) => Operator, "The update has failed at another pod";
     // Warnings of `status`.
     Alarm = "alarm", Some(Info), Healthy, Notice, "etcd reports an alarm or an error";
     OptionsRefused = "options_refused", Some(Warning), Healthy, Notice, "The scheduler has refused the options that it was started with";

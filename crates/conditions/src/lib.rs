@@ -6,11 +6,13 @@
 mod action;
 mod code;
 mod condition;
+mod deadline;
 mod pod;
 mod remedy;
 
 pub use action::{Action, PlanCommand, Report};
 pub use code::{Category, Code, Declaration, Progress};
 pub use condition::{Condition, Severity, Subject, Verdict};
+pub use deadline::Deadline;
 pub use pod::Pod;
 pub use remedy::{Precondition, Remedy, advice, explanation};

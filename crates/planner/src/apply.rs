@@ -3,6 +3,7 @@
 use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
+use crate::changes::restart;
 use crate::changes::{
     agents, authentication, defragment, pause, replace, restore, stuck_learner,
     uninstall, verification,
@@ -18,13 +19,16 @@ use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::{MesosLink, OfferStream, Probe, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::record::{Record, ReplaceCause, Resize, ResizeStage, Seat, TargetId};
+use crate::model::retries::Call;
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
-use crate::places::{amounts, giving_back, refused_operations};
+use crate::places::{amounts, giving_back};
 use crate::procedure::trial;
 use crate::turn::decision::Decision;
 
 mod clock_step;
+mod deadlines;
+mod retries;
 mod tasks;
 
 impl Model {
@@ -138,9 +142,8 @@ impl Model {
             Event::Tick => {}
 
             // What operators ask for.
-            Event::RestartAsked { pod } => {
-                self.change_seat(pod, |seat| seat.wish.restart_asked = true)
-            }
+            Event::RestartAsked { pod } => restart::request(self, pod, false),
+            Event::ForcedRestartAsked { pod } => restart::request(self, pod, true),
             Event::ReplaceAsked { pod, how } => self.change_seat(pod, |seat| {
                 seat.ask_to_replace(how, ReplaceCause::Operator, now);
             }),
@@ -314,6 +317,9 @@ impl Model {
         self.target = target;
         self.observed.target_errors.clear();
         self.observed.set_since.clear();
+        for call in [Call::Snapshot, Call::Downgrade, Call::SwitchAuthentication] {
+            self.evidence.retries.calls.remove(&call);
+        }
         self.observed.snapshot_failed = None;
         self.observed.downgrade_refused = None;
         self.observed.authentication_refused = None;
@@ -335,13 +341,14 @@ impl Model {
     /// Records a failed operation. The next plan decides what to do, with all that is
     /// known of the place.
     fn note_operation(&mut self, status: OperationStatus, now: Timestamp) {
+        retries::record_feedback(self, &status);
         match status.verdict {
             OperationVerdict::Open => return,
             OperationVerdict::Done => {
                 giving_back::forget_what_was_given_back(&mut self.record, &status.id);
                 return;
             }
-            OperationVerdict::Failed => refused_operations::record(self, &status),
+            OperationVerdict::Failed => {}
         }
         for seat in self.record.seats.values_mut() {
             let Some(placement) = &mut seat.placement else {
@@ -380,6 +387,7 @@ impl Model {
         let Some(in_flight) = self.in_flight.remove(&id) else {
             return;
         };
+        retries::record_outcome(self, &in_flight.effect, &outcome);
         defragment::note_outcome(&mut self.record, &in_flight.effect, &outcome, now);
         let Outcome::Failed { why } = outcome else {
             if in_flight.effect == Effect::TearDown {
@@ -479,6 +487,8 @@ impl Model {
         self.observed.seats.retain(|id, _| is_of_seat(id));
         self.observed.volumes_seen.retain(|id, _| is_of_seat(id));
         tracking::record_pass(self);
+        deadlines::record_pass(self, decision.waiting, decision.service_waiting);
+        retries::forget_finished(self);
         decision
             .effects
             .into_iter()
@@ -492,6 +502,7 @@ impl Model {
     }
 
     fn note_issued(&mut self, id: EffectId, effect: &Effect, now: Timestamp) {
+        retries::record_issued(self, effect);
         match effect {
             Effect::Accept { offer_id, .. } | Effect::Release { offer_id, .. } => {
                 self.observed.offers.remove(offer_id);

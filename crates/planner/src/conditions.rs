@@ -1,9 +1,12 @@
 //! All conditions that follow from the model. The scheduler adds those of its own state.
 
+mod escalation;
 mod evidence;
 mod failing;
 mod members;
 mod notices;
+mod overdue;
+mod refusals;
 mod settings;
 mod waiting;
 
@@ -22,7 +25,6 @@ use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
 use crate::model::record::{HowToReplace, NewPlace};
-use crate::places::refused_operations;
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, risks};
 use crate::words::WaitingReason;
@@ -70,7 +72,7 @@ pub fn all(
         conditions.extend(risks::conditions(model));
         conditions.extend(kept_volumes::conditions(&model.record));
     }
-    conditions.extend(refused_operations::conditions(model));
+    conditions.extend(refusals::conditions(model));
     let of_pods = waiting
         .iter()
         .filter_map(|(pod, reason)| waiting::of_pod(model, *pod, reason));
@@ -83,20 +85,27 @@ pub fn all(
     conditions.extend(notices::conditions(model));
     settings::explain_failed_links(&mut conditions);
 
-    conditions.sort_by(|one, other| {
+    let by_urgency = |one: &Condition, other: &Condition| {
         (one.code, &one.subject).cmp(&(other.code, &other.subject))
-    });
+    };
+    conditions.sort_by(by_urgency);
     conditions.dedup_by(|later, first| {
         let is_same_fault = later.is_current()
             && (later.code, &later.subject) == (first.code, &first.subject);
         is_same_fault && later.cause == first.cause
     });
-    let with_repairs = conditions
+    for remedy in conditions
         .iter_mut()
-        .filter(|condition| condition.pod().is_some() || condition.code == Code::NoSpace);
-    for remedy in with_repairs.flat_map(|condition| &mut condition.remedies) {
+        .flat_map(|condition| &mut condition.remedies)
+    {
         remedy.refused = refusal(model, remedy);
     }
+    conditions.extend(overdue::conditions(model, &conditions));
+    conditions.sort_by(by_urgency);
+    for condition in &mut conditions {
+        escalation::append_last_remedy(model, condition);
+    }
+    escalation::explain_full_database(model, &mut conditions);
     members::ensure_next_step(model, &mut conditions);
     conditions
 }
@@ -154,7 +163,10 @@ fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
     let command = command_for(remedy.actions.last()?)?;
     let is_repair = matches!(
         command,
-        Command::RestartPod { .. } | Command::ReplacePod { .. }
+        Command::RestartPod { .. }
+            | Command::ReplacePod { .. }
+            | Command::ForceRestartPod { .. }
+            | Command::CancelReplace { .. }
     );
     let refusal = is_repair
         .then(|| command.judge(model, String::new()).err())
@@ -183,6 +195,8 @@ pub fn command_for(action: &Action) -> Option<Command> {
             pod,
             elsewhere: true,
         } => replace(pod, NewPlace::Elsewhere),
+        Action::ForceRestartPod { pod } => Command::ForceRestartPod { pod: pod.0 },
+        Action::CancelReplacement { pod } => Command::CancelReplace { pod: pod.0 },
         Action::ResetPod { pod } => replace(pod, NewPlace::InPlace),
         Action::ResumePod { pod } => Command::ResumePod { pod: pod.0 },
         Action::AgentGone { host } => Command::AgentGone {

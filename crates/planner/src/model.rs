@@ -44,10 +44,12 @@ pub mod plan_command;
 pub mod programs;
 pub mod record;
 pub mod refusal;
+pub(crate) mod retries;
 pub mod seen;
 pub mod target;
 pub mod time;
 pub mod versions;
+pub(crate) mod waits;
 
 use effect::{Effect, EffectId, InFlight};
 use observed::{MesosLink, Observed, Session, TaskSeen};

@@ -10,6 +10,7 @@ use crate::members::{launching, reconciling};
 use crate::model::effect::Effect;
 use crate::model::observed::OfferStream;
 use crate::model::offer::OfferId;
+use crate::model::retries::Call;
 use crate::places::{giving_back, placing, reserving, surplus};
 use crate::turn::draft::Draft;
 
@@ -61,9 +62,14 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
         .into_iter()
         .chain(draft.model.observed.offers_in_doubt.iter().cloned())
         .collect();
-    if !declined.is_empty() {
+    let is_repetition = declined.len() == draft.model.observed.offers_in_doubt.len();
+    if !(declined.is_empty() || is_repetition && draft.backs_off(Call::Decline).is_some())
+    {
         let refuse = match appetite {
             Appetite::Nothing => REFUSE_WHEN_IDLE,
+            Appetite::EmptyPlaces if draft.model.evidence.retries.needs_offers() => {
+                REFUSE_WHILE_LOOKING
+            }
             Appetite::EmptyPlaces => giving_back::look_again_after(draft),
             Appetite::Soon => REFUSE_WHILE_BUSY,
             Appetite::AnyAgent | Appetite::OwnResources => REFUSE_WHILE_LOOKING,

@@ -46,70 +46,109 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     }
     by_hand::note_unmanaged(&mut draft);
     if let MesosLink::Disconnected { why } = &model.observed.mesos {
-        // Without the master it is not known which tasks run, so the planner only
-        // reports.
-        let not_adopted = model.observed.not_adopted.clone();
-        draft.service_waiting = Some(match not_adopted {
-            Some(why) => WaitingReason::NotAdopted { why },
-            None => waits!(NotConnected, "not connected to a Mesos master: {why}"),
-        });
-        explain::explain(&mut draft);
+        report_without_master(&mut draft, why);
         return draft.finish();
     }
     reconciling::ask_about_tasks(&mut draft);
-    reconciling::kill_strays(&mut draft);
+    stopping::kill_strays(&mut draft);
     if is_uninstalled {
         uninstall::remove_service(&mut draft);
-        offers::settle(&mut draft);
-        return draft.finish();
+    } else {
+        update_record(&mut draft);
+        release_resources(&mut draft);
+        recover_cluster(&mut draft);
+        continue_started_work(&mut draft);
+        replace_members(&mut draft);
+        restart_members(&mut draft);
+        maintain_databases(&mut draft);
+        use_offers(&mut draft);
+        explain::explain(&mut draft);
     }
-    // First, the record is updated with what has happened to the pods.
-    newest_data::choose(&mut draft);
-    recipe::adopt_recipes(&mut draft);
-    recipe::forget_failures(&mut draft);
-    // This comes before a lost founder is noticed, so that a cluster with quorum is never
-    // given up.
-    birth::look_for_quorum(&mut draft);
-    own_places::look_for_own_places(&mut draft);
-    reserving::look_for_reserved(&mut draft);
-    ended_launches::settle(&mut draft);
-    birth::settle_lost_founders(&mut draft);
-    birth::settle_moved_founders(&mut draft);
-    ended_launches::note_healthy_pods(&mut draft);
-    finished::forget_completed(&mut draft);
-    giving_back::give_back_places(&mut draft);
-    surplus::give_back_surplus(&mut draft);
-    restore::go_on(&mut draft);
-    replace::take_back(&mut draft);
-    birth::clear_failed_birth(&mut draft);
-    // Then the changes, the most urgent first.
-    stopping::finish_stops(&mut draft);
-    joining::change_one_member(&mut draft);
-    by_hand::stop_former_members(&mut draft);
-    alarms::disarm_those_of_former_members(&mut draft);
-    downgrade::cancel_if_unwanted(&mut draft);
-    corruption::exchange_corrupt_members(&mut draft);
-    stuck_learner::exchange_stuck_learners(&mut draft);
-    stuck_learner::leave_unsuitable_places(&mut draft);
-    replace::replace_what_is_down_for_long(&mut draft);
-    planned_maintenance::leave_agents(&mut draft);
-    replace::replace_members(&mut draft);
-    decommission::remove_decommissioned_pods(&mut draft);
-    pause::stop_paused_and_resumed(&mut draft);
-    restart::restart_one_pod(&mut draft);
-    authentication::switch(&mut draft);
-    rotate_ca::go_on(&mut draft);
-    update::watch(&mut draft);
-    let due = changes::all_due(&draft);
-    rolling::restart_one_pod(&mut draft, due);
-    defragment::maintain(&mut draft);
-    alarms::disarm_where_there_is_room(&mut draft);
-    alarms::explain_full_databases(&mut draft);
-    placing::place_pods(&mut draft);
-    birth::fix_founders(&mut draft);
-    launching::launch_pods(&mut draft);
-    verification::launch(&mut draft);
-    explain::explain(&mut draft);
     offers::settle(&mut draft);
     draft.finish()
+}
+
+/// Without the master it is not known which tasks run, so the planner only reports.
+fn report_without_master(draft: &mut Draft<'_>, why: &str) {
+    draft.service_waiting = Some(match draft.model.observed.not_adopted.clone() {
+        Some(why) => WaitingReason::NotAdopted { why },
+        None => waits!(NotConnected, "not connected to a Mesos master: {why}"),
+    });
+    explain::explain(draft);
+}
+
+/// First, so that every later phase sees what has happened to the pods.
+fn update_record(draft: &mut Draft<'_>) {
+    newest_data::choose(draft);
+    recipe::adopt_recipes(draft);
+    recipe::forget_failures(draft);
+    // This comes before a lost founder is noticed, so that a cluster with quorum is never
+    // given up.
+    birth::look_for_quorum(draft);
+    own_places::look_for_own_places(draft);
+    reserving::look_for_reserved(draft);
+    ended_launches::settle(draft);
+    birth::settle_lost_founders(draft);
+    birth::settle_moved_founders(draft);
+    ended_launches::note_healthy_pods(draft);
+    finished::forget_completed(draft);
+}
+
+/// Before any offer is taken for a member, which may need what is released here.
+fn release_resources(draft: &mut Draft<'_>) {
+    giving_back::give_back_places(draft);
+    surplus::give_back_surplus(draft);
+}
+
+/// Before any work on single members, since it decides whether their cluster stays.
+fn recover_cluster(draft: &mut Draft<'_>) {
+    restore::go_on(draft);
+    replace::take_back(draft);
+    birth::clear_failed_birth(draft);
+}
+
+/// Before new work, which the guard admits only when no stop or membership change is under way.
+fn continue_started_work(draft: &mut Draft<'_>) {
+    stopping::finish_stops(draft);
+    joining::change_one_member(draft);
+    by_hand::stop_former_members(draft);
+    alarms::disarm_those_of_former_members(draft);
+    downgrade::cancel_if_unwanted(draft);
+}
+
+/// Before restarts: it brings fault tolerance back, and a member that leaves needs no restart. Repairs come first.
+fn replace_members(draft: &mut Draft<'_>) {
+    corruption::exchange_corrupt_members(draft);
+    stuck_learner::exchange_stuck_learners(draft);
+    stuck_learner::leave_unsuitable_places(draft);
+    replace::replace_what_is_down_for_long(draft);
+    planned_maintenance::leave_agents(draft);
+    replace::replace_members(draft);
+    decommission::remove_decommissioned_pods(draft);
+}
+
+/// The first to ask the guard gets its one permit, so an operator's request for a pod precedes the rollouts.
+fn restart_members(draft: &mut Draft<'_>) {
+    pause::stop_paused_and_resumed(draft);
+    restart::restart_one_pod(draft);
+    authentication::switch(draft);
+    rotate_ca::go_on(draft);
+    update::watch(draft);
+    let due = changes::all_due(draft);
+    rolling::restart_one_pod(draft, due);
+}
+
+/// After all other work on members, to which it yields.
+fn maintain_databases(draft: &mut Draft<'_>) {
+    defragment::maintain(draft);
+    alarms::disarm_where_there_is_room(draft);
+    alarms::explain_full_databases(draft);
+}
+
+/// Last, since the earlier phases decide who is launched, and with what. Members come before a verification.
+fn use_offers(draft: &mut Draft<'_>) {
+    placing::place_pods(draft);
+    birth::fix_founders(draft);
+    launching::launch_pods(draft);
+    verification::launch(draft);
 }

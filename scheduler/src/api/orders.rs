@@ -38,6 +38,9 @@ pub(crate) fn command(given: &Given) -> Result<Command, String> {
     };
     let unknown = || format!("`{}` is not a command of the scheduler", given.ask.words);
     Ok(match given.ask.id().ok_or_else(unknown)? {
+        Id::PodRestart if given.is_set(arg::FORCE) => {
+            Command::ForceRestartPod { pod: pod? }
+        }
         Id::PodRestart => Command::RestartPod { pod: pod? },
         Id::PodReplace | Id::PodReset => Command::ReplacePod {
             pod: pod?,

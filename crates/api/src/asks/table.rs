@@ -120,7 +120,10 @@ pub static ASKS: &[Ask] = {
     ask("pod info", "Show a pod's tasks as Mesos describes them.").with(&[POD])
         .reads("/v1/pod/{pod}/info", &[gives::<Vec<TaskRecord>>("200", "The tasks."), POD_NOT_FOUND]),
     ask("pod restart", "Restart a pod on the same agent. Refused if the cluster would lose quorum.")
-        .at(Post, "/v1/pod/{pod}/restart", Operators).answers(POD_COMMAND).with(&[POD, WAIT])
+        .at(Post, "/v1/pod/{pod}/restart", Operators).answers(POD_COMMAND)
+        .with(&[POD,
+            flag("force", "If the scheduler cannot reach the members, rely on what their executors report of the quorum."),
+            WAIT])
         .said("{pod} is being restarted.").follows("recovery").button("restart", "Restart {pod}"),
     ask("pod replace", "Replace a pod's member with a new one.\n\n\
             If another agent has capacity, the new member joins there. A healthy old member leaves after that. If \

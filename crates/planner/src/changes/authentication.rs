@@ -4,8 +4,6 @@
 //! and the executors are `root`. So members must check certificates before the users are
 //! switched on, and until they are switched off.
 
-use std::time::Duration;
-
 use etcd_launch::TlsStage;
 
 use crate::health::quorum;
@@ -14,11 +12,9 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::evidence::AuthState;
 use crate::model::record::Record;
+use crate::model::retries::Call;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-
-/// Wait after a refusal.
-const TRY_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// Brings the cluster to what the target wants.
 pub(crate) fn switch(draft: &mut Draft<'_>) {
@@ -32,13 +28,12 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
     }
     let is_asked =
         |effect: &Effect| matches!(effect, Effect::SwitchAuthentication { .. });
-    let refused = draft.model.observed.authentication_refused.as_ref();
-    let again = refused.map(|(at, _)| at.plus(TRY_AGAIN_AFTER));
-    if let Some(again) = again.filter(|again| *again > draft.now()) {
-        draft.wake_at(again);
-    } else if draft.model.is_in_flight(is_asked) {
-        // Its result brings another pass.
-    } else if is_repair {
+    if draft.model.is_in_flight(is_asked)
+        || draft.backs_off(Call::SwitchAuthentication).is_some()
+    {
+        return;
+    }
+    if is_repair {
         draft.effects.push(Effect::SwitchAuthentication {
             on,
             revokes: false,
@@ -65,6 +60,14 @@ fn is_applied(model: &Model, record: &Record) -> bool {
     record.authentication == on
         && !record.authentication_in_doubt
         && (has_password || !on)
+}
+
+/// Whether the options have changed what etcd's authentication should be, and that is not set yet.
+pub(crate) fn is_pending(model: &Model) -> bool {
+    let (record, target) = (&model.record, &model.target);
+    record.cluster.is_formed()
+        && (record.authentication != target.authentication
+            || target.authentication && record.root_password != target.root_password)
 }
 
 /// A reading that began before the scheduler's last change had ended may not show it.

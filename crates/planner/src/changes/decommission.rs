@@ -4,6 +4,7 @@
 
 use etcd_launch::PodIndex;
 
+use crate::floor::stopping;
 use crate::members::{giving_up, removal};
 use crate::model::record::{Fate, Membership, Record, Seats};
 use crate::model::target::Target;
@@ -29,8 +30,8 @@ pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
     for index in surplus(&draft.record, &draft.model.target) {
         let is_source = draft.record.is_reseed_source(index);
         let seat = draft.seat(index);
-        let has_left =
-            seat.membership == Membership::Absent && !draft.has_task_to_stop(index);
+        let has_left = seat.membership == Membership::Absent
+            && (!draft.has_task_to_stop(index) || stopping::does_not_stop(draft, index));
         if !has_left || is_source {
             continue;
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::floor::stopping;
+use crate::floor::{guard, stopping};
 use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::effect::{Effect, Outcome};
@@ -57,7 +57,9 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
         say(draft, begun, defragmenting(draft, begun));
         return;
     }
-    let pending = without_held(draft);
+    let absent = alarms::absent_members(draft.model);
+    let mut pending = without_held(draft);
+    pending.retain(|pod| !absent.contains(pod));
     if let Some(why) = gave_up(draft) {
         end(draft, Some(why.into()));
     } else if !is_compacted(draft) && !steps(draft, is_to_be_done).is_empty() {
@@ -67,8 +69,11 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
     } else if let Some(next) = choose_with_room(draft, pending) {
         wait_for(draft, next);
         defragment(draft, next);
-    } else if steps(draft, is_to_be_done).is_empty() {
-        finish(draft);
+    } else if steps(draft, is_to_be_done)
+        .iter()
+        .all(|pod| absent.contains(pod))
+    {
+        finish(draft, &absent);
     }
 }
 
@@ -211,7 +216,7 @@ fn member_id(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
 
 fn wait_for(draft: &mut Draft<'_>, busy: PodIndex) {
     for index in steps(draft, is_to_be_done) {
-        if index != busy {
+        if index != busy && !draft.status(index).is_fault() {
             draft.wait(index, WaitingReason::OneAtATime { busy });
         }
     }
@@ -238,7 +243,7 @@ fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
     if has_to_wait(draft, index, retry_at) {
         return;
     }
-    if let Some(reason) = stopping::obstacle(draft, index) {
+    if let Some(reason) = guard::obstacle(draft, index) {
         draft.wait(index, reason);
         draft.wake_in(Duration::from_secs(1));
         return;

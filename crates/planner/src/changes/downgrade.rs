@@ -9,8 +9,6 @@
 //! A downgrade that is no longer wanted is cancelled. Otherwise etcd would work as the
 //! older version for ever, although all members have the newer one.
 
-use std::time::Duration;
-
 use etcd_launch::PodIndex;
 
 use crate::health::quorum;
@@ -18,13 +16,10 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
 use crate::model::programs::EtcdVersion;
+use crate::model::retries::Call;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
-
-/// Wait after a refusal. etcd needs up to seven seconds for each answer. What is in the
-/// way also needs time to end: no quorum, or a member that does not answer.
-const TRY_AGAIN_AFTER: Duration = Duration::from_secs(15);
 
 /// Asks etcd to downgrade, and returns what members still have to do for it.
 pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {
@@ -109,12 +104,8 @@ fn ask(draft: &mut Draft<'_>, question: Effect) -> Cause {
     if is_asked {
         return Cause::AskingEtcd(question.to_string());
     }
-    if let Some((at, why)) = &draft.model.observed.downgrade_refused {
-        let again = at.plus(TRY_AGAIN_AFTER);
-        if again > draft.now() {
-            draft.wake_at(again);
-            return cause!("etcd did not {question}, and is asked again: {why}");
-        }
+    if let Some(why) = draft.backs_off(Call::Downgrade) {
+        return cause!("etcd did not {question}, and is asked again: {why}");
     }
     let said = Cause::AskingEtcd(question.to_string());
     draft.effects.push(question);

@@ -31,8 +31,8 @@ use crate::health::{member_list, member_status, quorum, quorum_loss};
 use crate::members::{giving_up, removal};
 use crate::model::member_status::{MemberStatus, Symptom};
 use crate::model::record::{
-    Duty, Enrolled, Exchange, Failures, Fate, HowToReplace, Membership, ReplaceCause,
-    Restore, Seat, StopCause,
+    Duty, Enrolled, Exchange, Failures, HowToReplace, Membership, ReplaceCause, Restore,
+    Seat, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{Cause, StopWouldCostQuorum, WaitingReason};
@@ -44,8 +44,8 @@ const LOOKS_ELSEWHERE_FOR: Duration = Duration::from_secs(60);
 /// long, it leaves first, since otherwise its successor could never join.
 const DOWN_LEAVES_FIRST_AFTER: Duration = Duration::from_secs(60);
 
-/// A failing member whose task has not ended this long after its kill is removed all the same.
-const STOP_IS_AWAITED_FOR: Duration = Duration::from_secs(10);
+/// A member that keeps failing and returning leaves first once its replacement has waited for this long.
+const STABILITY_IS_AWAITED_FOR: Duration = Duration::from_secs(30);
 
 /// Records the request to replace a pod's member.
 pub(crate) fn ask(
@@ -124,8 +124,12 @@ enum Condition {
 fn condition(draft: &Draft<'_>, index: PodIndex) -> Condition {
     let (seat, status) = (draft.seat(index), draft.status(index));
     let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, draft.now())
-        && draft.model.task(index).is_some();
+        || status.is_fault()
+            && seat.is_to_be_replaced()
+            && has_waited_for_stability(draft, index);
     let is_down = match status {
+        // The quorum guard has counted it as down since its kill.
+        _ if stopping::does_not_stop(draft, index) => true,
         MemberStatus::Serving => return Condition::Healthy,
         // The other members do not need it for quorum.
         MemberStatus::Failing {
@@ -154,6 +158,25 @@ fn condition(draft: &Draft<'_>, index: PodIndex) -> Condition {
     } else {
         Condition::Unknown
     }
+}
+
+fn has_waited_for_stability(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let wait = draft.model.evidence.waits.get(&pod.into());
+    wait.is_some_and(|wait| {
+        wait.elapsed.values().sum::<Duration>() >= STABILITY_IS_AWAITED_FOR
+    })
+}
+
+/// Why it is not known yet whether the member leaves first or last.
+fn why_undecided(draft: &Draft<'_>, pod: PodIndex) -> WaitingReason {
+    if draft.model.task(pod).is_none() {
+        return WaitingReason::Reconciling;
+    }
+    let why = cause!(
+        "waiting to see whether the old member returns: it {}",
+        draft.status(pod)
+    );
+    WaitingReason::MembershipUnsettled { why }
 }
 
 fn why_it_waits(busy: Option<PodIndex>) -> WaitingReason {
@@ -190,7 +213,7 @@ fn leave_first(draft: &mut Draft<'_>, index: PodIndex) {
                 let why = cause!("waiting for the new member to join on another agent");
                 Some(WaitingReason::MembershipUnsettled { why })
             }
-            Condition::Unknown => Some(WaitingReason::Reconciling),
+            Condition::Unknown => Some(why_undecided(draft, index)),
             Condition::Healthy => member_list::unsettled(draft)
                 .map(|why| WaitingReason::MembershipUnsettled { why }),
             Condition::Down => None,
@@ -219,7 +242,10 @@ fn leave_if_not_needed(draft: &mut Draft<'_>, index: PodIndex) {
     let successor = index.successor();
     match draft.seat(index).membership {
         _ if draft.record.is_reseed_source(index) => return,
-        Membership::Absent if !draft.has_task_to_stop(index) => {
+        Membership::Absent
+            if !draft.has_task_to_stop(index)
+                || stopping::does_not_stop(draft, index) =>
+        {
             // The member has left the cluster. Its place is kept as an old place.
             let why = why_replaced(draft.seat(index));
             giving_up::abandon_placement(draft, index, why);
@@ -281,9 +307,11 @@ fn send_away(draft: &mut Draft<'_>, successor: PodIndex) {
     } else if seat.membership.is_learner()
         && member_list::is_proven_learner(draft, successor)
     {
-        if draft.has_task_to_stop(successor) {
+        if stopping::does_not_stop(draft, successor) {
+            leave(draft, successor, Exchange::LeaveFirst);
+        } else if draft.has_task_to_stop(successor) {
             // Its place is given back once its task has ended.
-            stopping::stop_now(draft, successor, StopCause::Replace);
+            stopping::stop_at_once(draft, successor, StopCause::Replace);
         } else {
             giving_up::lose_member(draft, successor, &Cause::OldMemberStays.to_string());
         }
@@ -311,7 +339,7 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
         }
         return false;
     }
-    let is_hung = how != Exchange::InPlace && does_not_stop(draft, index);
+    let is_hung = stopping::does_not_stop(draft, index);
     if draft.has_task_to_stop(index) && !is_hung {
         // Without a quorum for its removal, a member that crashes would only be launched again, and its
         // executor would never get to report damaged data.
@@ -325,7 +353,7 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
         }
         return false;
     }
-    if draft.seat(index).runs() && how == Exchange::InPlace {
+    if draft.seat(index).runs() && how == Exchange::InPlace && !is_hung {
         // The volume is in use until the task has ended. Another agent may be suitable.
         let hostname = draft.seat(index).hostname();
         draft.wait(index, WaitingReason::NoAgentLeft { hostname });
@@ -349,31 +377,21 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, how: Exchange) -> bool {
         .enrolled()
         .filter(|_| stays_on_volume && seat.votes())
         .cloned();
-    seat.launch = None;
     seat.down_since = None;
     seat.failures = Failures::default();
     if how != Exchange::InPlace {
         giving_up::abandon_placement(draft, index, why);
-        if let Some(place) = draft.record.abandoned.last_mut().filter(|_| is_hung) {
-            // Its disk may hang, and so would the agent that deletes the volume.
-            place.fate = Fate::KeepForOperator;
-        }
         look_again_for_successor(draft, index);
+    }
+    // In place, the successor waits until the old etcd has ended.
+    if !(is_hung && how == Exchange::InPlace) {
+        draft.seat_mut(index).launch = None;
     }
     giving_up::lose_member(draft, index, why);
     if let Membership::Lost { may_return, .. } = &mut draft.seat_mut(index).membership {
         *may_return = returns;
     }
     true
-}
-
-/// Whether a failing member's task outlasts its kill, although its agent is reachable.
-fn does_not_stop(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let since = draft.model.evidence_of(index).stopping_since;
-    draft.has_task_to_stop(index)
-        && draft.seat(index).is_told_to_stop()
-        && draft.status(index).is_fault()
-        && since.is_some_and(|since| draft.now().since(since) >= STOP_IS_AWAITED_FOR)
 }
 
 /// Members that have left for new ones on their volumes return if the others lose their quorum

@@ -17,6 +17,7 @@ use crate::changes::replace;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
 use crate::model::record::{HowToReplace, Resize, ResizeStage, Seat};
+use crate::model::retries::{Call, OperationKind};
 use crate::model::target::Needs;
 use crate::places::{amounts, offers_refused, placing, reserving};
 use crate::turn::draft::Draft;
@@ -230,6 +231,12 @@ fn ask(draft: &mut Draft<'_>, index: PodIndex, to: Needs) -> Next {
         return Next::Restart;
     }
     let wanted = amount.to_string();
+    if draft
+        .backs_off(Call::Operation(index, OperationKind::Grow))
+        .is_some()
+    {
+        return Next::Wait(WaitingReason::Growing { hostname, wanted });
+    }
     reserving::reserve_more(draft, index, offer, placement, amount);
     amounts::set_resize(draft, index, Some(resize(ResizeStage::Asked(now))));
     Next::Wait(WaitingReason::Growing { hostname, wanted })

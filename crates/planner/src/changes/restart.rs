@@ -1,14 +1,118 @@
 //! Restarts that an operator asked for: one pod at a time, never at the cost of quorum. A
 //! leader hands over the leadership first.
 
+use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::PodIndex;
 
-use crate::floor::{plan_order, stopping};
-use crate::health::member_status;
+use crate::floor::{guard, plan_order, relaunch, stopping};
+use crate::health::serving::{self, NobodyIsServed, Serving};
+use crate::health::{member_status, planned, quorum};
 use crate::model::Model;
-use crate::model::record::{Cluster, Failures, StopCause};
+use crate::model::record::{Cluster, Failures, HowToReplace, StopCause};
+use crate::model::retries::{Call, OperationKind};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
+
+/// Why a restart would never end.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestartError {
+    /// The other members are too few.
+    #[error(transparent)]
+    WouldLoseQuorum(#[from] WouldLoseQuorum),
+    /// Only executors see that they are enough.
+    #[error("the scheduler cannot check the other members. Their executors report a quorum; to rely on that, run {}", Action::ForceRestartPod { pod: Pod(*.0) })]
+    NeedsForce(PodIndex),
+    /// The task cannot be stopped, or could not start again.
+    #[error("{}", explanation(.cause, .remedies))]
+    Futile {
+        /// What is in the way.
+        cause: String,
+        /// What helps instead.
+        remedies: Vec<Remedy>,
+    },
+}
+
+/// Whether a restart can proceed, at once or after the scheduler's work on other members.
+pub(crate) fn validate(
+    model: &Model,
+    pod: PodIndex,
+    is_forced: bool,
+) -> Result<(), RestartError> {
+    if let Some((cause, repair)) = obstacle(model, pod) {
+        let replace = Action::ReplacePod {
+            pod: Pod(pod),
+            elsewhere: false,
+        };
+        let mut remedies = vec![Remedy::manual(repair)];
+        if super::replace::judge(model, pod, HowToReplace::default()).is_ok() {
+            remedies.push(Remedy::command("For a new member, run", replace));
+        }
+        return Err(RestartError::Futile { cause, remedies });
+    }
+    let status = member_status::of(model, pod);
+    let costs_nothing = !status.is_serving()
+        && (!status.is_fault()
+            || stopping::runs_no_etcd(model, &model.record, pod)
+            || NobodyIsServed::seen(model, &[]).is_ok());
+    match stopping::judge(model, pod) {
+        Err(_) if costs_nothing => Ok(()),
+        Err(cost) if cost.left + cost.unheard.len() >= quorum::majority(cost.voters) => {
+            if is_forced {
+                Ok(())
+            } else {
+                Err(RestartError::NeedsForce(pod))
+            }
+        }
+        result => Ok(result?),
+    }
+}
+
+/// What keeps a running task from stopping or from starting again, and how to repair that.
+fn obstacle(model: &Model, pod: PodIndex) -> Option<(String, String)> {
+    let host = model
+        .record
+        .seats
+        .get(pod)
+        .filter(|seat| seat.runs())?
+        .hostname()?;
+    if model
+        .task(pod)
+        .is_some_and(|task| task.state.is_out_of_reach())
+    {
+        return Some((
+            "Mesos cannot reach its task".to_owned(),
+            format!("Bring back agent {host}"),
+        ));
+    }
+    if planned::is_stop_overdue(model, pod) {
+        return Some((
+            "its task does not stop".to_owned(),
+            format!("End its processes on agent {host}"),
+        ));
+    }
+    let is_silent = quorum::fresh_answer(model, pod).is_none()
+        && matches!(serving::of_member(model, pod), Serving::Absent(_));
+    let reason = relaunch::obstacle(model, pod, StopCause::Restart, is_silent)?;
+    Some((
+        reason.to_string(),
+        "Follow the next step of `status`".to_owned(),
+    ))
+}
+
+/// Records an operator's request. The next launch has no backoff.
+pub(crate) fn request(model: &mut Model, pod: PodIndex, is_forced: bool) {
+    if let Some(seat) = model.record.seats.get_mut(pod) {
+        seat.wish.restart_asked = true;
+        seat.wish.restart_forced |= is_forced;
+    }
+    model
+        .evidence
+        .retries
+        .calls
+        .remove(&Call::Operation(pod, OperationKind::Launch));
+    model.evidence.retries.streaks.remove(&pod);
+}
 
 /// Whether a pod may be restarted, at once or after other members that the scheduler is
 /// working on.
@@ -17,10 +121,11 @@ use crate::words::{WaitingReason, WouldLoseQuorum};
 ///
 /// Which pods must come back first.
 pub fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuorum> {
-    // Restarting a member that is already down costs no quorum.
-    match member_status::of(model, index).is_serving() {
-        true => stopping::judge(model, index),
-        false => Ok(()),
+    match validate(model, index, false) {
+        Err(RestartError::WouldLoseQuorum(_) | RestartError::NeedsForce(_)) => {
+            stopping::judge(model, index)
+        }
+        _ => Ok(()),
     }
 }
 
@@ -35,7 +140,13 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
         .into_iter()
         .filter(|index| draft.seat(*index).wish.restart_asked)
         .collect();
-    let asked = without_held(draft, asked);
+    // One that cannot end does not hold up the others.
+    let (stuck, asked): (Vec<PodIndex>, Vec<PodIndex>) = without_held(draft, asked)
+        .into_iter()
+        .partition(|pod| obstacle(draft.model, *pod).is_some());
+    for pod in stuck {
+        stopping::stop(draft, pod, StopCause::Restart);
+    }
     let mut all = asked.iter().copied();
     let begun = all.find(|index| draft.seat(*index).is_told_to_stop());
     // A healthy member may be unable to stop until one that is down has been restarted.
@@ -43,7 +154,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
     let rank = |index: &PodIndex| {
         (
             draft.status(*index).is_serving(),
-            !stopping::is_unresponsive(draft, *index),
+            !guard::is_unresponsive(draft, *index),
         )
     };
     let Some(chosen) = begun.or_else(|| asked.iter().copied().min_by_key(rank)) else {
@@ -84,5 +195,6 @@ fn forget_restarts_of_stopped_pods(draft: &mut Draft<'_>) {
             seat.wish.restart_asked = false;
             seat.failures = Failures::default();
         }
+        seat.wish.restart_forced &= seat.wish.restart_asked;
     }
 }

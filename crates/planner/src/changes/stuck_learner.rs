@@ -11,6 +11,7 @@ use crate::model::Model;
 use crate::model::observed::LearnerProgress;
 use crate::model::record::{Exchange, Membership};
 use crate::model::time::Timestamp;
+use crate::places::placing;
 use crate::turn::draft::Draft;
 
 /// A learner without progress for this long is replaced. k3s uses the same time.
@@ -59,8 +60,8 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
     }
 }
 
-/// Replaces a stuck learner: on its own volume if its task can be stopped, otherwise on
-/// another agent. A learner has never voted, so no data is lost.
+/// Replaces a stuck learner: on another agent if there is one, otherwise on its own
+/// volume. A learner has never voted, so no data is lost.
 pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
     for (index, progress) in draft.model.seen_of_all(|seen| seen.learner) {
         let seat = draft.seat(index);
@@ -89,7 +90,15 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         if let Some((link, agent)) = blocked.as_ref().zip(agent) {
             giving_up::avoid(draft, agent, &link.cause);
         }
-        let how = if is_known && draft.has_task_to_stop(index) && blocked.is_none() {
+        // Whatever else holds it back may be on its host too.
+        let tries_elsewhere = draft.now() >= due
+            && draft.model.observed.agents.is_some()
+            && placing::may_be_elsewhere(draft.model, &draft.record, index, true);
+        let how = if is_known
+            && draft.has_task_to_stop(index)
+            && blocked.is_none()
+            && !tries_elsewhere
+        {
             Exchange::InPlace
         } else {
             Exchange::LeaveFirst

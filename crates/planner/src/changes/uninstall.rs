@@ -14,6 +14,7 @@ use crate::model::offer::{AgentId, Hostname};
 use crate::model::record::{
     AbandonedPlacement, Fate, Placement, Record, StopCause, Uninstall,
 };
+use crate::model::retries::Call;
 use crate::model::time::Timestamp;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
@@ -93,7 +94,10 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
     leave_lost_agents(draft);
     let is_empty = draft.record.seats.is_empty() && draft.record.abandoned.is_empty();
     let is_asked = |effect: &Effect| *effect == Effect::TearDown;
-    if is_empty && !draft.model.is_in_flight(is_asked) {
+    if is_empty
+        && !draft.model.is_in_flight(is_asked)
+        && draft.backs_off(Call::TearDown).is_none()
+    {
         draft.effects.push(Effect::TearDown);
     }
     draft.service_waiting = Some(reason(draft));
@@ -104,7 +108,7 @@ fn remove_pod(draft: &mut Draft<'_>, index: PodIndex) {
     let running = draft.seat(index).running();
     let agent_id = running.map(|launch| launch.agent_id.clone());
     if agent_id.is_some_and(|agent_id| !is_given_up(draft, &agent_id)) {
-        stopping::stop_now(draft, index, StopCause::Uninstall);
+        stopping::stop_at_once(draft, index, StopCause::Uninstall);
     } else if !draft.accept_in_flight(index) {
         giving_up::abandon_placement(draft, index, "the service is uninstalled");
         draft.record.seats.remove(index);

@@ -131,6 +131,23 @@ impl Procedure for Plan {
         target.update_strategy
     }
 
+    fn preparing(&self, model: &Model) -> Option<WaitingReason> {
+        // Until the members have their options, their steps say what is waited for.
+        let is_rolled_out = || {
+            model.record.seats.values().all(|seat| {
+                !differs(model, seat)
+                    && seat
+                        .wish
+                        .recipe
+                        .as_ref()
+                        .is_some_and(|recipe| recipe.tls == model.target.tls)
+            })
+        };
+        (authentication::is_pending(model) && is_rolled_out()).then(|| {
+        waits!(SwitchingAuth, "waiting for etcd's authentication to match the options, which needs all voters")
+    })
+    }
+
     fn errors(&self, model: &Model) -> Vec<String> {
         let failed = recipe::failed(model, &model.record);
         let failed =

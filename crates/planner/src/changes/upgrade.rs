@@ -15,6 +15,7 @@ use crate::health::{alarms, member_list, member_status, quorum};
 use crate::members::recipe;
 use crate::model::effect::Effect;
 use crate::model::programs::{EtcdVersion, Programs};
+use crate::model::retries::Call;
 use crate::model::target::Recipe;
 use crate::model::versions;
 use crate::model::versions::Way;
@@ -24,9 +25,6 @@ use crate::words::{Cause, WaitingReason};
 /// An older snapshot is taken again before the first member is changed, since it lacks
 /// recent writes. Taking a snapshot and moving the leadership take less time than this.
 const SNAPSHOT_COUNTS_FOR: Duration = Duration::from_secs(10 * 60);
-
-/// Wait after a failed snapshot, since each attempt reads all data of a member.
-const TRY_AGAIN_AFTER: Duration = Duration::from_secs(15);
 
 /// Why this member cannot get the target's etcd yet. `None` if it has that etcd already.
 /// Before the first member of an upgrade, all members must be healthy and a snapshot must
@@ -253,14 +251,10 @@ fn no_snapshot(draft: &mut Draft<'_>) -> Option<Cause> {
     if is_under_way {
         return Some(Cause::TakingSnapshot);
     }
-    if let Some((at, why)) = &model.observed.snapshot_failed {
-        let again = at.plus(TRY_AGAIN_AFTER);
-        if again > now {
-            draft.wake_at(again);
-            return Some(cause!(
-                "the snapshot of all data failed, and is tried again: {why}"
-            ));
-        }
+    if let Some(why) = draft.backs_off(Call::Snapshot) {
+        return Some(cause!(
+            "the snapshot of all data failed, and is tried again: {why}"
+        ));
     }
     let target = model.target_id.clone();
     draft.effects.push(Effect::TakeSnapshot { target });

@@ -30,6 +30,11 @@ pub enum Command {
         /// Which.
         pod: PodIndex,
     },
+    /// The same, even if only executors see the quorum.
+    ForceRestartPod {
+        /// Which.
+        pod: PodIndex,
+    },
     /// Replace a pod's member by a new one.
     ReplacePod {
         /// Which.
@@ -138,6 +143,7 @@ impl Command {
     pub fn pod(&self) -> Option<PodIndex> {
         match self {
             Command::RestartPod { pod }
+            | Command::ForceRestartPod { pod }
             | Command::ReplacePod { pod, .. }
             | Command::CancelReplace { pod }
             | Command::PausePod { pod }
@@ -216,6 +222,7 @@ impl Command {
     fn into_event(self, by: String) -> Event {
         match self {
             Command::RestartPod { pod } => Event::RestartAsked { pod },
+            Command::ForceRestartPod { pod } => Event::ForcedRestartAsked { pod },
             Command::ReplacePod { pod, how, .. } => Event::ReplaceAsked { pod, how },
             Command::CancelReplace { pod } => Event::ReplaceCanceled { pod },
             Command::AgentGone { host, .. } => Event::AgentGone { host },
@@ -291,8 +298,12 @@ pub fn refused_advice(model: &Model, pod: PodIndex) -> BTreeMap<String, String> 
 fn judge(model: &Model, asked: &Event) -> Result<Option<String>, CommandRefusal> {
     use CommandRefusal as R;
     match asked {
-        Event::RestartAsked { pod } => {
-            restart::judge(model, *pod).map_err(|why| R::Restart(*pod, why))?;
+        Event::RestartAsked { pod } | Event::ForcedRestartAsked { pod } => {
+            let is_forced = matches!(asked, Event::ForcedRestartAsked { .. });
+            restart::validate(model, *pod, is_forced).map_err(|error| match error {
+                restart::RestartError::WouldLoseQuorum(cost) => R::Restart(*pod, cost),
+                error => R::CannotRestart(*pod, error),
+            })?;
         }
         Event::ReplaceAsked { pod, how } => {
             let place = replace::judge(model, *pod, *how);
@@ -414,6 +425,9 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Command::RestartPod { pod } => write!(f, "restart {pod} in place"),
+            Command::ForceRestartPod { pod } => {
+                write!(f, "restart {pod} in place with force")
+            }
             Command::ReplacePod { pod, how, dry_run } => {
                 f.write_str(if *dry_run { "dry run: " } else { "" })?;
                 write!(f, "replace {pod}")?;
@@ -499,6 +513,9 @@ pub enum CommandRefusal {
     /// A member that cannot be restarted.
     #[error("Cannot restart {0}: {1}")]
     Restart(PodIndex, #[source] WouldLoseQuorum),
+    /// The same for another reason than the quorum.
+    #[error("Cannot restart {0}: {1}")]
+    CannotRestart(PodIndex, #[source] restart::RestartError),
     /// Databases that cannot be defragmented.
     #[error("Cannot defragment: {0}")]
     Maintain(#[source] MaintenanceRefusal),

@@ -118,7 +118,7 @@ fn changing(
 /// If there is a fault but no next step, each member that has been failing or starting for long gets one.
 pub(super) fn ensure_next_step(model: &Model, conditions: &mut [Condition]) {
     if conditions.iter().any(Condition::needs_operator)
-        || Verdict::of(conditions) < Verdict::Degraded
+        || Verdict::of(conditions) < Verdict::Attention
     {
         return;
     }

@@ -202,6 +202,9 @@ pub(super) fn with_remedies(
         Code::EtcdRefused => vec![Remedy::manual(
             "Start the scheduler with another version of etcd",
         )],
+        Code::GrowthRefused => {
+            vec![super::refusals::mesos_remedy(Some("reserve_resources"))]
+        }
         Code::CannotMove => vec![cancel("Add members")],
         Code::NoRoomToGrow if condition.remedies.is_empty() => {
             vec![cancel("Free up resources there")]

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, Phase, PodIndex};
 
+use super::guard::{self, StopPermit};
 use crate::health::serving::{self, Serving, Witness};
-use crate::health::{clocks, defragmenting, links, member_list, member_status, quorum};
+use crate::health::{member_status, planned, quorum};
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::member_status::{Gap, MemberStatus};
-use crate::model::offer::{AgentId, Hostname, TaskId};
-use crate::model::record::{Cluster, Record, Seat, StopCause};
+use crate::model::offer::{Hostname, TaskId};
+use crate::model::record::{Record, Seat, StopCause};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason, WouldLoseQuorum};
+use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// The member is stopped after this time even if it still leads. etcd also hands over the
 /// leadership when it gets SIGTERM.
@@ -55,7 +56,7 @@ pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuoru
         } || model.record.seats.has(other.leaving());
         if seat.wish.paused.is_some() {
             paused.push(other);
-        } else if is_up || is_replaced || is_down_by_us(model, other, seat) {
+        } else if is_up || is_replaced || guard::returns_by_itself(model, other, seat) {
             left += 1;
         } else {
             down.push(other);
@@ -79,147 +80,51 @@ pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuoru
     })
 }
 
-/// Whether the scheduler itself has stopped the member and will bring it back without
-/// help. A member that fails when it is launched again does not count.
-fn is_down_by_us(model: &Model, index: PodIndex, seat: &Seat) -> bool {
-    let is_lost = model
-        .task(index)
-        .is_some_and(|it| it.state.is_out_of_reach());
-    let stops = seat.launch.as_ref().is_some_and(|launch| {
-        let returns = launch.follows_stop
-            && seat.failures.in_a_row == 0
-            && !seat.is_to_be_replaced();
-        let is_healthy = member_status::of(model, index).is_serving();
-        launch.stop_asked.is_some() || returns && !is_healthy
-    });
-    seat.wish.paused.is_none() && !is_lost && (stops || seat.membership.joins())
-}
-
-/// Why a member may not stop now. Every procedure checks this before it stops a member or
-/// keeps it from serving. A member that was told to stop counts as down from then on.
-pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    // Where no etcd runs, and before the cluster has formed, there is no quorum to lose.
-    let is_formed = draft.record.cluster.is_formed();
-    if !is_formed || runs_no_etcd(draft.model, &draft.record, index) {
-        return None;
-    }
-    let (model, record) = (draft.model, &draft.record);
-    if record.staging.is_some() {
-        return Some(waits!(
-            RestoreIsStaging,
-            "waiting for the restore, whose data the members are staging"
-        ));
-    }
-    let busy = defragmenting::busy(model, record, draft.now());
-    if let Some(busy) = busy.filter(|busy| *busy != index) {
-        return Some(WaitingReason::OneAtATime { busy });
-    }
-    if let Err(cost) = quorum::may_stop(model, record, index) {
-        return Some(cost.into());
-    }
-    let mut others = record.seats.iter().filter(|(other, _)| *other != index);
-    let is_down = |(other, pod): &(PodIndex, &Seat)| is_down_by_us(model, *other, pod);
-    if let Some((busy, _)) = others.find(is_down) {
-        return Some(WaitingReason::OneAtATime { busy });
-    }
-    let changes = draft.effects.iter().any(Effect::changes_members);
-    let is_changing = changes || member_list::is_changing(model);
-    is_changing.then_some(WaitingReason::MembershipUnsettled {
-        why: Cause::ChangeNotShown,
-    })
-}
-
-/// The next step to stop a task: check quorum, move the leadership away, send the kill.
+/// The next step to stop a task: ask the guard, move the leadership away, send the kill.
 pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
-    if !draft.seat(index).is_told_to_stop() {
-        if draft.model.task(index).is_none() {
-            draft.wait(index, WaitingReason::Reconciling);
-            return;
-        }
-        let busy = defragmenting::busy(draft.model, &draft.record, draft.now());
-        let defragments =
-            busy == Some(index) && !runs_no_etcd(draft.model, &draft.record, index);
-        let is_itself = WaitingReason::OneAtATime { busy: index };
-        let reason = defragments.then_some(is_itself);
-        let comes_back = cause != StopCause::Replace;
-        let reason = reason.or_else(|| would_stay_away(draft, index, comes_back));
-        let costs_nothing = cause == StopCause::Restart && is_unresponsive(draft, index);
-        if let Some(reason) =
-            reason.or_else(|| obstacle(draft, index).filter(|_| !costs_nothing))
-        {
+    if draft.seat(index).is_told_to_stop() {
+        return stop_at_once(draft, index, cause);
+    }
+    match guard::request_permit(draft, index, cause) {
+        Err(reason) => {
             draft.wait(index, reason);
             draft.wake_in(Duration::from_secs(1));
-            return;
         }
-        if move_leader_away(draft, index) {
-            return;
-        }
-        if super::draining::is_in_progress(draft, index) {
+        Ok(_) if move_leader_away(draft, index) => {}
+        Ok(_) if super::draining::is_in_progress(draft, index) => {
             draft.wait(index, WaitingReason::Stopping);
-            return;
         }
+        Ok(permit) => record_and_kill(draft, index, cause, permit),
     }
-    stop_now(draft, index, cause);
 }
 
-/// Whether neither the scheduler nor its executor gets an answer from a member, and no quorum depends on it.
-/// Its restart may be what everything else waits for.
-pub(crate) fn is_unresponsive(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let healthy =
-        draft.record.seats.iter().filter(|(pod, seat)| {
-            !seat.is_told_to_stop() && draft.status(*pod).is_serving()
-        });
-    draft
-        .status(index)
-        .has_failed_for(member_status::DOWN_AFTER, draft.now())
-        && quorum::fresh_answer(draft.model, index).is_none()
-        && matches!(serving::of_member(draft.model, index), Serving::Absent(_))
-        && (healthy.count() >= quorum::majority(quorum::voter_count(&draft.record))
-            || serving::NobodyIsServed::seen(draft.model, &[]).is_ok())
+/// Stops a task that no quorum can need, without waiting for other work. If the guard finds that one may, it is an
+/// ordinary stop.
+pub(crate) fn stop_at_once(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
+    match guard::unconditional_permit(draft, index) {
+        Some(permit) => record_and_kill(draft, index, cause, permit),
+        None if draft.seat(index).runs() => stop(draft, index, cause),
+        None => {}
+    }
 }
 
-/// Why a member that is to come back in its place could not.
-fn would_stay_away(
-    draft: &Draft<'_>,
+/// Kills the service's tasks that no pod needs.
+pub(crate) fn kill_strays(draft: &mut Draft<'_>) {
+    for permit in guard::permits_for_stray_tasks(draft.model) {
+        kill(draft, permit);
+    }
+}
+
+fn record_and_kill(
+    draft: &mut Draft<'_>,
     index: PodIndex,
-    comes_back: bool,
-) -> Option<WaitingReason> {
-    let placement = draft
-        .seat(index)
-        .placement
-        .as_ref()
-        .filter(|_| comes_back)?;
-    if links::is_data_deleted(draft.model, index) && !is_unresponsive(draft, index) {
-        return Some(waits!(
-            DataDeleted,
-            "the member could not start again, since its data files were deleted"
-        ));
+    cause: StopCause,
+    permit: StopPermit,
+) {
+    if let Some(launch) = &mut draft.seat_mut(index).launch {
+        launch.stop_asked.get_or_insert(cause);
     }
-    let recipe = draft.seat(index).wish.recipe.as_ref();
-    let needs_signature = recipe.is_some_and(|recipe| recipe.tls.has_certificates())
-        && !draft.model.target.members_sign;
-    if let Some(skew) = clocks::skew(draft.model, index).filter(|_| needs_signature) {
-        return Some(waits!(
-            ClockSkew,
-            "the member would get no certificates, since the scheduler's clock is {skew} that of its host"
-        ));
-    }
-    let agents = draft.model.observed.agents.as_ref()?;
-    let agent = agents.get(&placement.agent_id)?;
-    let hostname = placement.hostname.clone();
-    agent
-        .is_deactivated
-        .then_some(WaitingReason::AgentDeactivated { hostname })
-}
-
-/// Stops a task without checking quorum.
-pub(crate) fn stop_now(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
-    let Some(launch) = draft.seat_mut(index).launch.as_mut() else {
-        return;
-    };
-    launch.stop_asked.get_or_insert(cause);
-    let (task_id, agent_id) = (launch.task_id.clone(), launch.agent_id.clone());
-    kill(draft, Some(index), task_id, agent_id);
+    kill(draft, permit);
     let reason = match draft.is_reachable(index) {
         true => WaitingReason::Stopping,
         // The task cannot be told to stop.
@@ -242,15 +147,14 @@ pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
         let Some(launch) = running.filter(|it| it.stop_asked.is_some()) else {
             continue;
         };
-        let (task_id, agent_id) = (launch.task_id.clone(), launch.agent_id.clone());
-        if is_unheard(draft, index, &task_id)
+        if is_unheard(draft, index, &launch.task_id)
             && quorum::may_stop(draft.model, &draft.record, index).is_err()
         {
             if let Some(launch) = &mut draft.seat_mut(index).launch {
                 launch.stop_asked = None;
             }
-        } else {
-            kill(draft, Some(index), task_id, agent_id);
+        } else if let Some(permit) = guard::unconditional_permit(draft, index) {
+            kill(draft, permit);
         }
     }
 }
@@ -264,6 +168,17 @@ fn is_unheard(draft: &Draft<'_>, index: PodIndex, task_id: &TaskId) -> bool {
     told.max(session).is_some_and(is_late)
         && draft.record.cluster.is_formed()
         && draft.status(index).is_serving()
+}
+
+/// Whether a task outlasts its kill, although its agent is reachable. Nothing waits for its end then.
+pub(crate) fn does_not_stop(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let since = draft.model.evidence_of(pod).stopping_since;
+    // A member that has failed has no clients to drain.
+    let has_failed = draft.status(pod).is_fault()
+        && since.is_some_and(|since| draft.now().since(since) >= KILL_AGAIN_AFTER);
+    draft.has_task_to_stop(pod)
+        && draft.seat(pod).is_told_to_stop()
+        && (has_failed || planned::is_stop_overdue(draft.model, pod))
 }
 
 /// Whether there is no etcd to stop: no task runs, the pod is paused, or etcd keeps
@@ -325,27 +240,18 @@ fn move_leader(draft: &mut Draft<'_>, from: PodIndex, to: MemberId) {
 pub(crate) const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// Sends a KILL, unless one was sent a moment ago.
-pub(crate) fn kill(
-    draft: &mut Draft<'_>,
-    pod: Option<etcd_launch::PodIndex>,
-    task_id: TaskId,
-    agent_id: AgentId,
-) {
-    if let Some(told) = draft.model.observed.kills.get(&task_id) {
+fn kill(draft: &mut Draft<'_>, permit: StopPermit) {
+    let task_id = permit.task_id();
+    if let Some(told) = draft.model.observed.kills.get(task_id) {
         let again = told.plus(KILL_AGAIN_AFTER);
         if again > draft.now() {
             draft.wake_at(again);
             return;
         }
     }
-    let tells = |effect: &Effect| matches!(effect, Effect::Kill { task_id: id, .. } if *id == task_id);
+    let tells = |effect: &Effect| matches!(effect, Effect::Kill { task_id: id, .. } if id == task_id);
     if draft.model.is_in_flight(tells) || draft.effects.iter().any(tells) {
         return;
     }
-    draft.effects.push(Effect::Kill {
-        pod,
-        task_id,
-        agent_id,
-        is_short: matches!(draft.record.cluster, Cluster::Abandoning { .. }),
-    });
+    draft.effects.push(permit.into_effect());
 }

@@ -9,6 +9,7 @@ use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::{Record, Seat};
+use crate::model::retries::Call;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -73,10 +74,7 @@ pub(crate) fn disarm(draft: &mut Draft<'_>, alarms: Vec<Alarm>) {
     let is_in_flight = draft
         .model
         .is_in_flight(|effect| matches!(effect, Effect::Disarm { .. }));
-    let refused = draft.model.observed.membership_refused.as_ref();
-    let again = refused.map(|(at, _)| at.plus(member_list::TRY_AGAIN_AFTER));
-    if let Some(again) = again.filter(|again| draft.now() < *again) {
-        draft.wake_at(again);
+    if draft.backs_off(Call::Disarm).is_some() {
         return;
     }
     if let Some(alarm) = alarms.into_iter().next().filter(|_| !is_in_flight) {
@@ -147,6 +145,45 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
     }
 }
 
+/// While a full database is being repaired: the members that will not serve soon. Clients cannot wait for them.
+pub(crate) fn absent_members(model: &Model) -> Vec<PodIndex> {
+    let frees_space = model
+        .record
+        .maintenance
+        .open()
+        .is_some_and(|round| round.space.is_some());
+    if !frees_space
+        || raised(model)
+            .iter()
+            .all(|alarm| alarm.kind != AlarmKind::NoSpace)
+    {
+        return Vec::new();
+    }
+    let absent = model.record.seats.iter().filter(|(pod, seat)| {
+        member_status::of(model, *pod).is_fault()
+            || seat.wish.paused.is_some()
+            || seat.placement.is_none()
+    });
+    absent.map(|(pod, _)| pod).collect()
+}
+
+/// One of those, if no other voter can be defragmented without them.
+pub(crate) fn blocking_member(model: &Model) -> Option<PodIndex> {
+    let absent = absent_members(model);
+    let voters = quorum::voters(&model.record);
+    let present = voters
+        .iter()
+        .filter(|voter| !absent.contains(voter))
+        .count();
+    let count = quorum::voter_count(&model.record);
+    let can_spare_one = present > quorum::majority(count) || (present, count) == (1, 1);
+    // No new member joins while a voter is down.
+    absent
+        .into_iter()
+        .min_by_key(|pod| !voters.contains(pod))
+        .filter(|_| !can_spare_one)
+}
+
 pub(crate) fn full_databases(model: &Model, record: &Record) -> Option<Condition> {
     // The alarm holds also while the scheduler waits for answers that show a membership change.
     let mut full = raised(model);
@@ -166,10 +203,12 @@ pub(crate) fn full_databases(model: &Model, record: &Record) -> Option<Condition
         .maintenance
         .open()
         .is_some_and(|round| round.space.is_some());
-    let mut voters = quorum::voters(record).into_iter();
-    let failing = voters.find(|voter| member_status::of(model, *voter).is_fault());
-    if let Some(pod) = failing.filter(|_| is_mended) {
+    if let Some(pod) = blocking_member(model).filter(|_| is_mended) {
         let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
+        let seat = &model.record.seats[pod];
+        if !seat.votes() || seat.is_to_be_replaced() || seat.wish.paused.is_some() {
+            return Some(Condition::of_service(Code::NoSpace, cause));
+        }
         let replace = Action::ReplacePod {
             pod: Pod(pod),
             elsewhere: false,

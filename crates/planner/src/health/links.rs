@@ -120,7 +120,7 @@ pub(crate) struct FailedLink {
 }
 
 /// Whether the executor has sent its last periodic report.
-fn is_reporting(model: &Model, pod: PodIndex) -> bool {
+pub(crate) fn is_reporting(model: &Model, pod: PodIndex) -> bool {
     let interval = etcd_launch::health::REPORT_INTERVAL + Duration::from_secs(2);
     report(model, pod).is_some_and(|(at, _)| model.clock.since(at) <= interval)
 }

@@ -17,9 +17,6 @@ use crate::words::Cause;
 /// (`HealthInterval`). An earlier request would only fill its log.
 pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
-/// Wait after a refused membership change.
-pub(crate) const TRY_AGAIN_AFTER: Duration = Duration::from_secs(2);
-
 /// A learner is in sync if it is behind the leader by no more than this many entries.
 /// etcd itself would allow a tenth of the log, which can be a million entries. It keeps
 /// 5000 entries in memory for slow followers.

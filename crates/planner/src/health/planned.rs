@@ -126,16 +126,19 @@ pub(super) fn operation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Ope
         return awaits_launch(model, seat).then_some(starting);
     };
     if launch.stop_asked.is_some() {
-        let limit = Duration::from_millis(model.target.stop_grace_ms) + SETTLES_WITHIN;
-        let since = model.evidence_of(pod).stopping_since;
-        return since
-            .is_none_or(|since| is_recent(model, since, limit))
-            .then_some(Operation::Stop);
+        return (!is_stop_overdue(model, pod)).then_some(Operation::Stop);
     }
     // Without a member, the task is that of a former one, and is about to be stopped.
     let is_expected =
         seat.membership.enrolled().is_none() || is_starting(model, pod, launch);
     is_expected.then_some(starting)
+}
+
+/// Whether the pod's task has outlasted the grace period of its stop.
+pub(crate) fn is_stop_overdue(model: &Model, pod: PodIndex) -> bool {
+    let limit = Duration::from_millis(model.target.stop_grace_ms) + SETTLES_WITHIN;
+    let since = model.evidence_of(pod).stopping_since;
+    since.is_some_and(|since| !is_recent(model, since, limit))
 }
 
 fn awaits_launch(model: &Model, seat: &Seat) -> bool {
@@ -198,6 +201,11 @@ fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
 
 /// How long a member may take to load the largest database that is known.
 fn load_time(model: &Model) -> Duration {
+    Duration::from_secs(database_bytes(model).saturating_mul(LOAD_SECONDS_PER_GIB) >> 30)
+}
+
+/// The size of the largest database that is known.
+pub(crate) fn database_bytes(model: &Model) -> u64 {
     let seen = || model.observed.seats.values();
     let in_use = seen().filter_map(|seen| Some(seen.in_use?.0)).max();
     // That includes the WAL, which is allocated in advance.
@@ -206,8 +214,7 @@ fn load_time(model: &Model) -> Duration {
             .filter_map(|seen| Some(seen.disk_room?.data_bytes))
             .max()
     };
-    let bytes = in_use.or_else(on_disk).unwrap_or_default();
-    Duration::from_secs(bytes.saturating_mul(LOAD_SECONDS_PER_GIB) >> 30)
+    in_use.or_else(on_disk).unwrap_or_default()
 }
 
 fn is_recent(model: &Model, at: Timestamp, within: Duration) -> bool {

@@ -75,7 +75,7 @@ pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize
 }
 
 /// Whether a pod's member was told to stop, or an operator has paused it.
-fn is_going_down(record: &Record, index: PodIndex) -> bool {
+pub(crate) fn is_going_down(record: &Record, index: PodIndex) -> bool {
     let seat = record.seats.get(index);
     seat.is_some_and(|seat| seat.wish.paused.is_some() || seat.is_told_to_stop())
 }

@@ -330,21 +330,9 @@ pub(crate) fn clear_failed_birth(draft: &mut Draft<'_>) {
     let mut running = false;
     for index in draft.seat_names() {
         draft.wait(index, WaitingReason::AbandoningBirth { why: why.clone() });
-        let Some(launch) = draft
-            .seat_mut(index)
-            .launch
-            .as_mut()
-            .filter(|launch| launch.end.is_none())
-        else {
-            continue;
-        };
-        running = true;
-        launch.stop_asked.get_or_insert(StopCause::AbandonedBirth);
-        let (task_id, agent_id) = (launch.task_id.clone(), launch.agent_id.clone());
-        // A task that the master has not told us about cannot be killed
-        // usefully; reconciliation will find it or declare it gone.
-        if draft.model.task(index).is_some() {
-            stopping::kill(draft, Some(index), task_id, agent_id);
+        if draft.seat(index).runs() {
+            running = true;
+            stopping::stop_at_once(draft, index, StopCause::AbandonedBirth);
         }
     }
     if running {

@@ -85,17 +85,10 @@ pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
 /// Stops tasks whose member is no longer in the cluster. No quorum can need them.
 pub(crate) fn stop_former_members(draft: &mut Draft<'_>) {
     for index in draft.seat_names() {
-        if runs_as_former_member(draft.seat(index)) {
-            stopping::stop_now(draft, index, StopCause::Replace);
+        if draft.seat(index).runs_as_former_member() {
+            stopping::stop_at_once(draft, index, StopCause::Replace);
         }
     }
-}
-
-/// Whether the running task was launched for another member than the pod has now.
-pub(crate) fn runs_as_former_member(seat: &Seat) -> bool {
-    let running = seat.running().filter(|launch| !launch.paused);
-    let launched_as = running.and_then(|launch| launch.member_id);
-    launched_as.is_some() && launched_as != seat.membership.member_id()
 }
 
 /// The membership of a pod whose member was added by hand.

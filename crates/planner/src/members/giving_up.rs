@@ -2,6 +2,7 @@
 
 use etcd_launch::PodIndex;
 
+use crate::floor::stopping;
 use crate::health::quorum;
 use crate::model::offer::AgentId;
 use crate::model::record::{
@@ -72,6 +73,9 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
 pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     let now = draft.now();
     let present = draft.record.ids_of(index);
+    let has_failed =
+        draft.status(index).is_fault() && draft.seat(index).is_to_be_replaced();
+    let is_hung = stopping::does_not_stop(draft, index);
     let seat = draft.seat_mut(index);
     let superseded = seat.superseded.iter().copied().chain(present).collect();
     let has_voted = match &seat.membership {
@@ -82,6 +86,8 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
     };
     // A founder from an earlier attempt to form the cluster may have started there.
     let fate = match has_voted || seat.notes().was_used {
+        // Its disk may hang, and so would the agent that deletes the volume.
+        _ if is_hung => Fate::KeepForOperator,
         true => Fate::Keep,
         false => Fate::GiveBack,
     };
@@ -91,8 +97,13 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
         .is_some_and(|it| it.cause == ReplaceCause::Drain);
     if let Some(placement) = seat.placement.take() {
         seat.generation = seat.generation.next();
-        if is_drained {
-            // Its host may be deleted at any moment, so others are preferred.
+        let is_avoided = draft
+            .record
+            .avoided
+            .get(&placement.agent_id)
+            .is_some_and(|avoided| avoided.until > now);
+        if is_drained || (has_failed || is_hung) && !is_avoided {
+            // Its host may be deleted at any moment, or be the cause of the fault. So others are preferred.
             let drained = AvoidedAgent {
                 failures: 0,
                 until: now,

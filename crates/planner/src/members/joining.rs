@@ -1,12 +1,12 @@
 //! How a formed cluster changes its members: one step of one member at a time, as a
 //! learner first. Members are matched by id and peer URL, never by name.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex, SupersededIdentity};
 
 use crate::floor::plan_order;
-use crate::health::member_list::TRY_AGAIN_AFTER;
 use crate::health::{member_list, quorum};
 use crate::members::peer_url::{self, is_same_address};
 use crate::members::{by_hand, removal};
@@ -14,6 +14,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
 use crate::model::record::{Enrolled, Fate, Membership, PlacementStage};
+use crate::model::retries::Call;
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -57,17 +58,12 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
-    if let Some((at, why)) = &draft.model.observed.membership_refused {
-        let again = at.plus(TRY_AGAIN_AFTER);
-        if again > draft.now() {
-            let why = cause!(
-                "etcd refused the last membership change, which is tried again: \
-                 {why}"
-            );
-            draft.wait(index, WaitingReason::MembershipUnsettled { why });
-            draft.wake_at(again);
-            return;
-        }
+    if let Some(why) = draft.backs_off(Call::ChangeMembership) {
+        let why = cause!(
+            "etcd refused the last membership change, which is tried again: {why}"
+        );
+        draft.wait(index, WaitingReason::MembershipUnsettled { why });
+        return;
     }
     let is_to_leave = leaves_next(draft, index);
     match draft.seat(index).membership.clone() {
@@ -115,56 +111,65 @@ fn wait_for_member_list(draft: &mut Draft<'_>) {
     }
 }
 
-/// The pods whose membership must change, the next one first. Lost members come first,
-/// since etcd accepts no new member while a voter is missing. Then come changes that have
-/// begun, then new ones. Members that are no longer needed leave last: first those that
-/// are down, then the highest.
+/// The membership change that a pod needs, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum MembershipChange {
+    /// etcd accepts no new member while a voter is missing.
+    RemoveLost,
+    /// A learner is promoted or removed, or a member gets its new peer URL.
+    Finish,
+    /// The record says already that it is being added.
+    ContinueAdding,
+    Add,
+    /// A voter that is no longer needed: first those that are down, then the highest.
+    RemoveVoter {
+        is_serving: bool,
+        number: Reverse<u16>,
+    },
+}
+
+/// The pods whose membership must change, the next one first.
 fn pods_to_change(draft: &Draft<'_>) -> Vec<PodIndex> {
-    let urgency = |membership: &Membership, placed: bool| match membership {
-        Membership::Lost { .. } => Some(0),
-        Membership::Learner(_) => Some(1),
-        Membership::Adding { .. } => Some(2),
-        Membership::Absent if placed => Some(3),
-        Membership::Absent | Membership::Founder(_) | Membership::Voter(_) => None,
-    };
-    let mut pods: Vec<(u8, PodIndex)> = draft
+    let mut changes: Vec<(MembershipChange, PodIndex)> = draft
         .record
         .seats
-        .iter()
-        .filter_map(|(index, seat)| {
-            let placed = seat
-                .placement
-                .as_ref()
-                .is_some_and(|placement| placement.stage == PlacementStage::Confirmed);
-            let surplus = !draft.model.target.wants(index);
-            let is_enrolled = seat.membership.enrolled().is_some();
-            let votes = !seat.membership.is_learner();
-            let leaves = leaves_next(draft, index) && is_enrolled;
-            let urgency = if leaves && votes {
-                4
-            } else if peer_url::is_due(draft, index) {
-                1
-            } else {
-                urgency(&seat.membership, placed)?
-            };
-            // A member that has left does not join again.
-            let has_left =
-                (index.is_leaving() || surplus) && seat.membership == Membership::Absent;
-            // The task of a former member has to end first.
-            let still_runs = seat.running().is_some_and(|launch| !launch.paused);
-            let is_free = !matches!(urgency, 2 | 3) || !still_runs;
-            let changes = !has_left && is_free && !is_held(draft, index);
-            changes.then_some((urgency, index))
-        })
+        .names()
+        .filter(|pod| !is_held(draft, *pod))
+        .filter_map(|pod| Some((needed_change(draft, pod)?, pod)))
         .collect();
-    pods.sort_unstable_by_key(|(urgency, index)| match urgency {
-        4 => {
-            let is_well = draft.status(*index).is_serving();
-            (4, is_well, u16::MAX - index.0)
+    changes.sort_unstable();
+    changes.into_iter().map(|(_, pod)| pod).collect()
+}
+
+fn needed_change(draft: &Draft<'_>, pod: PodIndex) -> Option<MembershipChange> {
+    let seat = draft.seat(pod);
+    let is_placed = seat
+        .placement
+        .as_ref()
+        .is_some_and(|placement| placement.stage == PlacementStage::Confirmed);
+    // The task of a former member has to end first.
+    let is_vacant = seat.running().is_none_or(|launch| launch.paused);
+    // A member that has left does not join again.
+    let is_wanted = !pod.is_leaving() && draft.model.target.wants(pod);
+    match seat.membership {
+        Membership::Founder(_) | Membership::Voter(_) if leaves_next(draft, pod) => {
+            Some(MembershipChange::RemoveVoter {
+                is_serving: draft.status(pod).is_serving(),
+                number: Reverse(pod.0),
+            })
         }
-        _ => (*urgency, false, index.0),
-    });
-    pods.into_iter().map(|(_, index)| index).collect()
+        Membership::Founder(_) | Membership::Voter(_) => {
+            peer_url::is_due(draft, pod).then_some(MembershipChange::Finish)
+        }
+        Membership::Lost { .. } => Some(MembershipChange::RemoveLost),
+        Membership::Learner(_) => Some(MembershipChange::Finish),
+        Membership::Adding { .. } => {
+            is_vacant.then_some(MembershipChange::ContinueAdding)
+        }
+        Membership::Absent => {
+            (is_placed && is_vacant && is_wanted).then_some(MembershipChange::Add)
+        }
+    }
 }
 
 /// Whether a paused plan or the order of pods holds back the change that this pod needs.
@@ -241,7 +246,10 @@ fn take_note_of_member_list(
                 seat.superseded
                     .extend(is_adopted.then_some(SupersededIdentity::ANY));
                 seat.membership = Membership::Absent;
-                seat.launch = None;
+                // A task that does not stop still has the volume.
+                seat.launch.take_if(|launch| {
+                    launch.end.is_some() || launch.stop_asked.is_none()
+                });
                 seat.generation = seat.generation.next();
             }
         }

@@ -13,6 +13,7 @@ use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::record::{
     Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource, VolumeFault,
 };
+use crate::model::retries::OperationKind;
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
 use crate::places::{amounts, lent_memory, reserving, surplus, volume_size};
@@ -30,7 +31,11 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
             draft.wait(index, reason);
             continue;
         }
-        if peer_url::delays_launch(draft, index) {
+        // A launch may share the ACCEPT of its reservation.
+        if !draft.accepts.contains_key(&index)
+            && draft.waits_to_retry(index, OperationKind::Launch)
+            || peer_url::delays_launch(draft, index)
+        {
             continue;
         }
         let resizes = draft.seat(index).placement.as_ref();

@@ -126,7 +126,7 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
     let staying = told.iter().filter(|(index, _)| !making_way.contains(index));
     for (index, _) in staying.filter(|(_, it)| it.cluster_id == chosen) {
         draft.seat_mut(*index).wish.paused = None;
-        stopping::stop_now(draft, *index, StopCause::Pause);
+        stopping::stop_at_once(draft, *index, StopCause::Pause);
     }
     if let Cluster::Formed(incarnation) = &mut draft.record.cluster {
         incarnation.token = super::adoption::token(chosen);
@@ -196,7 +196,7 @@ fn ask_again(draft: &mut Draft<'_>, compared: &[PodIndex]) {
             task.is_some_and(|it| it.state == TaskState::Running && it.report.is_none());
         let running = draft.seat(*index).running();
         if running.is_some_and(|launch| is_silent || has_other || !launch.paused) {
-            stopping::stop_now(draft, *index, StopCause::Pause);
+            stopping::stop_at_once(draft, *index, StopCause::Pause);
         }
     }
 }

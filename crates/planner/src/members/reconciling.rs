@@ -5,7 +5,6 @@ use std::time::Duration;
 use etcd_backoff::Backoff;
 use etcd_launch::PodIndex;
 
-use crate::floor::stopping;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, TaskId};
 use crate::turn::draft::Draft;
@@ -85,11 +84,4 @@ fn verification_in_doubt(draft: &Draft<'_>) -> Option<(TaskId, AgentId)> {
     let agent_id = verification.launched_on.clone()?;
     let is_being_launched = draft.model.is_in_flight(verifies);
     (!is_being_launched).then(|| (verification.task_id.clone(), agent_id))
-}
-
-/// Kills the service's tasks that no pod needs.
-pub(crate) fn kill_strays(draft: &mut Draft<'_>) {
-    for (task_id, agent_id) in &draft.model.observed.stray_tasks {
-        stopping::kill(draft, None, task_id.clone(), agent_id.clone());
-    }
 }

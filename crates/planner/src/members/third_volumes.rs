@@ -84,7 +84,7 @@ pub(super) fn take_turns(draft: &mut Draft<'_>) -> Vec<PodIndex> {
         draft.seat_mut(index).note(|place| place.holds = holds);
         // A task on a lost agent is killed if the agent returns, since no seat has it then.
         match draft.has_task_to_stop(index) || draft.accept_in_flight(index) {
-            true => stopping::stop_now(draft, index, StopCause::Pause),
+            true => stopping::stop_at_once(draft, index, StopCause::Pause),
             false => trade(draft, index, third),
         }
         making_way.push(index);

@@ -121,6 +121,11 @@ pub enum Event {
         /// The pod.
         pod: PodIndex,
     },
+    /// The same with `--force`: what executors report of the quorum counts too.
+    ForcedRestartAsked {
+        /// Which pod.
+        pod: PodIndex,
+    },
     /// An operator asks to replace a pod's member. `replace::judge` has allowed it.
     ReplaceAsked {
         /// The pod.

@@ -5,9 +5,10 @@ use std::sync::LazyLock;
 
 use etcd_launch::{MemberId, PodGeneration, PodIndex};
 
+use super::retries::Retries;
+use super::waits::Waits;
 use crate::model::Model;
 use crate::model::offer::ReservationId;
-use crate::model::record::Failures;
 use crate::model::time::Timestamp;
 
 /// Why a new client could not use a member.
@@ -47,8 +48,8 @@ pub(crate) struct Evidence {
     pub(crate) revision: Option<RevisionSeen>,
     /// When a member was last seen to be added or removed.
     pub(crate) members_changed_at: Timestamp,
-    /// The operations that Mesos has refused in a row, for each reservation that is given back or resized.
-    pub(crate) refused_operations: BTreeMap<ReservationId, Failures>,
+    pub(crate) retries: Retries,
+    pub(crate) waits: Waits,
 }
 
 /// The revision of the key space.

@@ -16,7 +16,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{OfferId, OperationId, ReservationId};
 use crate::model::record::{AbandonedPlacement, Cluster, Fate, Membership, Record, Seat};
-use crate::places::refused_operations;
+use crate::model::retries::{Call, OperationKind};
 use crate::turn::draft::Draft;
 use crate::words::Cause;
 
@@ -51,7 +51,9 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
             || has_not_left(draft, &place)
             || draft.record.holds_unsaved(reservation_id)
             || is_being_given_back(draft, reservation_id)
-            || refused_operations::is_delayed(draft.model, reservation_id, draft.now())
+            || draft
+                .backs_off(Call::Operation(place.pod, OperationKind::Release))
+                .is_some()
         {
             kept.push(place);
             continue;

@@ -12,6 +12,7 @@ use etcd_launch::PodIndex;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{Bundle, Megabytes, OfferId};
 use crate::model::record::{EndKind, Seat};
+use crate::model::retries::OperationKind;
 use crate::places::{reserving, surplus};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -48,6 +49,9 @@ pub(crate) fn lend(
     }
     if !seen.free.covers(&lacking) {
         return Some(Megabytes(0));
+    }
+    if draft.waits_to_retry(index, OperationKind::Grow) {
+        return None;
     }
     let (hostname, wanted) = (placement.hostname.clone(), lacking.to_string());
     draft.wait(index, WaitingReason::Growing { hostname, wanted });

@@ -21,6 +21,7 @@ use crate::model::effect::Operation;
 use crate::model::offer::{Disk, Offer, ReservationId, VolumeId};
 use crate::model::record::{Cluster, Membership, Placement, PlacementStage};
 use crate::model::refusal::OfferRefusal;
+use crate::model::retries::OperationKind;
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 use crate::model::{Model, refusal};
@@ -85,7 +86,9 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
         return;
     }
     for index in wanting {
-        place(draft, index);
+        if !draft.waits_to_retry(index, OperationKind::Reserve) {
+            place(draft, index);
+        }
     }
 }
 

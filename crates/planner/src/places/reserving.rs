@@ -8,6 +8,7 @@ use crate::model::effect::Operation;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{Bundle, Offer};
 use crate::model::record::{Placement, Resize, ResizeStage, Seat};
+use crate::model::retries::OperationKind;
 use crate::model::time::Timestamp;
 use crate::places::amounts::{
     NOT_RESERVED_AFTER, extra, lacking, refuse, set_resize, wanted,
@@ -44,6 +45,9 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: PodIndex) {
     let Some(placement) = draft.seat(index).placement.clone().filter(|_| lasts) else {
         return;
     };
+    if draft.waits_to_retry(index, OperationKind::Grow) {
+        return;
+    }
     let offers = draft.untaken_offers();
     let found = offers.into_iter().find_map(|offer| {
         let seen = RoomSeen::of(offer, &placement).filter(|seen| seen.has_volume)?;

@@ -8,6 +8,7 @@ use crate::model::effect::Operation;
 use crate::model::observed::TaskState;
 use crate::model::offer::Offer;
 use crate::model::record::ResizeStage;
+use crate::model::retries::{Call, OperationKind};
 use crate::model::time::Timestamp;
 use crate::places::amounts::has_ended;
 use crate::turn::draft::Draft;
@@ -22,6 +23,12 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
         let Some(since) = runs_as_recorded_since(draft, index) else {
             continue;
         };
+        if draft
+            .backs_off(Call::Operation(index, OperationKind::Shrink))
+            .is_some()
+        {
+            continue;
+        }
         let Some(placement) = &draft.seat(index).placement else {
             continue;
         };

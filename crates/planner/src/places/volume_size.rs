@@ -5,9 +5,9 @@ use etcd_launch::PodIndex;
 use crate::model::effect::Operation;
 use crate::model::offer::{Bundle, Megabytes, OfferId};
 use crate::model::record::Placement;
+use crate::model::retries::{Call, OperationKind};
 use crate::model::target::Needs;
 use crate::places::amounts::{NOT_RESERVED_AFTER, note_missing};
-use crate::places::refused_operations;
 use crate::turn::draft::Draft;
 
 /// Resizes the volume to the size for the next launch. Mesos resizes a volume only while
@@ -48,8 +48,18 @@ pub(crate) fn resize_volume(
     let is_late =
         was_tried.is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
     let hostname = placement.hostname.clone();
-    let refusal = refused_operations::reason(draft.model, &placement.reservation_id)
-        .map(|reason| format!(": {reason}"))
+    let call = Call::Operation(index, OperationKind::ResizeVolume);
+    let refusal = draft
+        .model
+        .evidence
+        .retries
+        .refusal(call)
+        .map(|refusal| {
+            format!(
+                ", which needs the Mesos permission resize_volumes: {}",
+                refusal.reason
+            )
+        })
         .unwrap_or_default();
     let reason = waits!(
         ResizingVolume,
@@ -67,6 +77,9 @@ pub(crate) fn resize_volume(
             );
             draft.seat_mut(index).keep_back(target, why.into(), true);
         }
+        return true;
+    }
+    if draft.backs_off(call).is_some() {
         return true;
     }
     let place = draft.seat_mut(index).placement.as_mut();

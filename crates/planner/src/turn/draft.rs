@@ -12,6 +12,7 @@ use crate::model::observed::VolumeSeen;
 use crate::model::offer::{AgentId, Offer, OfferId, ReservationId};
 use crate::model::record::{Placement, Record, Seat};
 use crate::model::refusal::OfferRefusal;
+use crate::model::retries::{Call, OperationKind};
 use crate::model::time::{FreshNames, Timestamp, Turn};
 use crate::turn::decision::{Decision, Judged};
 use crate::words::WaitingReason;
@@ -147,6 +148,41 @@ impl<'m> Draft<'m> {
 
     pub(crate) fn wake_in(&mut self, duration: Duration) {
         self.wake_at(self.now().plus(duration));
+    }
+
+    /// etcd's or Mesos' reason, if this call has been refused and still backs off.
+    pub(crate) fn backs_off(&mut self, call: Call) -> Option<&'m str> {
+        let retries = &self.model.evidence.retries;
+        let next = retries.next_attempt_at(call)?;
+        let is_pod_busy =
+            matches!(call, Call::Operation(pod, _) if self.has_operation_for(pod));
+        if next > self.now() {
+            self.wake_at(next);
+        } else if !is_pod_busy {
+            return None;
+        }
+        Some(
+            retries
+                .refusal(call)
+                .map_or("it had no effect", |refusal| &refusal.reason),
+        )
+    }
+
+    /// The same for an operation that the pod cannot go on without. It becomes the pod's waiting reason.
+    pub(crate) fn waits_to_retry(&mut self, pod: PodIndex, kind: OperationKind) -> bool {
+        let reason = self.backs_off(Call::Operation(pod, kind));
+        if let Some(reason) = reason {
+            self.wait(
+                pod,
+                waits!(Retrying, "waiting to repeat a Mesos operation: {reason}"),
+            );
+        }
+        reason.is_some()
+    }
+
+    fn has_operation_for(&self, pod: PodIndex) -> bool {
+        let is_release = |effect: &Effect| matches!(effect, Effect::Release { pod: owner, .. } if *owner == pod);
+        self.accepts.contains_key(&pod) || self.effects.iter().any(is_release)
     }
 
     /// Offers that are not used in this turn, in a fixed order.

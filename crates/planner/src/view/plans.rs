@@ -43,6 +43,16 @@ pub struct PlanView {
 }
 
 impl PlanView {
+    /// The status for operators: a plan that has ended with an error has nothing left to do, but is not complete.
+    #[must_use]
+    pub fn outcome(&self) -> Status {
+        if self.status == Status::Complete && !self.errors.is_empty() {
+            Status::Error
+        } else {
+            self.status
+        }
+    }
+
     /// Whether there is something to do. A plan that no operator has started is not
     /// active, whatever its status.
     pub fn is_active(&self) -> bool {
@@ -206,8 +216,15 @@ pub(crate) fn plan(
     let interrupted =
         interruption(model, &PlanPart::plan(name)).or_else(|| not_started(model, name));
     let status = Status::of_parts(&statuses, strategy.is_serial(), interrupted.is_some());
+    let preparing = procedure.preparing(model);
     let status = match interrupted {
         Some(_) if name == PlanName::Recovery => Status::Waiting,
+        None if name == PlanName::Update
+            && status == Status::Complete
+            && preparing.is_some() =>
+        {
+            Status::InProgress
+        }
         _ => status,
     };
     PlanView {
@@ -216,7 +233,7 @@ pub(crate) fn plan(
         status,
         waiting: interrupted
             .filter(|_| status == Status::Waiting)
-            .or_else(|| procedure.preparing(model)),
+            .or(preparing),
         phases,
         errors: procedure.errors(model),
         left_undone: left_undone::by(model, name),

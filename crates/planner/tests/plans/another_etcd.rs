@@ -106,13 +106,15 @@ fn a_snapshot_comes_first() {
         why: "etcd-2: no space left on device".into(),
     };
     let id = EffectId(90);
-    model.apply(Event::EffectDone { id, outcome }, NOW);
+    let (mut refused, failure) = (model.clone(), Event::EffectDone { id, outcome });
+    refused.apply(failure.clone(), NOW);
     check_turn(
-        &model,
+        &refused,
         "etcd-1: before the upgrade: the snapshot of all data failed, and is tried again: etcd-2: no space left on device",
     );
     let long_ago = Timestamp(NOW.0 - 15_000);
-    model.observed.snapshot_failed.as_mut().unwrap().0 = long_ago;
+    model.apply(failure, long_ago);
+    model.apply(Event::Tick, NOW);
     check_turn(&model, wanted);
     snapshot_at(&mut model, Timestamp(NOW.0 - 601_000));
     check_turn(&model, wanted);
@@ -357,14 +359,17 @@ fn etcd_makes_its_data_ready_before_members_go_back() {
         why: "no quorum".into(),
     };
     let id = EffectId(90);
-    refused.apply(Event::EffectDone { id, outcome }, NOW);
+    let (mut refused_earlier, failure) =
+        (refused.clone(), Event::EffectDone { id, outcome });
+    refused.apply(failure.clone(), NOW);
     let why = format!(
         "etcd-1: {before} etcd did not enable the downgrade to 3.5, and is asked again: no quorum"
     );
     check_turn(&refused, &why);
     let long_ago = Timestamp(NOW.0 - 15_000);
-    refused.observed.downgrade_refused.as_mut().unwrap().0 = long_ago;
-    check_turn(&refused, &enable);
+    refused_earlier.apply(failure, long_ago);
+    refused_earlier.apply(Event::Tick, NOW);
+    check_turn(&refused_earlier, &enable);
 
     let id = EffectId(90);
     let outcome = Outcome::Done;

@@ -57,7 +57,11 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
                 }
             }
         }
-        assert_eq!(attempts, [0, 1, 2, 6, 14, 30, 62, 126, 254, 510]);
+        let each_minute = (63..600).step_by(60);
+        assert_eq!(
+            attempts,
+            Vec::from_iter([0, 1, 3, 7, 15, 31].into_iter().chain(each_minute))
+        );
         let conditions =
             etcd_planner::conditions::all(&run.model, &BTreeMap::new(), None, &[]);
         let mut conditions = conditions.iter();

@@ -535,3 +535,40 @@ fn a_year_in_a_data_centre() {
         explained(seed, World::new(seed, service, in_peace(0)), live)
     });
 }
+
+#[test]
+fn permanent_faults_end_with_the_remedies() {
+    check_seeds(
+        "permanent_faults_end_with_the_remedies",
+        seeds(300),
+        |seed| {
+            // No other fault is injected, but the operator follows `status`.
+            let faults = Faults {
+                hidden: 1,
+                ..in_peace(0)
+            };
+            let world = World::new(seed, service(by_seed(seed, &[3, 5]), 2), faults);
+            explained(seed, world, |world| {
+                world.outlive_permanent_faults().map(|()| Ending::Well)
+            })
+        },
+    );
+}
+
+/// In a deployment, in replacements and resizes, and in an uninstallation. Afterwards, the work goes on.
+#[test]
+fn refused_operations_back_off() {
+    check_seeds("refused_operations_back_off", seeds(100), |seed| {
+        let until = by_seed(seed / 2, &[0, 60, 90, 120, 150]);
+        let faults = Faults {
+            replacements: 30,
+            resizes: 30,
+            uninstalled_at: (until == 150).then_some(until),
+            ..faults(until, u64::MAX, 200)
+        };
+        explained(seed, World::new(seed, service(3, 2), faults), |world| {
+            world.refuse_all_operations(seed.is_multiple_of(2))?;
+            run_world(world, 0)
+        })
+    });
+}

@@ -38,6 +38,7 @@ use etcd_planner::{
 
 mod advice;
 mod checks;
+mod deadlines;
 mod earlier_release;
 mod executors;
 mod faults;
@@ -47,8 +48,11 @@ mod lost_record;
 mod mesos;
 mod new_images;
 mod operator;
+mod permanent_faults;
 mod planned_work;
 mod power_cuts;
+mod refusals;
+mod refused_operations;
 mod restores;
 mod shut_out;
 mod sources;
@@ -290,6 +294,9 @@ pub(crate) struct World {
     restores: restores::Restores,
     hidden: hidden_faults::HiddenFaults,
     reader: status::Reader,
+    permanent: permanent_faults::PermanentFaults,
+    refusing: Option<refused_operations::Refusing>,
+    standstill: deadlines::Standstill,
     sources: sources::Sources,
     symptoms: symptoms::Symptoms,
     /// Those of the present pass, if each pass is checked.
@@ -541,6 +548,9 @@ impl World {
             restores: restores::Restores::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::Reader::default(),
+            permanent: permanent_faults::PermanentFaults::default(),
+            refusing: None,
+            standstill: deadlines::Standstill::default(),
             sources: sources::Sources::default(),
             symptoms: symptoms::Symptoms::default(),
             reasons: None,
@@ -602,6 +612,7 @@ impl World {
         self.inject_hidden_faults();
         self.agents_step();
         self.executors_step()?;
+        self.sustain_permanent_faults()?;
         self.etcd.step(self.tick)?;
         self.save_logs();
         self.copy_volumes();

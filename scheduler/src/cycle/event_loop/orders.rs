@@ -121,6 +121,7 @@ impl EventLoop {
         let certificates = &self.wiring.certificates;
         let tls = match event {
             Event::RestartAsked { .. }
+            | Event::ForcedRestartAsked { .. }
             | Event::ReplaceAsked { .. }
             | Event::PauseAsked { .. }
             | Event::RestoreAsked { .. }

@@ -72,7 +72,9 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
     if now.since(compacted) >= ROOM_IS_AWAITED_FOR {
         return None;
     }
-    let voters = quorum::voters(&draft.record).into_iter();
+    let voters = quorum::voters(&draft.record)
+        .into_iter()
+        .filter(|voter| draft.status(*voter).is_serving());
     let since = voters.map(|voter| {
         let seen = draft.model.seen(voter).in_use;
         seen.map_or(now, |(_, since)| since).max(compacted)
@@ -82,8 +84,8 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
 }
 
 /// Ends the round when all members are done. If space was to be freed, clears the alarm
-/// first, once every database has room.
-pub(super) fn finish(draft: &mut Draft<'_>) {
+/// first, once every database has room. The round stays open for `absent` members, but the alarm does not.
+pub(super) fn finish(draft: &mut Draft<'_>, absent: &[PodIndex]) {
     let wants_space = draft
         .record
         .maintenance
@@ -95,7 +97,12 @@ pub(super) fn finish(draft: &mut Draft<'_>) {
     }
     let raised = alarms::of_members(draft.model, &AlarmKind::NoSpace);
     let mut large = None;
-    for index in quorum::voters(&draft.record) {
+    let mut voters = quorum::voters(&draft.record);
+    voters.retain(|voter| !absent.contains(voter));
+    if voters.is_empty() {
+        return;
+    }
+    for index in voters {
         let at = match step(draft, index).stage {
             Stage::Done { at, .. } => at,
             Stage::Pending | Stage::Begun { .. } => Timestamp::default(),
@@ -119,7 +126,7 @@ pub(super) fn finish(draft: &mut Draft<'_>) {
              then try again"
         );
         end(draft, Some(why.into()));
-    } else if raised.is_empty() {
+    } else if raised.is_empty() && absent.is_empty() {
         end(draft, None);
     } else {
         alarms::disarm(draft, raised);

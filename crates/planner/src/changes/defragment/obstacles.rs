@@ -7,6 +7,7 @@ use etcd_launch::PodIndex;
 
 use super::step;
 use crate::changes::{self, decommission, upgrade};
+use crate::health::alarms;
 use crate::health::{defragmenting, member_list};
 use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
@@ -43,6 +44,11 @@ pub(super) fn has_to_wait(
 
 /// Why a member may not be defragmented yet.
 fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+    let absent = alarms::absent_members(draft.model);
+    if !absent.is_empty() {
+        // Clients cannot write, so only the quorum guard holds it back.
+        return not_back(draft, next, &absent);
+    }
     let mut due = changes::all_due(draft);
     // An upgrade may wait for an alarm that only maintenance clears.
     due.retain(|due| !upgrade::waits_for_alarms(draft, due.pod));
@@ -81,13 +87,25 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     }
     member_list::not_settled(draft)
         .or_else(|| member_list::lagging(draft.model))
-        .or_else(|| not_back(draft, next))
+        .or_else(|| not_back(draft, next, &[]))
 }
 
 /// A member that was defragmented, or may have been, and has not served since.
-fn not_back(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+fn not_back(draft: &Draft<'_>, next: PodIndex, absent: &[PodIndex]) -> Option<Cause> {
     let round = draft.record.maintenance.open()?;
     for (index, step) in &round.steps {
+        // One that has failed under its own defragmentation still keeps the others from theirs.
+        if absent.contains(index)
+            && matches!(
+                step.stage,
+                Stage::Done {
+                    size_after: Some(_),
+                    ..
+                }
+            )
+        {
+            continue;
+        }
         let at = match step.stage {
             Stage::Done { at, .. } => at,
             Stage::Begun { at, .. } => at,

@@ -25,7 +25,7 @@ pub enum ReplaceRefusal {
     WouldLoseQuorum(#[from] WouldLoseQuorum),
     /// The founders' member ids are computed from the places of all founders, so no place
     /// may change yet.
-    #[error("the cluster has not formed yet")]
+    #[error("the cluster has not formed yet. See what it waits for in `status`")]
     NotFormed,
     /// An operator works in the pod's container.
     #[error("the pod is paused. Resume it first: `debug pod resume {0}`")]

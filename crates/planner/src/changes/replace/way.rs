@@ -111,7 +111,7 @@ fn why_not_yet(
     condition: Condition,
 ) -> Option<WaitingReason> {
     if condition == Condition::Unknown {
-        return Some(WaitingReason::Reconciling);
+        return Some(super::why_undecided(draft, index));
     }
     let is_down = condition == Condition::Down;
     let busy = another_at_work(draft, index, condition);

@@ -107,6 +107,13 @@ impl Seat {
         self.running().is_some()
     }
 
+    /// Whether the running task was launched for another member than the pod has now.
+    pub(crate) fn runs_as_former_member(&self) -> bool {
+        let running = self.running().filter(|launch| !launch.paused);
+        let launched_as = running.and_then(|launch| launch.member_id);
+        launched_as.is_some() && launched_as != self.membership.member_id()
+    }
+
     /// Whether the scheduler has told the newest task to stop. It may have ended since.
     pub(crate) fn is_told_to_stop(&self) -> bool {
         let launch = self.launch.as_ref();

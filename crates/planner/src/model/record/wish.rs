@@ -15,6 +15,9 @@ pub struct Wish {
     pub recipe: Option<Recipe>,
     /// An operator asked for a restart, which is not done yet.
     pub restart_asked: bool,
+    /// That restart may rely on what executors say of the quorum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restart_forced: bool,
     /// Set while etcd must not run.
     pub paused: Option<Paused>,
     /// The update to the recipe, until the member is healthy with it.

@@ -111,7 +111,7 @@ impl fmt::Display for Score<'_> {
             f.write_str("; maintenance is planned there")?;
         }
         if self.was_drained {
-            f.write_str("; an operator drained it lately")?;
+            f.write_str("; it was drained lately, or a member failed there")?;
         }
         if self.was_left {
             f.write_str("; the pod was given up there once")?;

@@ -30,7 +30,10 @@ impl World {
     /// Applies the first remedy that helps. Returns whether there was one.
     pub(super) fn follow(&mut self, condition: &Condition) -> bool {
         for remedy in advised(condition) {
-            if self.is_true(remedy) && self.apply_remedy(remedy, condition) {
+            if self.is_true(remedy)
+                && self.permanent.is_worth_trying(remedy)
+                && self.apply_remedy(remedy, condition)
+            {
                 self.note(|| format!("the operator follows: {}", remedy.text));
                 return true;
             }
@@ -56,6 +59,10 @@ impl World {
                     .and_then(|seat| seat.running());
                 let task = launch.and_then(|launch| self.tasks.get(&launch.task_id));
                 task.is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
+            }
+            // A warning about crashes outlasts them.
+            Some(Precondition::NothingElseHelps) => {
+                self.permanent.exist() || !self.is_well()
             }
             Some(Precondition::NeverHadData) => self.formed.is_empty(),
             _ if remedy.actions.contains(&Action::DiscardKeptData) => {

@@ -436,6 +436,7 @@ impl World {
     pub(super) fn hears_executor(&self, agent: usize) -> bool {
         self.agents[agent].down_until <= self.tick
             && !self.is_deaf()
+            && !self.permanent.silences_executor(agent)
             && !self.sources.is_silent(Source::Executor, agent)
     }
 

@@ -85,7 +85,7 @@ pub(super) struct HiddenFaults {
     /// The agents whose certificates have expired.
     pub(super) expired: BTreeSet<usize>,
     stalled_until: u64,
-    injected_at: Option<u64>,
+    pub(super) injected_at: Option<u64>,
     is_report_requested: bool,
     reported: BTreeMap<TaskId, PeerLinks>,
 }

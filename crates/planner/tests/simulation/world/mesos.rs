@@ -248,6 +248,9 @@ impl World {
     }
 
     pub(super) fn carry_out(&mut self, effect: &Effect) -> Result<(), String> {
+        if self.refuse_operation(effect) {
+            return Ok(());
+        }
         match effect {
             Effect::Accept {
                 pod,
@@ -306,6 +309,7 @@ impl World {
                 let until = self.tick + 1 + self.chance.below(3);
                 self.check_stop(task_id);
                 if let Some(task) = self.tasks.get_mut(task_id)
+                    && !self.permanent.ignores_kills(task.agent)
                     && self.agents[task.agent].down_until <= self.tick
                     && !matches!(
                         task.phase,

@@ -6,6 +6,8 @@ use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::PodIndex;
 use etcd_planner::health::tolerance;
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::{WaitingReason, conditions, plans};
 
 use super::World;
@@ -79,9 +81,13 @@ impl World {
             // The scheduler publishes these reasons only together with the next state.
             return Ok(());
         }
+        for pod in decision.waiting.keys() {
+            self.check_refusals(etcd_conditions::Pod(*pod))?;
+        }
         let conditions =
             self.conditions_of(&(decision.waiting, decision.service_waiting));
         self.check_symptoms(&conditions)?;
+        self.check_deadlines(&conditions)?;
         // With a source that fails, the others need some time. `check_symptoms` bounds it.
         let is_informed = self
             .sources
@@ -192,6 +198,14 @@ impl World {
                 next_step.map(ToString::to_string)
             )
         });
+        // It needs no next step, since it only takes up space.
+        if conditions
+            .iter()
+            .any(|condition| condition.code == Code::VolumeKept)
+            && Verdict::of(&conditions) == Verdict::Healthy
+        {
+            self.tell_plan(PlanVerb::Continue, PlanPart::plan(PlanName::Decommission));
+        }
         let warnings = conditions.iter().filter(|condition| {
             [Code::UnsavedData, Code::MemberNote, Code::ZoneLost]
                 .contains(&condition.code)

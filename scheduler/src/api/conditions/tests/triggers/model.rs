@@ -7,7 +7,7 @@ use etcd_launch::health::Diagnostics;
 use etcd_launch::{EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::adoption::NotAdopted;
-use etcd_planner::event::{OperationStatus, OperationVerdict};
+use etcd_planner::effect::{Effect, Operation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::observed::{
     CertificateSeen, CertificatesSeen, HashRound, HashSeen, TaskEnd,
@@ -161,17 +161,18 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.model.record.unread_volumes.insert(id);
     }),
     (Code::OperationRefused, |scenario| {
-        keep_former_volume(scenario);
-        let id = scenario.model.record.abandoned[0]
-            .placement
-            .destroy_operation();
-        for _ in 0..3 {
-            scenario.apply(Event::OperationStatus(OperationStatus {
-                id: id.clone(),
-                verdict: OperationVerdict::Failed,
-                words: "not authorized".into(),
-            }));
+        drop_reservations(scenario, 5)
+    }),
+    (Code::Retrying, |scenario| drop_reservations(scenario, 2)),
+    (Code::Overdue, |scenario| {
+        scenario.change_target(|target| target.members = 5);
+        for _ in 0..26 {
+            scenario.wait(5);
+            scenario.plan();
         }
+    }),
+    (Code::SwitchingAuth, |scenario| {
+        scenario.change_target(|target| target.authentication = true);
     }),
     (Code::VolumeUnwritable, |scenario| {
         let id = keep_former_volume(scenario);
@@ -324,4 +325,18 @@ fn present_certificates(scenario: &mut Scenario, authority: u32, days_left: u64)
         };
         scenario.apply(Event::CertificatesSeen { pod, seen });
     }
+}
+
+/// Mesos gets so many ACCEPTs for a new pod, and carries out none.
+fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
+    scenario.change_target(|target| target.members = 5);
+    let placement = super::scenario::placement(POD);
+    let accept = Effect::Accept {
+        pod: PodIndex(3),
+        generation: Default::default(),
+        offer_id: etcd_planner::offer::OfferId("dropped".into()),
+        agent_id: placement.agent_id.clone(),
+        operations: vec![Operation::Reserve(placement)],
+    };
+    scenario.plan_with(vec![accept; attempts]);
 }

@@ -91,6 +91,11 @@ impl Scenario {
 
     /// One pass of the planner. Its calls succeed, but no task, offer or member changes because of them.
     pub(super) fn plan(&mut self) -> Published {
+        self.plan_with(Vec::new())
+    }
+
+    /// The same with further calls.
+    pub(super) fn plan_with(&mut self, effects: Vec<etcd_planner::Effect>) -> Published {
         let now = self.model.clock;
         let turn = Turn {
             now,
@@ -99,7 +104,8 @@ impl Scenario {
                 Ok(etcd_admin::static_birth(token, founders))
             },
         };
-        let decision = plan(&self.model, &turn);
+        let mut decision = plan(&self.model, &turn);
+        decision.effects.extend(effects);
         let (waiting, service_waiting) =
             (decision.waiting.clone(), decision.service_waiting.clone());
         let effects = self.model.absorb(decision, now);

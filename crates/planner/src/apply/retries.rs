@@ -1,0 +1,281 @@
+//! Counts the attempts at each call until it succeeds, or is no longer needed.
+//!
+//! An ACCEPT counts when it is sent, since Mesos may drop its operations without feedback, and offers the same
+//! resources again at once. Any other call counts when it fails.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use crate::health::{member_status, quorum};
+use crate::model::Model;
+use crate::model::effect::{Effect, Operation, Outcome};
+use crate::model::event::{OperationStatus, OperationVerdict};
+use crate::model::offer::OperationId;
+use crate::model::record::{Placement, PlacementStage, ResizeStage, Seat};
+use crate::model::retries::{Attempts, Call, OperationKind, Retries, Streak};
+
+/// A call that is not repeated this long after its backoff is no longer needed.
+const EXPIRES_AFTER: Duration = Duration::from_secs(10);
+/// The same for an operation, which also needs an offer from an agent that is not avoided.
+const OPERATION_EXPIRES_AFTER: Duration = Duration::from_secs(600);
+
+fn call_of(effect: &Effect) -> Option<Call> {
+    Some(match effect {
+        Effect::Accept {
+            pod, operations, ..
+        } => Call::Operation(*pod, main_operation(operations)?.0),
+        Effect::Release { pod, .. } => Call::Operation(*pod, OperationKind::Release),
+        Effect::Decline { .. } => Call::Decline,
+        Effect::TearDown => Call::TearDown,
+        Effect::AddLearner { .. }
+        | Effect::Promote { .. }
+        | Effect::RemoveMember { .. }
+        | Effect::ChangePeerUrl { .. } => Call::ChangeMembership,
+        Effect::Disarm { .. } => Call::Disarm,
+        Effect::TakeSnapshot { .. } => Call::Snapshot,
+        Effect::EnableDowngrade { .. } | Effect::CancelDowngrade => Call::Downgrade,
+        Effect::SwitchAuthentication { .. } => Call::SwitchAuthentication,
+        // Their procedures give up after a few attempts, and say why.
+        Effect::Defragment { .. }
+        | Effect::Compact { .. }
+        | Effect::PrepareRestore { .. }
+        | Effect::VerifyBackup { .. }
+        | Effect::MoveLeader { .. } => return None,
+        // These are repeated on a timer, until their result is observed.
+        Effect::Kill { .. }
+        | Effect::Suppress
+        | Effect::Revive
+        | Effect::Reconcile { .. }
+        | Effect::ReconcileAll
+        | Effect::TryRecipe { .. }
+        | Effect::Drain { .. }
+        | Effect::RenewCertificates { .. }
+        | Effect::AskVolume { .. } => return None,
+    })
+}
+
+/// What an ACCEPT is for. One that reserves may also unreserve and launch.
+fn main_operation(operations: &[Operation]) -> Option<(OperationKind, &Placement)> {
+    let kinds = operations.iter().map(|operation| match operation {
+        Operation::Reserve(placement) | Operation::CreateVolume(placement) => {
+            (OperationKind::Reserve, placement)
+        }
+        Operation::Launch(order) => (OperationKind::Launch, &order.placement),
+        Operation::ReserveMore { placement, .. } => (OperationKind::Grow, &**placement),
+        Operation::UnreserveSurplus { placement, .. } => {
+            (OperationKind::Shrink, &**placement)
+        }
+        Operation::ResizeVolume { placement, .. } => {
+            (OperationKind::ResizeVolume, &**placement)
+        }
+    });
+    kinds.min_by_key(|(kind, _)| *kind)
+}
+
+/// The ID under which Mesos reports on an operation, and its ACL. A launch is answered with a task status.
+fn feedback(operation: &Operation) -> Option<(OperationId, &'static str)> {
+    Some(match operation {
+        Operation::Reserve(placement) => {
+            (placement.reserve_operation(), "reserve_resources")
+        }
+        Operation::CreateVolume(placement) => {
+            (placement.create_operation(), "create_volumes")
+        }
+        Operation::ReserveMore { id, .. } => (id.clone(), "reserve_resources"),
+        Operation::UnreserveSurplus { id, .. } => (id.clone(), "unreserve_resources"),
+        Operation::ResizeVolume { id, .. } => (id.clone(), "resize_volumes"),
+        Operation::Launch(_) => return None,
+    })
+}
+
+pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
+    let (pod, (kind, placement), operations) = match effect {
+        Effect::Accept {
+            pod, operations, ..
+        } => {
+            let Some(main) = main_operation(operations) else {
+                return;
+            };
+            (pod, main, operations.iter().filter_map(feedback).collect())
+        }
+        Effect::Release {
+            pod,
+            placement,
+            has_volume,
+            ..
+        } => {
+            let destroy =
+                has_volume.then(|| (placement.destroy_operation(), "destroy_volumes"));
+            let unreserve = (placement.unreserve_operation(), "unreserve_resources");
+            (
+                pod,
+                (OperationKind::Release, &**placement),
+                destroy.into_iter().chain([unreserve]).collect(),
+            )
+        }
+        _ => return,
+    };
+    let purpose = match kind {
+        OperationKind::Reserve => "reserve resources and a volume",
+        OperationKind::Launch => "launch the task",
+        OperationKind::Grow => "reserve more resources",
+        OperationKind::Shrink => "unreserve surplus resources",
+        OperationKind::ResizeVolume => "resize the volume",
+        OperationKind::Release => "release the former reservation",
+    };
+    let (retries, now) = (&mut model.evidence.retries, model.clock);
+    let attempts = retries
+        .calls
+        .entry(Call::Operation(*pod, kind))
+        .or_default();
+    // Each attempt to reserve has a new ID.
+    let is_same = kind == OperationKind::Reserve
+        || !attempts
+            .reservations
+            .insert(placement.reservation_id.clone());
+    let is_repeated = attempts.count > 0 && (is_same || attempts.refusal.is_some());
+    if let Some(streak) = retries.streaks.get_mut(pod) {
+        streak.last_at = now;
+    } else if is_repeated {
+        retries.streaks.insert(
+            *pod,
+            Streak {
+                since: attempts.last_at,
+                last_at: now,
+            },
+        );
+    }
+    attempts.count = attempts.count.max(1) + u32::from(is_repeated);
+    attempts.last_at = model.clock;
+    attempts.purpose = format!("{purpose} on agent {}", placement.hostname);
+    attempts.operations = operations;
+}
+
+pub(super) fn record_feedback(model: &mut Model, status: &OperationStatus) {
+    let Retries { calls, streaks } = &mut model.evidence.retries;
+    calls.retain(|call, attempts| {
+        let Some(position) = attempts
+            .operations
+            .iter()
+            .position(|(id, _)| *id == status.id)
+        else {
+            return true;
+        };
+        match status.verdict {
+            OperationVerdict::Open => true,
+            OperationVerdict::Done => {
+                attempts.operations.remove(position);
+                if let (Call::Operation(pod, _), []) = (call, &attempts.operations[..]) {
+                    streaks.remove(pod);
+                }
+                !attempts.operations.is_empty()
+            }
+            OperationVerdict::Failed => {
+                attempts.refuse(&status.words, Some(attempts.operations[position].1));
+                true
+            }
+        }
+    });
+}
+
+pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outcome) {
+    let Some(call) = call_of(effect) else {
+        return;
+    };
+    let is_expected =
+        matches!(effect, Effect::Promote { pod, .. } if is_early_promotion(model, *pod));
+    let retries = &mut model.evidence.retries.calls;
+    match (call, outcome) {
+        // The master has only received it.
+        (Call::Operation(..), Outcome::Done) => {}
+        (Call::Operation(..), Outcome::Failed { why }) => {
+            retries
+                .entry(call)
+                .and_modify(|attempts| attempts.refuse(why, None));
+        }
+        (_, Outcome::Done) => drop(retries.remove(&call)),
+        (_, Outcome::Failed { why }) => {
+            let attempts = retries.entry(call).or_default();
+            attempts.count += u32::from(!is_expected);
+            attempts.last_at = model.clock;
+            attempts.purpose = effect.to_string();
+            attempts.refuse(why, None);
+        }
+    }
+}
+
+/// etcd promotes a learner that has 90% of the leader's log.
+fn is_early_promotion(model: &Model, pod: PodIndex) -> bool {
+    let learner = quorum::fresh_answer(model, pod).zip(member_status::lag(model, pod));
+    learner.is_none_or(|(answer, lag)| lag * 9 > answer.raft_applied_index)
+}
+
+/// After each pass, before its effects are issued.
+pub(super) fn forget_finished(model: &mut Model) {
+    let mut retries = std::mem::take(&mut model.evidence.retries);
+    retries.calls.retain(|call, attempts| {
+        let unused_for = model.clock.since(attempts.backoff_ends_at(*call));
+        match *call {
+            Call::Operation(pod, kind) => {
+                unused_for < OPERATION_EXPIRES_AFTER
+                    && is_unfinished(model, pod, kind, attempts)
+            }
+            _ => {
+                unused_for < EXPIRES_AFTER
+                    || model.is_in_flight(|effect| call_of(effect) == Some(*call))
+            }
+        }
+    });
+    retries.streaks.retain(|pod, streak| {
+        let launch = model.record.seats.get(*pod).and_then(Seat::running);
+        let has_launched = launch.is_some_and(|launch| launch.issued >= streak.last_at)
+            && model.task(*pod).is_some();
+        !has_launched && model.clock.since(streak.last_at) < OPERATION_EXPIRES_AFTER
+    });
+    model.evidence.retries = retries;
+}
+
+/// Whether the record still lacks what the operation is to bring about.
+fn is_unfinished(
+    model: &Model,
+    pod: PodIndex,
+    kind: OperationKind,
+    attempts: &Attempts,
+) -> bool {
+    let seat = model.record.seats.get(pod);
+    let placement = seat.and_then(|seat| seat.placement.as_ref());
+    let is_attempted = |placement: &&Placement| {
+        attempts.reservations.contains(&placement.reservation_id)
+    };
+    let own = placement.filter(is_attempted);
+    let resize = own.and_then(|placement| placement.resize.as_ref());
+    match kind {
+        OperationKind::Reserve => {
+            seat.is_some_and(Seat::is_to_be_replaced) && attempts.count > 1
+                || seat.is_some()
+                    && placement.is_none_or(|placement| {
+                        placement.stage != PlacementStage::Confirmed
+                    })
+        }
+        OperationKind::Launch => {
+            own.is_some() && !(model.runs(pod) && model.task(pod).is_some())
+        }
+        OperationKind::Grow => {
+            let is_asked = resize.is_some_and(|resize| {
+                matches!(
+                    resize.stage,
+                    ResizeStage::Asked(_) | ResizeStage::Refused { .. }
+                )
+            });
+            is_asked || own.is_some() && !model.runs(pod)
+        }
+        OperationKind::Shrink => {
+            own.is_some_and(|placement| placement.over_since.is_some())
+        }
+        OperationKind::ResizeVolume => resize.is_some() && !model.runs(pod),
+        OperationKind::Release => model.record.abandoned.iter().any(|former| {
+            is_attempted(&&former.placement) && former.absent_since.is_none()
+        }),
+    }
+}

@@ -1,0 +1,98 @@
+//! The cause of a member's fault may be beyond repair. So its advice ends with a way to do without that host.
+
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
+use etcd_launch::PodIndex;
+
+use super::waiting;
+use crate::health::{alarms, links, member_status, planned};
+use crate::model::Model;
+
+pub(super) fn append_last_remedy(model: &Model, condition: &mut Condition) {
+    let Some(pod) = faulty_member(model, condition) else {
+        return;
+    };
+    let mut accepted = condition
+        .remedies
+        .iter()
+        .take_while(|remedy| remedy.refused.is_none())
+        .flat_map(|remedy| &remedy.actions);
+    let has_way_out = accepted
+        .any(|action| matches!(action, Action::ReplacePod { .. } | Action::CancelUpdate));
+    if has_way_out || !waiting::has_quorum(model) {
+        return;
+    }
+    let remedy = way_out(model, pod).only_if(Precondition::NothingElseHelps);
+    if super::refusal(model, &remedy).is_none() {
+        condition
+            .remedies
+            .retain(|earlier| earlier.refused.is_none());
+        condition.remedies.push(remedy);
+    }
+}
+
+/// The member whose replacement would end this fault.
+fn faulty_member(model: &Model, condition: &Condition) -> Option<PodIndex> {
+    let pod = condition.pod().filter(|_| condition.needs_operator())?;
+    match condition.code {
+        Code::Degraded
+        | Code::ClientCheckFailed
+        | Code::ExecutorSilent
+        | Code::RepeatedCrashes => Some(pod),
+        // The fault may be at either end.
+        Code::PeerLinkDown => {
+            let sources = links::failed(model)
+                .filter(|link| link.to == pod)
+                .map(|link| link.from);
+            [pod]
+                .into_iter()
+                .chain(sources)
+                .find(|end| member_status::of(model, *end).is_fault())
+        }
+        Code::Overdue => planned::is_stop_overdue(model, pod).then_some(pod),
+        _ => None,
+    }
+}
+
+fn way_out(model: &Model, pod: PodIndex) -> Remedy {
+    let has_old_member = !pod.is_leaving() && model.record.seats.has(pod.leaving());
+    let pod = Pod(pod);
+    if has_old_member {
+        Remedy::command(
+            "If the fault stays, keep the old member with",
+            Action::CancelReplacement { pod },
+        )
+    } else {
+        Remedy::command(
+            "If the fault stays, run",
+            Action::ReplacePod {
+                pod,
+                elsewhere: false,
+            },
+        )
+    }
+}
+
+/// If a full database waits for a pod that has no voter to replace, that pod's next step ends the outage.
+pub(super) fn explain_full_database(model: &Model, conditions: &mut [Condition]) {
+    let is_unadvised = |condition: &Condition| {
+        condition.code == Code::NoSpace && condition.remedies.is_empty()
+    };
+    let Some(outage) = conditions.iter().position(is_unadvised) else {
+        return;
+    };
+    let Some(pod) = alarms::blocking_member(model) else {
+        return;
+    };
+    let of_pod = conditions
+        .iter()
+        .find(|condition| condition.pod() == Some(pod) && condition.needs_operator());
+    let mut remedies = vec![Remedy::manual(format!(
+        "Writes depend on {pod}, which has to serve first"
+    ))];
+    remedies.extend(
+        of_pod
+            .into_iter()
+            .flat_map(|condition| condition.remedies.clone()),
+    );
+    conditions[outage].remedies = remedies;
+}

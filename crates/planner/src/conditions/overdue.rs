@@ -1,0 +1,112 @@
+//! Waits that have passed their deadlines. Nothing is aborted.
+
+use etcd_conditions::{Action, Code, Condition, Remedy, Report, Subject};
+
+use super::refusals;
+use crate::model::Model;
+
+/// A subject whose fault among `known` has a next step needs no second one.
+pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
+    let has_next_step = |subject: &Subject| {
+        known.iter().any(|fault| {
+            fault.subject == *subject
+                && fault.is_fault()
+                && fault
+                    .remedies
+                    .first()
+                    .is_some_and(|remedy| remedy.refused.is_none())
+        })
+    };
+    let waits = model.evidence.waits.iter();
+    waits
+        .filter_map(|(subject, wait)| {
+            let overdue = wait.overdue.as_ref().filter(|_| !has_next_step(subject))?;
+            let cause = format!(
+                "no progress for over {} s: {}",
+                overdue.deadline.as_secs(),
+                overdue.cause
+            );
+            let own = known.iter().find(|wait| {
+                (wait.code, &wait.subject) == (overdue.code, subject)
+                    && wait.needs_operator()
+            });
+            let remedies = own.map_or_else(
+                || vec![remedy(model, subject, overdue.code)],
+                |wait| wait.remedies.clone(),
+            );
+            Some(Condition::new(Code::Overdue, subject.clone(), cause).with(remedies))
+        })
+        .collect()
+}
+
+fn remedy(model: &Model, subject: &Subject, code: Code) -> Remedy {
+    let pod = match subject {
+        Subject::Pod(pod) => Some(*pod),
+        _ => None,
+    };
+    let host = pod.and_then(|pod| model.record.seats.get(pod.0)?.hostname());
+    let offers = Action::Show {
+        report: Report::Offers,
+    };
+    match (code, pod.zip(host)) {
+        (
+            Code::NoOffer
+            | Code::NoSuitableOffer
+            | Code::CollectingOffers
+            | Code::LookingElsewhere,
+            _,
+        ) => Remedy::new(
+            format!(
+                "Read {offers}. Add an agent, or check the role's quota and whether another framework holds the offers"
+            ),
+            [offers, Action::AddAgent],
+        ),
+        (
+            Code::OwnResourcesNotOffered
+            | Code::PlacementUnconfirmed
+            | Code::Growing
+            | Code::RoomUnknown
+            | Code::ResizingVolume,
+            Some((_, host)),
+        ) => Remedy::new(
+            format!(
+                "Check that agent {host} is active in Mesos and that no other framework holds its offers, and read {offers}"
+            ),
+            [offers],
+        ),
+        (
+            Code::Reconciling | Code::Stopping | Code::AbandoningBirth,
+            Some((pod, host)),
+        ) => Remedy::manual(format!(
+            "Check the Mesos agent and the disk on {host}, and the processes of {pod} there"
+        )),
+        (Code::Retrying | Code::Uninstalling, _) => refusals::mesos_remedy(None),
+        (Code::StopWouldCostQuorum | Code::RemovalBlocked | Code::OthersNotWell, _) => {
+            Remedy::manual("Repair the other members first. The request then continues")
+        }
+        (
+            Code::MembershipUnsettled
+            | Code::RemovingLostMember
+            | Code::MovingLeader
+            | Code::SwitchingAuth,
+            _,
+        ) => refusals::etcd_remedy(model),
+        (
+            Code::PreparingRestore | Code::SavingReplacedData | Code::BeforeAnotherEtcd,
+            _,
+        ) => Remedy::manual(
+            "Check the backup store, and that the agents reach the scheduler. The scheduler's log has the details",
+        ),
+        (_, Some((pod, host))) => {
+            let logs = [true, false].map(|executor| Action::ShowLogs { pod, executor });
+            Remedy::new(
+                format!(
+                    "Read {} and {}, and check the disk and the network of agent {host}",
+                    logs[0], logs[1]
+                ),
+                logs,
+            )
+        }
+        _ => Remedy::manual("Read `events` and the scheduler's log"),
+    }
+}

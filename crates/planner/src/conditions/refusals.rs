@@ -1,0 +1,82 @@
+//! Calls that Mesos or etcd keeps refusing, with their reasons.
+
+use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
+
+use crate::health::quorum;
+use crate::model::Model;
+use crate::model::retries::{Attempts, Call, OperationKind};
+
+/// Without feedback, an operation counts as refused when it is sent for this time.
+const DROPPED_AFTER_ATTEMPTS: u32 = 5;
+
+pub(super) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
+    let calls = model.evidence.retries.calls.iter();
+    calls.filter_map(|(call, attempts)| condition(model, *call, attempts))
+}
+
+fn condition(model: &Model, call: Call, attempts: &Attempts) -> Option<Condition> {
+    let refusal = attempts
+        .refusal
+        .as_ref()
+        .filter(|refusal| refusal.count > 1);
+    let reason = match (call, refusal) {
+        _ if !attempts.is_beyond_routine(call) => return None,
+        (_, Some(refusal)) => &refusal.reason,
+        // Its task status has the reason, which `back_off` shows.
+        (Call::Operation(_, OperationKind::Launch), None) => return None,
+        _ if attempts.count >= DROPPED_AFTER_ATTEMPTS => "it gives no reason",
+        _ => return None,
+    };
+    let permission = match refusal {
+        Some(refusal) => refusal.permission,
+        None => attempts
+            .operations
+            .first()
+            .map(|(_, permission)| *permission),
+    };
+    let (subject, introduction, remedy) = match call {
+        Call::Operation(pod, _) => {
+            (pod.into(), "Mesos refuses to", mesos_remedy(permission))
+        }
+        Call::Decline | Call::TearDown => {
+            (Subject::Service, "Mesos refuses to", mesos_remedy(None))
+        }
+        Call::Snapshot => (
+            Subject::Service,
+            "the upgrade fails to",
+            Remedy::command("Check the backup store with", Action::CreateBackup),
+        ),
+        Call::ChangeMembership
+        | Call::Disarm
+        | Call::Downgrade
+        | Call::SwitchAuthentication => {
+            (Subject::Service, "etcd refuses to", etcd_remedy(model))
+        }
+    };
+    let cause = format!("{introduction} {}: {reason}", attempts.purpose);
+    Some(Condition::new(Code::OperationRefused, subject, cause).with([remedy]))
+}
+
+pub(super) fn mesos_remedy(permission: Option<&str>) -> Remedy {
+    let check = permission.map_or_else(
+        || "Read".to_owned(),
+        |permission| format!("Check that the service's principal has the Mesos permission {permission}, and read"),
+    );
+    Remedy::manual(format!(
+        "{check} the Mesos master's log. The scheduler keeps trying"
+    ))
+}
+
+pub(super) fn etcd_remedy(model: &Model) -> Remedy {
+    let mut pods = model.record.seats.names();
+    match pods.find(|pod| quorum::leads(model, &model.record, *pod)) {
+        Some(leader) => Remedy::command(
+            "Check that all members reach each other, and read the leader's log with",
+            Action::ShowLogs {
+                pod: Pod(leader),
+                executor: false,
+            },
+        ),
+        None => Remedy::manual("Bring back a majority of the members"),
+    }
+}

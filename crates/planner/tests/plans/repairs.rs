@@ -1,0 +1,526 @@
+//! `pod restart`, `pod replace` and `defragment --free-space` work whatever state the members are in.
+
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::{Code, Condition, Verdict};
+use etcd_planner::Effect;
+use etcd_planner::commands::judging::Command;
+use etcd_planner::health::member_status;
+use etcd_planner::model::member_status::{Gap, MemberStatus, Operation, Symptom};
+use etcd_planner::offer::AgentFacts;
+use etcd_planner::record::{Fate, HowToReplace, MaintenanceRequest, NewPlace, StopCause};
+
+use super::ticking::*;
+use super::*;
+
+/// How `etcd-1` gets into a status: a change, and then what its sources say for so many seconds.
+type Cause = (fn(&mut Service), fn(&mut Sources), u64);
+
+fn hangs(sources: &mut Sources) {
+    refused(sources);
+    sources.serves_executor = Some(false);
+}
+
+fn is_cut_off(sources: &mut Sources) {
+    refused(sources);
+    sources.serves_executor = Some(true);
+}
+
+fn tell_to_stop(service: &mut Service) {
+    service.seat(ONE).launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+}
+
+fn statuses() -> Vec<(MemberStatus, Cause)> {
+    let planned = |operation| MemberStatus::OutOfService { operation };
+    let failing = |symptom| MemberStatus::Failing {
+        symptom,
+        since: NOW,
+    };
+    let unobserved = |gap| MemberStatus::Unobserved { gap, since: NOW };
+    let by = |change: fn(&mut Service), seconds| -> Cause { (change, refused, seconds) };
+    let with =
+        |sources: fn(&mut Sources), seconds| -> Cause { (|_| {}, sources, seconds) };
+    vec![
+        (MemberStatus::Serving, with(|_| {}, 6)),
+        (
+            planned(Operation::Bootstrap),
+            by(
+                |service| {
+                    let record = &mut service.model.record;
+                    record.cluster =
+                        Cluster::Forming(record.cluster.incarnation().unwrap().clone());
+                },
+                0,
+            ),
+        ),
+        (
+            planned(Operation::Join),
+            by(|service| service.demote(ONE), 1),
+        ),
+        (
+            planned(Operation::Start),
+            by(|service| service.relaunch(ONE), 1),
+        ),
+        (planned(Operation::Stop), by(tell_to_stop, 1)),
+        (
+            planned(Operation::Removal),
+            by(
+                |service| {
+                    let how = HowToReplace {
+                        place: NewPlace::InPlace,
+                        force: false,
+                    };
+                    service.pass(6, |_, _| {});
+                    service.apply(Event::ReplaceAsked { pod: ONE, how });
+                    service.pass(1, |_, _| {});
+                },
+                1,
+            ),
+        ),
+        (
+            planned(Operation::Pause),
+            by(
+                |service| {
+                    service.apply(Event::PauseAsked {
+                        pod: ONE,
+                        by: "alice".into(),
+                    })
+                },
+                1,
+            ),
+        ),
+        (
+            planned(Operation::Defragmentation),
+            by(
+                |service| {
+                    service.apply(maintenance(Some(ONE), None));
+                    let round = service.model.record.maintenance.round.as_mut().unwrap();
+                    round.steps.get_mut(&ONE).unwrap().stage =
+                        etcd_planner::record::Stage::Begun {
+                            at: service.now,
+                            size_before: 0,
+                        };
+                },
+                1,
+            ),
+        ),
+        (
+            failing(Symptom::DataLost),
+            by(
+                |service| {
+                    fail(&mut service.model, 1);
+                    service
+                        .seat(ONE)
+                        .launch
+                        .as_mut()
+                        .unwrap()
+                        .end
+                        .as_mut()
+                        .unwrap()
+                        .kind = EndKind::DataMissing;
+                },
+                1,
+            ),
+        ),
+        (
+            failing(Symptom::NotRunning),
+            by(|service| fail(&mut service.model, 1), 1),
+        ),
+        (
+            failing(Symptom::Crashed),
+            by(|service| service.report(ONE, crashed(1)), 1),
+        ),
+        (
+            failing(Symptom::DoesNotStart),
+            by(|service| service.relaunch(ONE), 30),
+        ),
+        (failing(Symptom::DoesNotStop), by(tell_to_stop, 50)),
+        (
+            failing(Symptom::ReceivesNoData),
+            by(|service| service.demote(ONE), 30),
+        ),
+        (failing(Symptom::NoAnswer), with(hangs, 11)),
+        (failing(Symptom::NoLeader), with(no_leader, 11)),
+        (
+            failing(Symptom::CatchingUp),
+            with(
+                |sources| {
+                    let answer = answer_of(sources);
+                    answer.linearizable = false;
+                    answer.raft_index += 10_000;
+                },
+                11,
+            ),
+        ),
+        (
+            failing(Symptom::AppliesNothing),
+            with(|sources| answer_of(sources).raft_applied_index = 11, 13),
+        ),
+        (
+            failing(Symptom::NoReads),
+            with(|sources| answer_of(sources).linearizable = false, 11),
+        ),
+        (
+            failing(Symptom::Corrupt),
+            with(
+                |sources| answer_of(sources).errors.push("CORRUPT".into()),
+                1,
+            ),
+        ),
+        (
+            failing(Symptom::WrongIdentity),
+            with(|sources| answer_of(sources).member_id = member_id(7), 1),
+        ),
+        (
+            failing(Symptom::Recovering(Operation::Start)),
+            by(
+                |service| {
+                    service.pass(11, only(ONE, refused));
+                    service.relaunch(ONE);
+                },
+                1,
+            ),
+        ),
+        (
+            unobserved(Gap::NotProbedYet),
+            (|_| {}, |sources| sources.answer = None, 0),
+        ),
+        (unobserved(Gap::MissedProbe), with(refused, 1)),
+        (unobserved(Gap::Election), with(no_leader, 1)),
+        (unobserved(Gap::NoAnswer), with(is_cut_off, 11)),
+        (
+            unobserved(Gap::NoAnswer),
+            by(
+                |service| service.model.see(ONE, |seen| seen.task = None),
+                11,
+            ),
+        ),
+        (
+            unobserved(Gap::AgentUnreachable),
+            by(
+                |service| {
+                    service.model.see(ONE, |seen| {
+                        seen.task.as_mut().unwrap().state = TaskState::Unreachable
+                    });
+                },
+                1,
+            ),
+        ),
+    ]
+}
+
+fn service_in(
+    expected: MemberStatus,
+    (change, sources, seconds): Cause,
+    agents: u16,
+) -> Service {
+    let mut service = Service::healthy(3);
+    service.apply(Event::Agents((0..agents).map(agent).collect()));
+    change(&mut service);
+    service.model.see(ONE, |seen| seen.probe = None);
+    service.pass(seconds, only(ONE, sources));
+    let mut status = member_status::of(&service.model, ONE);
+    if let MemberStatus::Failing { since, .. } | MemberStatus::Unobserved { since, .. } =
+        &mut status
+    {
+        *since = NOW;
+    }
+    assert_eq!(status, expected);
+    service
+}
+
+fn agent(number: u16) -> AgentFacts {
+    AgentFacts {
+        id: AgentId(format!("agent-{number}")),
+        hostname: Hostname(format!("10.0.0.{number}")),
+        address: format!("10.0.0.{number}:5051"),
+        attributes: BTreeMap::new(),
+        domain: None,
+        tells_of_operations: true,
+        resizes_volumes: true,
+        reservations: BTreeMap::new(),
+        unavailable_from: None,
+        is_drained: false,
+        is_deactivated: false,
+    }
+}
+
+fn maintenance(pod: Option<PodIndex>, keep_revisions: Option<u64>) -> Event {
+    Event::MaintenanceAsked(MaintenanceRequest {
+        pod,
+        keep_revisions,
+        by: "alice".into(),
+    })
+}
+
+fn ask(service: &mut Service, command: Command) -> Result<(), String> {
+    let (event, _) = command
+        .judge(&service.model, "alice".into())
+        .map_err(|refusal| refusal.to_string())?;
+    service.apply(event);
+    Ok(())
+}
+
+/// Without `has_quorum`, `etcd-2` hangs too.
+fn outcome(
+    status: MemberStatus,
+    cause: Cause,
+    command: Command,
+    has_quorum: bool,
+    agents: u16,
+) -> String {
+    let mut service = service_in(status, cause, agents);
+    let world = |pod: PodIndex, sources: &mut Sources| match pod.0 {
+        1 => cause.1(sources),
+        2 if !has_quorum => hangs(sources),
+        _ if !has_quorum && !status.is_serving() => no_leader(sources),
+        _ => {}
+    };
+    if !has_quorum {
+        service.pass(10, world);
+    }
+    let goal = if matches!(command, Command::RestartPod { .. }) {
+        "kill"
+    } else {
+        "remove-member"
+    };
+    if let Err(refusal) = ask(&mut service, command) {
+        let has_remedy = ["`", "Bring back", "End its"]
+            .iter()
+            .any(|words| refusal.contains(words));
+        assert!(has_remedy, "{status:?}: {refusal}");
+        return "refused".into();
+    }
+    if goal == "kill" && service.seat(ONE).running().is_none() {
+        return "launches".into();
+    }
+    service.effects.clear();
+    for _ in 0..200 {
+        service.pass(1, world);
+        if service.count(goal) > 0 {
+            return "proceeds".into();
+        }
+    }
+    let step = most_urgent(&service.conditions).filter(|step| step.is_fault());
+    step.unwrap_or_else(|| {
+        panic!("{status:?} waits in silence: {:?}", service.conditions)
+    })
+    .code
+    .to_string()
+}
+
+#[test]
+fn each_command_proceeds_or_has_a_remedy_in_each_status() {
+    let commands = [
+        Command::RestartPod { pod: ONE },
+        Command::ReplacePod {
+            pod: ONE,
+            how: HowToReplace::default(),
+            dry_run: false,
+        },
+    ];
+    let mut table = "Restart, then replace. Each with a quorum and without, and then with a spare agent and without.\n".to_owned();
+    for (status, cause) in statuses() {
+        let name = format!("{status:?}").replace(&format!(", since: {NOW:?}"), "");
+        let mut row = format!("{name:44}");
+        for command in &commands {
+            for (has_quorum, agents) in [(true, 4), (true, 3), (false, 4), (false, 3)] {
+                write!(
+                    row,
+                    " {:9}",
+                    outcome(status, cause, command.clone(), has_quorum, agents)
+                )
+                .unwrap();
+            }
+        }
+        writeln!(table, "{}", row.trim_end()).unwrap();
+    }
+    expect_test::expect_file!["repairs.txt"].assert_eq(&table);
+}
+
+#[test]
+fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
+    let mut service = Service::healthy(3);
+    service.model.observed.membership_asked = Some(service.now);
+    service.pass(10, |_, _| {});
+    service.pass(11, |_, sources| is_cut_off(sources));
+    let refusal = ask(&mut service, Command::RestartPod { pod: ONE }).unwrap_err();
+    assert!(
+        refusal.ends_with("`pod restart etcd-1 --force`"),
+        "{refusal}"
+    );
+
+    let two = PodIndex(2);
+    for pod in [ONE, two] {
+        ask(&mut service, Command::ForceRestartPod { pod }).unwrap();
+    }
+    let is_stopped = |service: &mut Service, pod| {
+        service
+            .seat(pod)
+            .launch
+            .as_ref()
+            .unwrap()
+            .stop_asked
+            .is_some()
+    };
+    service.pass(10, |_, sources| is_cut_off(sources));
+    assert!(is_stopped(&mut service, ONE) && !is_stopped(&mut service, two));
+
+    service.seat(ONE).launch.as_mut().unwrap().stop_asked = None;
+    service.seat(ONE).wish.restart_asked = false;
+    service.relaunch(ONE);
+    service.pass(30, |pod, sources| {
+        if pod == ONE {
+            hangs(sources)
+        } else {
+            is_cut_off(sources)
+        }
+    });
+    assert!(!is_stopped(&mut service, two));
+    service.pass(10, |_, sources| is_cut_off(sources));
+    assert!(is_stopped(&mut service, two));
+}
+
+#[test]
+fn no_force_stops_a_member_that_could_not_start_again() {
+    let mut service = Service::healthy(3);
+    service.pass(11, |_, sources| is_cut_off(sources));
+    let agents = (0..3).map(|number| AgentFacts {
+        is_deactivated: number == 1,
+        ..agent(number)
+    });
+    service.apply(Event::Agents(agents.collect()));
+    let refusal = ask(&mut service, Command::ForceRestartPod { pod: ONE }).unwrap_err();
+    assert!(refusal.contains("deactivated"), "{refusal}");
+}
+
+#[test]
+fn a_task_that_does_not_stop_holds_up_no_other_restart() {
+    let mut service = Service::healthy(5);
+    service.apply(Event::RestartAsked { pod: ONE });
+    service.pass(70, only(ONE, hangs));
+    ask(&mut service, Command::RestartPod { pod: PodIndex(2) }).unwrap();
+    service.pass(10, only(ONE, hangs));
+    assert!(
+        service
+            .seat(PodIndex(2))
+            .launch
+            .as_ref()
+            .unwrap()
+            .stop_asked
+            .is_some()
+    );
+}
+
+#[test]
+fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
+    let mut service = Service::healthy(3);
+    let how = etcd_planner::record::HowToReplace::default();
+    service.report(ONE, crashed(2));
+    service.pass(11, |_, sources| refused(sources));
+    service.apply(Event::ReplaceAsked { pod: ONE, how });
+    let is_killed = |service: &Service| {
+        service
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Kill { .. }))
+    };
+    service.pass(5, |_, sources| refused(sources));
+    assert!(!is_killed(&service));
+    service.pass(5, only(ONE, refused));
+    assert!(is_killed(&service));
+}
+
+#[test]
+fn a_failing_member_that_does_not_stop_is_removed() {
+    for (place, was_restarted, moves) in [
+        (NewPlace::Elsewhere, false, true),
+        (NewPlace::Elsewhere, true, true),
+        (NewPlace::InPlace, false, false),
+    ] {
+        let mut service = Service::healthy(3);
+        let hangs = || only(ONE, |sources| answer_of(sources).linearizable = false);
+        service.pass(11, hangs());
+        if was_restarted {
+            service.apply(Event::RestartAsked { pod: ONE });
+            service.pass(2, hangs());
+        }
+        let how = HowToReplace {
+            place,
+            ..HowToReplace::default()
+        };
+        service.apply(Event::ReplaceAsked { pod: ONE, how });
+        service.pass(15, hangs());
+        assert!(service.count("remove-member") > 0, "{place:?}");
+        let kept = service.model.record.abandoned.first().map(|old| old.fate);
+        assert_eq!(kept, moves.then_some(Fate::KeepForOperator));
+
+        // In place, the successor waits for the end of the old task.
+        let is_removed = |pod, sources: &mut Sources| {
+            answer_of(sources).members.remove(1);
+            only(ONE, refused)(pod, sources);
+        };
+        service.pass(60, is_removed);
+        assert_eq!(service.count("add-learner"), 0);
+        if !moves {
+            service.assert_next_step(Code::Degraded, "end the processes of etcd-1");
+            fail(&mut service.model, 1);
+            service.pass(2, is_removed);
+            assert!(service.count("add-learner") > 0);
+        }
+    }
+}
+
+#[test]
+fn a_full_database_names_the_member_that_its_repair_waits_for() {
+    let mut service = Service::healthy(3);
+    let is_full_and_down = |pod, sources: &mut Sources| {
+        let answer = answer_of(sources);
+        answer.db_size_bytes = 3 << 30;
+        answer.errors = vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
+        if pod == ONE {
+            refused(sources);
+        }
+    };
+    service.pass(6, is_full_and_down);
+    service.apply(maintenance(None, Some(0)));
+    assert_eq!(service.pass(2, is_full_and_down), Verdict::Down);
+    service
+        .assert_next_step(Code::NoSpace, "cannot be freed while etcd-1 does not serve");
+    service.pass(30, is_full_and_down);
+    assert_eq!(
+        (service.count("compact"), service.count("defragment")),
+        (1, 0)
+    );
+}
+
+#[test]
+fn four_of_five_members_free_space_without_the_fifth() {
+    let mut service = Service::healthy(5);
+    for second in 0..80 {
+        if second == 6 {
+            service.apply(maintenance(None, Some(0)));
+        }
+        let (is_freed, has_moved) = (
+            service.count("defragment") == 4,
+            service.count("move-leader") > 0,
+        );
+        let is_disarmed = service.count("disarm") > 0;
+        service.pass(1, |pod, sources| {
+            let answer = answer_of(sources);
+            answer.db_size_bytes = if is_freed { 1 << 20 } else { 3 << 30 };
+            answer.leader = Some(member_id(if has_moved { 4 } else { 0 }));
+            if !is_disarmed {
+                answer.errors =
+                    vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
+            }
+            sources.serves_executor = Some(true);
+            only(ONE, hangs)(pod, sources);
+        });
+    }
+    assert_eq!(
+        ["compact", "defragment", "disarm"].map(|name| service.count(name)),
+        [1, 4, 1]
+    );
+    let is_outage = |condition: &Condition| condition.impact == Verdict::Down;
+    assert!(!service.conditions.iter().any(is_outage));
+}

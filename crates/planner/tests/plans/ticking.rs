@@ -1,0 +1,269 @@
+//! A service whose sources report once a second. Its tasks never start or end by themselves.
+
+use std::time::Duration;
+
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::{Code, Condition, Verdict};
+use etcd_launch::health::{Diagnostics, HealthReport, PeerLinks};
+use etcd_launch::{EtcdSigns, FORMAT, Phase, PodGeneration, Report, RoomReport};
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::evidence::ClientCheckError;
+use etcd_planner::{Effect, Outcome};
+
+use super::*;
+
+pub(crate) const ONE: PodIndex = PodIndex(1);
+
+/// What the sources say about one member in one second. `None` is silence.
+pub(crate) struct Sources {
+    pub(crate) answer: Option<Result<MemberAnswer, &'static str>>,
+    pub(crate) client_check: Option<Result<(), ClientCheckError>>,
+    pub(crate) executor: Option<Diagnostics>,
+    /// Whether the executor gets a linearizable read.
+    pub(crate) serves_executor: Option<bool>,
+}
+
+pub(crate) struct Service {
+    pub(crate) model: Model,
+    pub(crate) now: Timestamp,
+    pub(crate) is_master_silent: bool,
+    /// etcd's answer to each membership change.
+    pub(crate) membership_outcome: Outcome,
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) effects: Vec<Effect>,
+}
+
+impl Service {
+    pub(crate) fn healthy(members: u16) -> Self {
+        let mut model = service(Parallel, members);
+        model.target.members = members;
+        let mut service = Service {
+            model,
+            now: NOW,
+            is_master_silent: false,
+            membership_outcome: Outcome::Done,
+            conditions: Vec::new(),
+            effects: Vec::new(),
+        };
+        (0..members).for_each(|index| {
+            service.report(PodIndex(index), answering(PodIndex(index)))
+        });
+        assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+        service
+    }
+
+    pub(crate) fn apply(&mut self, event: Event) {
+        self.model.apply(event, self.now);
+    }
+
+    pub(crate) fn report(&mut self, pod: PodIndex, phase: Phase) {
+        let launch = self.model.record.seats[pod].launch.as_ref().unwrap();
+        self.apply(Event::TaskStatus(TaskStatus {
+            task_id: launch.task_id.clone(),
+            agent_id: None,
+            verdict: TaskVerdict::Alive(TaskState::Running),
+            words: "TASK_RUNNING".into(),
+            report: Some(Report {
+                format: FORMAT,
+                pod,
+                generation: launch.generation,
+                phase,
+            }),
+        }));
+    }
+
+    /// As after a planned stop.
+    pub(crate) fn relaunch(&mut self, pod: PodIndex) {
+        let seat = self.model.record.seats.get_mut(pod).unwrap();
+        seat.generation = seat.generation.next();
+        let launch = seat.launch.as_mut().unwrap();
+        (launch.generation, launch.issued, launch.follows_stop) =
+            (seat.generation, self.now, true);
+        self.report(pod, Phase::EtcdStarted);
+    }
+
+    /// So many seconds, in each of which a client writes, all sources report, and the planner runs.
+    pub(crate) fn pass(
+        &mut self,
+        seconds: u64,
+        fault: impl Fn(PodIndex, &mut Sources),
+    ) -> Verdict {
+        for _ in 0..seconds {
+            self.now = self.now.plus(Duration::from_secs(1));
+            self.apply(if self.is_master_silent {
+                Event::Tick
+            } else {
+                Event::MasterHeard
+            });
+            for pod in self.model.record.seats.names().collect::<Vec<_>>() {
+                self.observe(pod, &fault);
+            }
+            let decision = plan(&self.model, &turn_at(self.now));
+            let (waiting, service_waiting) =
+                (decision.waiting.clone(), decision.service_waiting.clone());
+            for (id, effect) in self.model.absorb(decision, self.now) {
+                if !matches!(effect, Effect::SwitchAuthentication { .. }) {
+                    let outcome = if effect.changes_members() {
+                        self.membership_outcome.clone()
+                    } else {
+                        Outcome::Done
+                    };
+                    self.apply(Event::EffectDone { id, outcome });
+                }
+                self.effects.push(effect);
+            }
+            let plans = plans(&self.model, &waiting);
+            self.conditions = etcd_planner::conditions::all(
+                &self.model,
+                &waiting,
+                service_waiting.as_ref(),
+                &plans,
+            );
+        }
+        Verdict::of(&self.conditions)
+    }
+
+    fn observe(&mut self, pod: PodIndex, fault: impl Fn(PodIndex, &mut Sources)) {
+        let index = self.now.0 / 1000;
+        let mut diagnostics = Diagnostics::default();
+        diagnostics.clock_ms = Some(self.now.0);
+        let mut sources = Sources {
+            answer: Some(Ok(MemberAnswer {
+                raft_index: index,
+                raft_applied_index: index,
+                members: (0..self.model.target.members).map(member_seen).collect(),
+                ..answer(pod)
+            })),
+            client_check: Some(Ok(())),
+            serves_executor: None,
+            executor: Some(diagnostics).filter(|_| !self.is_master_silent),
+        };
+        for (learner, _) in self
+            .model
+            .record
+            .seats
+            .iter()
+            .filter(|(_, seat)| matches!(seat.membership, Membership::Learner(_)))
+        {
+            let answer = answer_of(&mut sources);
+            answer.members[usize::from(learner.0)].is_learner = true;
+            answer.is_learner |= learner == pod;
+        }
+        fault(pod, &mut sources);
+        if let Some(answer) = sources.answer {
+            let probe = Probe {
+                at: self.now,
+                answer: answer.map_err(Into::into),
+            };
+            self.apply(Event::Probed { pod, probe });
+        }
+        if let Some(result) = sources.client_check {
+            self.apply(Event::ClientChecked { pod, result });
+        }
+        if let Some(serves) = sources.serves_executor {
+            self.apply(Event::RoomTold(RoomReport {
+                format: FORMAT,
+                pod,
+                generation: self.model.record.seats[pod].generation,
+                volume_free_bytes: 1 << 40,
+                snapshot_bytes: None,
+                log_end: (!serves)
+                    .then_some(etcd_launch::LogPosition { term: 2, index: 11 }),
+                data_bytes: None,
+                is_paused: false,
+                etcd: Some(EtcdSigns {
+                    serves,
+                    open_files: None,
+                }),
+            }));
+        }
+        if let Some(diagnostics) = sources.executor {
+            let launch = self.model.record.seats[pod].launch.as_ref();
+            self.apply(Event::HealthReported(HealthReport {
+                format: FORMAT,
+                pod,
+                generation: launch
+                    .map_or_else(PodGeneration::default, |launch| launch.generation),
+                links: PeerLinks::default(),
+                is_data_deleted: false,
+                diagnostics,
+            }));
+        }
+    }
+
+    pub(crate) fn seat(&mut self, pod: PodIndex) -> &mut Seat {
+        self.model.record.seats.get_mut(pod).unwrap()
+    }
+
+    pub(crate) fn demote(&mut self, pod: PodIndex) {
+        let seat = self.seat(pod);
+        seat.membership =
+            Membership::Learner(seat.membership.enrolled().unwrap().clone());
+        self.relaunch(pod);
+    }
+
+    /// How many of the effects so far have this name.
+    pub(crate) fn count(&self, name: &str) -> usize {
+        self.effects
+            .iter()
+            .filter(|effect| effect.name() == name)
+            .count()
+    }
+
+    pub(crate) fn faults(&self) -> Vec<Code> {
+        let faults = self
+            .conditions
+            .iter()
+            .filter(|condition| condition.is_fault());
+        faults.map(|fault| fault.code).collect()
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_next_step(&self, code: Code, words: &str) {
+        let step = most_urgent(&self.conditions).unwrap();
+        assert_eq!(step.code, code, "{step}");
+        assert!(step.to_string().contains(words), "{step}");
+    }
+}
+
+pub(crate) fn answering(pod: PodIndex) -> Phase {
+    Phase::Answering {
+        cluster_id: ClusterId(1),
+        member_id: member_id(pod.0),
+        version: "3.5.30".into(),
+    }
+}
+
+pub(crate) fn crashed(crashes: u32) -> Phase {
+    Phase::Crashed {
+        exit: "exited with code 2".into(),
+        last_log_lines: Vec::new(),
+        crashes,
+        restart_in_ms: 1000,
+    }
+}
+
+pub(crate) fn answer_of(sources: &mut Sources) -> &mut MemberAnswer {
+    sources.answer.as_mut().unwrap().as_mut().unwrap()
+}
+
+pub(crate) fn no_leader(sources: &mut Sources) {
+    let answer = answer_of(sources);
+    (answer.leader, answer.linearizable) = (None, false);
+    sources.client_check = None;
+}
+
+pub(crate) fn refused(sources: &mut Sources) {
+    (sources.answer, sources.client_check) = (Some(Err("connection refused")), None);
+}
+
+pub(crate) fn only(
+    victim: PodIndex,
+    fault: impl Fn(&mut Sources),
+) -> impl Fn(PodIndex, &mut Sources) {
+    move |pod, sources| {
+        if pod == victim {
+            fault(sources);
+        }
+    }
+}

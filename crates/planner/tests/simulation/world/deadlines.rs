@@ -1,0 +1,64 @@
+//! No request passes its deadline without a fault. The world keeps its own time for that.
+
+use std::time::Duration;
+
+use etcd_conditions::{Code, Condition};
+use etcd_planner::offer::TaskId;
+
+use super::World;
+
+/// For work that has no waiting reason at all.
+const SILENT_FOR_AT_MOST: u64 = 360;
+/// The world looks only every few ticks.
+const SLACK: u64 = 30;
+
+/// What has not changed since a tick, under one scheduler.
+#[derive(Default)]
+pub(super) struct Standstill {
+    state: (u64, Vec<Code>, Vec<TaskId>),
+    since: u64,
+}
+
+impl World {
+    pub(super) fn check_deadlines(
+        &mut self,
+        conditions: &[Condition],
+    ) -> Result<(), String> {
+        let codes: Vec<Code> =
+            conditions.iter().map(|condition| condition.code).collect();
+        let bytes = self
+            .current_cluster()
+            .map_or(0, |cluster| cluster.space.history_bytes);
+        let grace_period = Duration::from_millis(self.model.target.stop_grace_ms);
+        let deadlines = codes.iter().filter_map(|code| {
+            code.declaration().deadline?.duration(bytes, grace_period)
+        });
+        let limit = deadlines
+            .max()
+            .map_or(SILENT_FOR_AT_MOST, |deadline| deadline.as_secs() + SLACK);
+
+        let state = (self.epoch, codes, self.tasks.keys().cloned().collect());
+        let is_explained = conditions.iter().any(|condition| {
+            let awaits_operator = condition.code.declaration().deadline
+                == Some(etcd_conditions::Deadline::Operator);
+            awaits_operator || condition.is_fault() && condition.needs_operator()
+        });
+        // While faults are injected, the operator makes new requests and the scheduler stalls.
+        if self.standstill.state != state
+            || is_explained
+            || self.faulty()
+            || self.is_well()
+        {
+            self.standstill = Standstill {
+                state,
+                since: self.tick,
+            };
+        }
+        if self.tick - self.standstill.since > limit {
+            return Err(format!(
+                "no fault after {limit} ticks without progress: {conditions:?}"
+            ));
+        }
+        Ok(())
+    }
+}

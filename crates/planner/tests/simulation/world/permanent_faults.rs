@@ -1,0 +1,179 @@
+//! Hosts with a fault that nobody repairs, and an operator who follows only the typed remedies.
+
+use std::collections::BTreeMap;
+
+use etcd_conditions::{Action, Remedy, Verdict};
+
+use super::{TaskPhase, World};
+use crate::etcd::Block;
+
+/// Two faults, each with a restart in vain and a replacement, take less.
+const REPAIRED_WITHIN: u64 = 1_500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PermanentFault {
+    Hangs,
+    /// Its tasks cannot be killed either.
+    DiskHangs,
+    AppliesNothing,
+    /// Every so many ticks.
+    Crashes(u64),
+    PeerPortIsClosed,
+    /// etcd serves, and its executor neither reports nor stops it.
+    ExecutorHangs,
+}
+
+#[derive(Default)]
+pub(super) struct PermanentFaults {
+    by_agent: BTreeMap<usize, PermanentFault>,
+    /// The remedies that have not helped.
+    tried: Vec<Vec<Action>>,
+}
+
+impl PermanentFaults {
+    pub(super) fn exist(&self) -> bool {
+        !self.by_agent.is_empty()
+    }
+
+    pub(super) fn ignores_kills(&self, agent: usize) -> bool {
+        self.by_agent.get(&agent) == Some(&PermanentFault::DiskHangs)
+            || self.silences_executor(agent)
+    }
+
+    pub(super) fn silences_executor(&self, agent: usize) -> bool {
+        self.by_agent.get(&agent) == Some(&PermanentFault::ExecutorHangs)
+    }
+
+    /// The operator repairs no host, and restarts each pod only once.
+    pub(super) fn is_worth_trying(&mut self, remedy: &Remedy) -> bool {
+        match remedy.actions.last() {
+            _ if !self.exist() => true,
+            Some(Action::OpenPeerPort { .. }) => false,
+            Some(Action::RestartPod { .. }) => {
+                let is_new = !self.tried.contains(&remedy.actions);
+                self.tried.push(remedy.actions.clone());
+                is_new
+            }
+            _ => true,
+        }
+    }
+}
+
+impl World {
+    /// Gives a minority of the members a fault each, and ends when the cluster is healthy without their hosts.
+    pub(crate) fn outlive_permanent_faults(&mut self) -> Result<(), String> {
+        self.run_until(REPAIRED_WITHIN, |world| world.is_well())?;
+        let cluster_id = self.formed.first().copied();
+        let mut agents: Vec<usize> = self.tasks.values().map(|task| task.agent).collect();
+        for _ in 0..=self.chance.below(u64::from(self.model.target.members / 2)) {
+            let until = self.tick + self.chance.below(60);
+            self.run_until(60, |world| world.tick >= until)?;
+            let agent = agents.swap_remove(self.pick(agents.len() as u64));
+            self.break_host(agent);
+        }
+        self.run_until(REPAIRED_WITHIN, |world| {
+            let mut tasks = world
+                .model
+                .record
+                .seats
+                .values()
+                .filter_map(|seat| world.tasks.get(&seat.running()?.task_id));
+            tasks.all(|task| !world.permanent.by_agent.contains_key(&task.agent))
+                && Verdict::of(&world.conditions()) == Verdict::Healthy
+                && world.model.record.seats.values().len()
+                    == usize::from(world.model.target.members)
+        })?;
+        // Within one cluster, each step has checked that no acknowledged write is lost.
+        let is_whole = self.formed.first() == cluster_id.as_ref()
+            && self.current_cluster().is_some_and(|cluster| {
+                cluster.works(self.tick)
+                    && cluster.members.len() == usize::from(self.model.target.members)
+            });
+        if is_whole {
+            Ok(())
+        } else {
+            Err("the verdict is healthy, and the cluster is not whole".into())
+        }
+    }
+
+    pub(super) fn run_until(
+        &mut self,
+        ticks: u64,
+        is_done: impl Fn(&mut World) -> bool,
+    ) -> Result<(), String> {
+        for _ in 0..ticks {
+            self.step()?;
+            if is_done(self) {
+                return Ok(());
+            }
+        }
+        let said: Vec<String> =
+            self.conditions().iter().map(ToString::to_string).collect();
+        Err(format!(
+            "not done after {ticks} ticks, with {:?}: {said:?}",
+            self.permanent.by_agent
+        ))
+    }
+
+    fn break_host(&mut self, agent: usize) {
+        let faults = [
+            PermanentFault::Hangs,
+            PermanentFault::DiskHangs,
+            PermanentFault::AppliesNothing,
+            PermanentFault::Crashes(1 + self.chance.below(30)),
+            PermanentFault::PeerPortIsClosed,
+            PermanentFault::ExecutorHangs,
+        ];
+        let fault = faults[self.pick(faults.len() as u64)];
+        self.note(|| format!("agent-{agent} has the permanent fault {fault:?}"));
+        self.permanent.by_agent.insert(agent, fault);
+        self.hidden.injected_at = Some(self.tick);
+        if fault == PermanentFault::PeerPortIsClosed {
+            let host = Some(self.url_part(agent));
+            for (from, to) in [(None, host.clone()), (host, None)] {
+                self.etcd.blocks.push(Block {
+                    from,
+                    to,
+                    scheme: None,
+                });
+            }
+        }
+    }
+
+    /// Whatever starts on such a host has its fault too.
+    pub(super) fn sustain_permanent_faults(&mut self) -> Result<(), String> {
+        let mut crashing = Vec::new();
+        for (id, task) in &self.tasks {
+            let Some(fault) = self.permanent.by_agent.get(&task.agent) else {
+                continue;
+            };
+            let identity = &task.spec.identity;
+            let cluster = self.etcd.clusters.get_mut(&identity.cluster_id);
+            let Some(member) =
+                cluster.and_then(|cluster| cluster.members.get_mut(&identity.member_id))
+            else {
+                continue;
+            };
+            match fault {
+                PermanentFault::Hangs | PermanentFault::DiskHangs => {
+                    member.hangs = member.running.is_some()
+                }
+                PermanentFault::AppliesNothing => {
+                    member.is_stuck_at = member.is_stuck_at.or(member.running)
+                }
+                PermanentFault::Crashes(after)
+                    if matches!(task.phase, TaskPhase::Up { .. })
+                        && self.tick >= member.started_at + after =>
+                {
+                    crashing.push((id.clone(), identity.clone()));
+                }
+                _ => {}
+            }
+        }
+        for (id, identity) in crashing {
+            self.etcd.stop(&identity);
+            self.crash_again(&id)?;
+        }
+        Ok(())
+    }
+}

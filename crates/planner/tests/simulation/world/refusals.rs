@@ -1,0 +1,86 @@
+//! A command that a refusal names is accepted, if an operator types it as printed.
+
+use etcd_conditions::{Action, PlanCommand, Pod};
+use etcd_planner::commands::judging::Command;
+use etcd_planner::conditions::command_for;
+use etcd_planner::overrides::{PhaseName, PlanName};
+
+use super::World;
+
+/// They change nothing, or are incomplete.
+const NOT_FOR_THE_PLANNER: [&str; 5] =
+    ["`status", "`plan status", "`agent list", "`etcdctl", "`--"];
+
+impl World {
+    pub(super) fn check_refusals(&self, pod: Pod) -> Result<(), String> {
+        let refusal = |command: Command| command.judge(&self.model, String::new()).err();
+        let tried = [
+            Action::ReplacePod {
+                pod,
+                elsewhere: false,
+            },
+            Action::RestartPod { pod },
+            Action::Reseed { pod },
+        ];
+        let tried = tried
+            .iter()
+            .filter_map(command_for)
+            .chain([Command::PausePod { pod: pod.0 }]);
+        for text in tried.filter_map(refusal).map(|refusal| refusal.to_string()) {
+            for typed in text
+                .split('`')
+                .skip(1)
+                .step_by(2)
+                .map(|line| format!("`{line}`"))
+            {
+                if NOT_FOR_THE_PLANNER
+                    .iter()
+                    .any(|start| typed.starts_with(start))
+                {
+                    continue;
+                }
+                let action = self
+                    .all_actions()
+                    .into_iter()
+                    .find(|action| action.to_string() == typed);
+                let command = action
+                    .as_ref()
+                    .and_then(command_for)
+                    .ok_or_else(|| format!("{typed} is no command, in: {text}"))?;
+                if let Some(why) = refusal(command) {
+                    return Err(format!("the advice of {text:?} is refused: {why}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn all_actions(&self) -> Vec<Action> {
+        let hosts = self.agents.iter().map(|agent| agent.host.clone());
+        let mut actions: Vec<Action> =
+            hosts.map(|host| Action::AgentGone { host }).collect();
+        for pod in self.model.record.seats.names().map(Pod) {
+            actions.extend([
+                Action::CancelReplacement { pod },
+                Action::ReplacePod {
+                    pod,
+                    elsewhere: false,
+                },
+                Action::ForceRestartPod { pod },
+                Action::ResumePod { pod },
+                Action::Reseed { pod },
+            ]);
+            for plan in [PlanName::Deploy, PlanName::Recovery] {
+                let phase = Some(PhaseName::of(plan, pod.0).0);
+                let parts = [(None, None), (phase.clone(), None), (phase, Some(pod))];
+                actions.extend(parts.map(|(phase, step)| Action::Plan {
+                    command: PlanCommand::Resume,
+                    plan: plan.to_string(),
+                    phase,
+                    step,
+                }));
+            }
+        }
+        actions
+    }
+}

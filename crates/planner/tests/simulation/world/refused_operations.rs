@@ -1,0 +1,120 @@
+//! A master that refuses every operation, and offers the same resources again at once.
+
+use std::collections::BTreeMap;
+
+use etcd_conditions::Condition;
+use etcd_launch::PodIndex;
+use etcd_planner::effect::Operation;
+use etcd_planner::event::{OperationStatus, OperationVerdict, TaskVerdict};
+use etcd_planner::observed::TaskEnd;
+use etcd_planner::offer::OperationId;
+use etcd_planner::{Effect, Event};
+
+use super::World;
+
+const REASON: &str = "not authorized";
+const REFUSED_FOR: u64 = 600;
+
+pub(super) struct Refusing {
+    /// Mesos before 1.8 drops an operation in silence.
+    gives_feedback: bool,
+    /// The ticks of each pod's ACCEPTs.
+    calls: BTreeMap<PodIndex, Vec<u64>>,
+}
+
+impl World {
+    /// Returns whether the effect was refused.
+    pub(super) fn refuse_operation(&mut self, effect: &Effect) -> bool {
+        let (
+            Some(refusing),
+            Effect::Accept { pod, offer_id, .. } | Effect::Release { pod, offer_id, .. },
+        ) = (&mut self.refusing, effect)
+        else {
+            return false;
+        };
+        refusing.calls.entry(*pod).or_default().push(self.tick);
+        let gives_feedback = refusing.gives_feedback;
+        for agent in &mut self.agents {
+            agent.offered.take_if(|offered| offered == offer_id);
+        }
+        let ids: Vec<OperationId> = match effect {
+            Effect::Release { placement, .. } => vec![
+                placement.destroy_operation(),
+                placement.unreserve_operation(),
+            ],
+            Effect::Accept { operations, .. } => operations
+                .iter()
+                .filter_map(|operation| self.refuse_one(operation))
+                .collect(),
+            _ => Vec::new(),
+        };
+        let statuses =
+            ids.into_iter()
+                .filter(|_| gives_feedback)
+                .map(|id| OperationStatus {
+                    id,
+                    verdict: OperationVerdict::Failed,
+                    words: REASON.into(),
+                });
+        self.inbox.extend(statuses.map(Event::OperationStatus));
+        true
+    }
+
+    fn refuse_one(&mut self, operation: &Operation) -> Option<OperationId> {
+        match operation {
+            Operation::Reserve(placement) => Some(placement.reserve_operation()),
+            Operation::CreateVolume(placement) => Some(placement.create_operation()),
+            Operation::ReserveMore { id, .. }
+            | Operation::UnreserveSurplus { id, .. }
+            | Operation::ResizeVolume { id, .. } => Some(id.clone()),
+            Operation::Launch(order) => {
+                let mut status =
+                    self.status(&order.task_id, TaskVerdict::Over(TaskEnd::Failed), None);
+                status.words = REASON.into();
+                self.inbox.push(Event::TaskStatus(status));
+                None
+            }
+        }
+    }
+
+    /// From the end of the operator's requests, Mesos refuses all operations for ten minutes.
+    pub(crate) fn refuse_all_operations(
+        &mut self,
+        gives_feedback: bool,
+    ) -> Result<(), String> {
+        for _ in 0..self.faults.until {
+            self.step()?;
+        }
+        self.refusing = Some(Refusing {
+            gives_feedback,
+            calls: BTreeMap::new(),
+        });
+        for _ in 0..REFUSED_FOR {
+            self.step()?;
+        }
+        let calls = self.refusing.take().unwrap().calls;
+        for (pod, ticks) in &calls {
+            if ticks
+                .windows(2)
+                .any(|pair| pair[0] >= ticks[0] + 60 && pair[1] - pair[0] < 10)
+            {
+                return Err(format!(
+                    "the operations of {pod} do not back off: {ticks:?}"
+                ));
+            }
+        }
+        let is_still_refused = calls
+            .values()
+            .any(|ticks| ticks.len() > 5 && ticks.last() > Some(&(self.tick - 60)));
+        let explains = |condition: &Condition| {
+            condition.is_fault()
+                && condition.needs_operator()
+                && (!gives_feedback || condition.cause.contains(REASON))
+        };
+        let conditions = self.conditions();
+        if is_still_refused && !conditions.iter().any(explains) {
+            return Err(format!("no fault has Mesos' reason: {conditions:?}"));
+        }
+        Ok(())
+    }
+}
