@@ -305,7 +305,7 @@ impl ServiceStatus {
     /// Derived, because the status does not say it: the pod was deployed, and has no vote.
     fn is_being_replaced(&self, pod: &PodStatus, waiting: &Waiting) -> bool {
         let any_plan = |is_so: fn(&PlanSummary) -> bool| self.plans.iter().any(is_so);
-        let is_deployed = any_plan(|it| it.name == "deploy" && it.status == "COMPLETE");
+        let is_deployed = any_plan(|it| it.name == "deploy" && !it.has_work());
         let leaves = any_plan(|it| it.name == "decommission" && it.is_moving());
         pod.name.ends_with(LEAVING)
             || [Code::LookingElsewhere, Code::NoAgentLeft]
@@ -390,7 +390,9 @@ impl PlanSummary {
         let waiting = self.waiting.as_ref();
         let is_idle =
             waiting.is_some_and(|waiting| waiting.condition_code() == Code::NotStarted);
-        self.status != "COMPLETE" && !is_idle
+        let has_failed =
+            self.status == "ERROR" && self.complete_steps == self.total_steps;
+        self.status != "COMPLETE" && !is_idle && !has_failed
     }
 }
 

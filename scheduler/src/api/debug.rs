@@ -150,7 +150,7 @@ fn debug_plan(published: &Published, plan: &PlanView) -> DebugPlan {
         published.plan(plan.name).map(progress).unwrap_or_default();
     DebugPlan {
         name: plan.name.to_owned(),
-        status: plan.status.as_str().to_owned(),
+        status: plan.outcome().as_str().to_owned(),
         strategy: plan.strategy.as_str().to_owned(),
         phases: plan
             .phases

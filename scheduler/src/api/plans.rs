@@ -76,7 +76,7 @@ pub(crate) fn plan_info(service: &str, plan: &PlanView) -> PlanInfo {
         errors: plan.errors.clone(),
         left_undone: plan.left_undone.clone(),
         strategy: plan.strategy.as_str().to_owned(),
-        status: plan.status.as_str().to_owned(),
+        status: plan.outcome().as_str().to_owned(),
         waiting: plan.waiting.as_ref().map(ToString::to_string),
     }
 }

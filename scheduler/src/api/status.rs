@@ -248,7 +248,7 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
     let waits = [&plan.waiting].into_iter().chain(phases).flatten().next();
     PlanSummary {
         name: plan.name.to_owned(),
-        status: plan.status.as_str().to_owned(),
+        status: plan.outcome().as_str().to_owned(),
         complete_steps,
         total_steps,
         complete_rounds: super::progress::complete_tls_rounds(published).filter(|_| {

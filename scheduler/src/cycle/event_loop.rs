@@ -304,6 +304,8 @@ impl EventLoop {
             Published::of(&self.model, waiting, service_waiting.or(early), now);
         let published = Arc::new(published);
         let before = self.wiring.published.send_replace(Arc::clone(&published));
+        // Only now, so that a client that reads after its command sees that command.
+        self.answer();
         self.wiring.journal.note_turn(&before, &published);
         self.wiring.metrics.note_turn(started.elapsed());
         Ok(())
@@ -449,7 +451,6 @@ impl Shell for EventLoop {
     }
 
     fn acknowledge(&mut self) -> Result<(), LoopError> {
-        self.answer();
         for job in std::mem::take(&mut self.acknowledgements) {
             self.send_to_master(job);
         }

@@ -22,7 +22,7 @@ pub(super) fn all(published: &Published, scope: Who) -> Markup {
                 summary { "Other plans" }
                 ul.steps {
                     @for plan in &others {
-                        li { (mark(plan.status)) " " (plan.name) " " (reason(plan)) }
+                        li { (mark(plan.outcome())) " " (plan.name) " " (reason(plan)) }
                     }
                 }
             }
