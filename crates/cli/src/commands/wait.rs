@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use etcd_api::{PlanInfo, ServiceStatus};
+use etcd_conditions::{Code, Pod};
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -119,6 +120,14 @@ pub(crate) async fn until_so(
                 checked => checked?,
             }
         }
+        // Other pods may be in that plan for much longer.
+        if let Some(wish) = wish.filter(|wish| wish.is_reached(&status)) {
+            return Ok(Look::Done(format!(
+                "{} {}",
+                wish.outcome(),
+                one_line(&status.headline())
+            )));
+        }
         complete = match is_complete(&status, plan) {
             Ok(true) => complete + 1,
             Ok(false) => 0,
@@ -157,13 +166,16 @@ pub(crate) async fn until_so(
             return Ok(Look::Failed(failure));
         }
         Ok(match wish.map_or(Ok(()), |wish| wish.judge(&status)) {
-            Ok(()) => Look::Done(one_line(&status.headline())),
+            Ok(()) => Look::Done(format!(
+                "Plan {plan} is complete. {}",
+                one_line(&status.headline())
+            )),
             Err(why) => Look::Failed(Failure::NotDone(why)),
         })
     });
     let how_it_is = how_it_is.await?;
     if !json {
-        eprintln!("Plan {plan} is complete. {how_it_is}");
+        eprintln!("{how_it_is}");
     }
     Ok(())
 }
@@ -288,7 +300,18 @@ fn is_complete(status: &ServiceStatus, name: &str) -> Result<bool, Failure> {
         }
         // A paused plan without steps is not called complete.
         Some(plan) if plan.complete_steps < plan.total_steps => Ok(false),
-        Some(_) if name == UPDATE => is_tls_switched(status),
+        Some(plan) if name == UPDATE => {
+            let waiting = plan
+                .waiting
+                .as_ref()
+                .map(etcd_api::status::Waiting::condition_code);
+            let has_old_member = status.pods.iter().any(|pod| {
+                Pod::try_from(pod.name.clone()).is_ok_and(|pod| pod.0.is_leaving())
+            });
+            Ok(is_tls_switched(status)?
+                && waiting != Some(Code::SwitchingAuth)
+                && !has_old_member)
+        }
         Some(_) => Ok(true),
         // The scheduler has just started.
         None if status.plans.is_empty() => Ok(false),

@@ -27,6 +27,8 @@ pub(crate) struct Wish {
     change: Change,
     before: Option<String>,
     cluster_id: Option<String>,
+    /// `pod restart --force`: the executor's word is enough.
+    is_forced: bool,
 }
 
 impl Wish {
@@ -47,11 +49,10 @@ impl Wish {
             _ => return Ok(None),
         };
         let status: ServiceStatus = client.read(&status_request()).await?;
-        Ok(Some(Wish::of(
-            &status,
-            given.required(arg::POD).into(),
-            change,
-        )))
+        Ok(Some(Wish {
+            is_forced: change == Change::Restarted && given.is_set(arg::FORCE),
+            ..Wish::of(&status, given.required(arg::POD).into(), change)
+        }))
     }
 
     fn of(status: &ServiceStatus, pod: String, change: Change) -> Self {
@@ -65,7 +66,31 @@ impl Wish {
             change,
             before,
             cluster_id: status.cluster.cluster_id.clone(),
+            is_forced: false,
         }
+    }
+
+    /// Whether the request is done although its plan is not, because of other pods or a scheduler that is cut off.
+    pub(crate) fn is_reached(&self, status: &ServiceStatus) -> bool {
+        let Some(pod) = find(status, &self.pod) else {
+            return false;
+        };
+        let is_unheard = !pod.healthy && pod.serves == Some(true) && self.is_forced;
+        let has_other_work = status.pods.iter().any(|other| !other.healthy);
+        let is_new = mark(pod, self.change) != self.before.as_deref();
+        is_unheard && is_new
+            || has_other_work
+                && self.judge(status).is_ok()
+                && find(status, &format!("{}-leaving", self.pod)).is_none()
+    }
+
+    pub(crate) fn outcome(&self) -> String {
+        let what = match self.change {
+            Change::Replaced => "has a new member",
+            Change::Kept => "keeps its member",
+            Change::Restarted => "has been restarted",
+        };
+        format!("{} {what}.", self.pod)
     }
 
     /// Whether the pod is as it was to become.
