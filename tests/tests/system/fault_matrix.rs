@@ -2,8 +2,19 @@
 //!
 //! `ETCD_MATRIX_SEED` picks the moment of each fault. Three seeds in a row cover all moments.
 
+/// A test for each fault, which calls the `run` of its module.
+macro_rules! matrix {
+    ($($name:ident: $fault:ident,)+) => { $(
+        #[tokio::test]
+        async fn $name() {
+            Box::pin(run(Fault::$fault)).await;
+        }
+    )+ };
+}
+
 mod faults;
 mod hosts;
+mod permanent;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -169,15 +180,6 @@ async fn run(fault: Fault) {
             last.describe()
         );
     }
-}
-
-macro_rules! matrix {
-    ($($name:ident: $fault:ident,)+) => { $(
-        #[tokio::test]
-        async fn $name() {
-            Box::pin(run(Fault::$fault)).await;
-        }
-    )+ };
 }
 
 matrix! {

@@ -82,6 +82,7 @@ mod told;
 mod uninstall;
 mod update;
 mod update_rolls;
+mod update_wait;
 mod v2_api;
 mod vip;
 mod virtual_network;

@@ -81,6 +81,10 @@ impl Shell {
         serde_json::from_str(&text).unwrap()
     }
 
+    pub(crate) fn status(&self) -> ServiceStatus {
+        serde_json::from_str(&self.run("dcos-etcd status --json")).unwrap()
+    }
+
     /// For a scheduler on plain Mesos. `more` is added to its environment file.
     pub(crate) fn for_service(service: &Service, more: &str) -> Self {
         let home = service.root().join("checkout");

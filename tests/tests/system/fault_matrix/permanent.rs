@@ -1,0 +1,113 @@
+//! The commands of the next step end each fault of a single member, although nobody repairs its cause.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use etcd_api::ServiceStatus;
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::{Action, Verdict};
+use etcd_tests::etcd;
+use etcd_tests::service::task_ids;
+
+use super::faults::Fault;
+use super::hosts::Site;
+use super::sample;
+
+/// A restart in vain, and then a replacement.
+const ENDS_WITHIN: Duration = Duration::from_secs(420);
+/// The operator gives each command this time.
+const PATIENCE: Duration = Duration::from_secs(40);
+
+/// The commands of the next step that change something, in their order.
+fn advised_commands(status: &ServiceStatus) -> Vec<String> {
+    let conditions = status.all_conditions();
+    let remedies = most_urgent(&conditions)
+        .into_iter()
+        .flat_map(|step| &step.remedies);
+    remedies
+        .take_while(|remedy| remedy.refused.is_none())
+        .flat_map(|remedy| &remedy.actions)
+        .filter(|action| !matches!(action, Action::ShowLogs { .. } | Action::Show { .. }))
+        .filter_map(|action| action.command_line("dcos-etcd"))
+        .collect()
+}
+
+async fn run(fault: Fault) {
+    let mut site = Site::deploy(fault).await;
+    let before = site.service.status().await.unwrap();
+    etcd::put(&before, "written", "before the fault")
+        .await
+        .unwrap();
+    fault.inject(&mut site).await;
+    let (injected, mut typed) = (Instant::now(), BTreeSet::new());
+    let mut next_command_at = injected;
+    let after = loop {
+        fault.sustain(&mut site);
+        let now = sample(&site, None).await;
+        if !typed.is_empty()
+            && now.status.verdict == Some(Verdict::Healthy)
+            && now.after.len() == 3
+        {
+            break now.status;
+        }
+        assert!(
+            injected.elapsed() < ENDS_WITHIN,
+            "not ended by {typed:?}: {}",
+            now.describe()
+        );
+        let mut commands = advised_commands(&now.status).into_iter();
+        if Instant::now() >= next_command_at
+            && let Some(command) = commands.find(|command| !typed.contains(command))
+        {
+            println!("{}", site.shell.run("dcos-etcd status"));
+            site.shell.run(&command);
+            typed.insert(command);
+            next_command_at = Instant::now() + PATIENCE;
+        }
+    };
+    assert_eq!(
+        etcd::get(&after, "written").await.unwrap().as_deref(),
+        Some("before the fault")
+    );
+}
+
+matrix! {
+    a_peer_port_is_closed: PeerPortIsClosed,
+    a_disk_hangs: DiskHangs,
+    a_member_keeps_crashing: CrashLoop,
+    the_learner_of_the_last_voter_crashes: LearnerCrashes,
+    the_database_cannot_be_opened: DatabaseBelongsToRoot,
+    a_snapshot_never_arrives: SnapshotNeverArrives,
+    a_member_is_suspended: MemberIsSuspended,
+    an_executor_is_suspended: ExecutorIsSuspended,
+    a_client_port_takes_no_new_connections: ClientPortRejects,
+    an_agent_is_suspended: AgentIsSuspended,
+}
+
+#[tokio::test]
+async fn a_scheduler_that_is_cut_off_restarts_members_with_force() {
+    let mut site = Site::deploy(Fault::SchedulerIsCutOff).await;
+    let before = task_ids(&site.service.status().await.unwrap());
+    Fault::SchedulerIsCutOff.inject(&mut site).await;
+    let only_executors_see = |status: &ServiceStatus| {
+        status.verdict == Some(Verdict::Degraded)
+            && status
+                .pods
+                .iter()
+                .all(|pod| !pod.healthy && pod.serves == Some(true))
+    };
+    site.service
+        .wait_for("only executors see the members", only_executors_see)
+        .await
+        .unwrap();
+    let refusal = site.shell.run("! dcos-etcd pod restart etcd-0 2>&1");
+    assert!(refusal.contains("--force"), "{refusal}");
+
+    for pod in ["etcd-0", "etcd-1"] {
+        site.shell
+            .run(&format!("dcos-etcd pod restart {pod} --force --wait"));
+        assert_eq!(site.agents_that_write().await.len(), 3);
+    }
+    let after = task_ids(&site.shell.status());
+    assert!(before[0] != after[0] && before[1] != after[1] && before[2] == after[2]);
+}
