@@ -154,8 +154,10 @@ pub(super) fn request_permit(
     let has_failed = draft
         .status(pod)
         .has_failed_for(member_status::DOWN_AFTER, draft.now());
-    // A failed member is removed whether or not Mesos knows its task.
-    if model.task(pod).is_none() && !(has_failed && cause == StopCause::Replace) {
+    // A failed member is repaired whether or not Mesos reports its task.
+    let is_repair =
+        has_failed && matches!(cause, StopCause::Replace | StopCause::Restart);
+    if model.task(pod).is_none() && !is_repair {
         return Err(WaitingReason::Reconciling);
     }
     if defragmenting::busy(model, record, draft.now()) == Some(pod)

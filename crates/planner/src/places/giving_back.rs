@@ -51,9 +51,6 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
             || has_not_left(draft, &place)
             || draft.record.holds_unsaved(reservation_id)
             || is_being_given_back(draft, reservation_id)
-            || draft
-                .backs_off(Call::Operation(place.pod, OperationKind::Release))
-                .is_some()
         {
             kept.push(place);
             continue;
@@ -85,7 +82,11 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
                 || draft.record.unread_volumes.contains(reservation_id);
             if seen.has_volume && needs_operator {
                 place.fate = Fate::KeepForOperator;
-            } else if is_whole || seen.has_volume && is_rest {
+            } else if (is_whole || seen.has_volume && is_rest)
+                && draft
+                    .backs_off(Call::Operation(place.pod, OperationKind::Release))
+                    .is_none()
+            {
                 draft.effects.push(Effect::Release {
                     offer_id: offer_id.clone(),
                     pod: place.pod,
