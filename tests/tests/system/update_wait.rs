@@ -68,8 +68,8 @@ const TUNING: &[Row] = &[
     ),
     (
         "etcd.extra_flags",
-        "--log-level=warn",
-        Argument("--log-level=warn"),
+        "--max-concurrent-streams=5000",
+        Argument("--max-concurrent-streams=5000"),
     ),
     ("etcd.kill_grace_seconds", "17", Restarted),
 ];
