@@ -12,6 +12,7 @@ use std::ops::Range;
 use crate::KeysError;
 
 pub(crate) mod bulk;
+pub mod in_place;
 #[doc(hidden)]
 pub mod sample;
 

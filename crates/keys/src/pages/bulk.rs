@@ -1,7 +1,7 @@
 //! Reads the buckets of a bbolt file in key order, and bulk-loads a new file. Memory does not grow with either.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 
 use super::{
     BRANCH, BUCKET, ELEMENT, HEADER, LEAF, LONGEST_PAGE, MAGIC, META, Meta, checksum,
@@ -65,6 +65,37 @@ impl<'a> Reader<'a> {
             0 => self.walk(header.get(BUCKET..).ok_or_else(damaged)?, 0, visit),
             root => self.walk(&self.page(root)?, 0, visit),
         }
+    }
+
+    /// The entries on the way to a bucket's last key, as [`Writer`] has them before it ends that bucket.
+    pub(crate) fn right_edge(&self, header: &[u8]) -> io::Result<Vec<Vec<Entry>>> {
+        if self.meta.page_size != PAGE {
+            return Err(io::Error::other(
+                "only a database with pages of 4 KiB can be changed in place",
+            ));
+        }
+        let (mut header, mut levels) = (header.to_vec(), Vec::new());
+        for _ in 0..DEPTH_LIMIT {
+            let root = u64_at(&header, 0)
+                .filter(|root| *root != 0)
+                .map(|root| self.page(root))
+                .transpose()?;
+            let Some(page) = root.filter(|page| u16_at(page, 8) == Some(BRANCH)) else {
+                levels.insert(0, self.collect(&header)?);
+                return Ok(levels);
+            };
+            let children = elements(&page).map(|at| {
+                let key = page
+                    .get(at + u32_at(&page, at)?..)?
+                    .get(..u32_at(&page, at + 4)?)?;
+                Some((key.to_vec(), page.get(at + 8..at + ELEMENT)?.to_vec()))
+            });
+            let mut children: Vec<Entry> =
+                children.collect::<Option<_>>().ok_or_else(damaged)?;
+            (_, header) = children.pop().ok_or_else(damaged)?;
+            levels.insert(0, children);
+        }
+        Err(damaged())
     }
 
     fn walk(&self, page: &[u8], depth: u8, visit: Visit<'_>) -> io::Result<()> {
@@ -169,6 +200,23 @@ impl Writer {
         })
     }
 
+    /// Writes behind the pages of an existing database, which has only the new buckets after [`Self::commit`].
+    pub(crate) fn append(database: &Reader<'_>) -> io::Result<Self> {
+        let (mut file, pages) = (database.file.try_clone()?, database.meta.pages);
+        file.seek(SeekFrom::Start(pages * PAGE as u64))?;
+        Ok(Writer {
+            file: BufWriter::new(file),
+            pages,
+            levels: vec![Vec::new()],
+            buckets: Vec::new(),
+        })
+    }
+
+    /// Continues a bucket of that database at its [`Reader::right_edge`].
+    pub(crate) fn resume_bucket(&mut self, right_edge: Vec<Vec<Entry>>) {
+        self.levels = right_edge;
+    }
+
     /// Adds to the current bucket. Keys must ascend.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.push(0, (key.to_vec(), value.to_vec()))
@@ -213,7 +261,10 @@ impl Writer {
             header.extend(encoded(0, Kind::Leaf, &self.levels[0]));
         } else {
             let mut level = 0;
-            while level == 0 || self.levels[level].len() > 1 {
+            while level == 0
+                || level + 1 < self.levels.len()
+                || self.levels[level].len() > 1
+            {
                 self.flush(level, self.levels[level].len())?;
                 level += 1;
             }
@@ -224,12 +275,28 @@ impl Writer {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> io::Result<File> {
+    pub(crate) fn finish(self) -> io::Result<File> {
+        self.write_roots(2, |_| Ok(()))
+    }
+
+    pub(crate) fn commit(self, database: &Reader<'_>) -> io::Result<()> {
+        self.write_roots(database.meta.transaction + 1, File::sync_all)?
+            .sync_all()
+    }
+
+    /// `barrier` runs before each of the two meta pages, of which the older one is overwritten first.
+    fn write_roots(
+        mut self,
+        first_transaction: u64,
+        barrier: fn(&File) -> io::Result<()>,
+    ) -> io::Result<File> {
         let mut buckets = std::mem::take(&mut self.buckets);
         buckets.sort();
         let root = self.write(Kind::Root, &buckets)?;
         let file = self.file.into_inner()?;
-        for number in 0..2 {
+        for transaction in first_transaction..first_transaction + 2 {
+            barrier(&file)?;
+            let number = transaction % 2;
             let mut page = [number, META_KIND.into()].map(u64::to_le_bytes).concat();
             page.extend(
                 [MAGIC, BBOLT_VERSION, PAGE as u32, 0]
@@ -237,7 +304,7 @@ impl Writer {
                     .as_flattened(),
             );
             page.extend(
-                [root, 0, NO_FREELIST, self.pages, number + 2]
+                [root, 0, NO_FREELIST, self.pages, transaction]
                     .map(u64::to_le_bytes)
                     .as_flattened(),
             );
