@@ -48,7 +48,7 @@ pub fn compare(new: &Manifest, before: &[&Manifest]) -> Option<Doubt> {
         return doubt(why, true);
     }
     match (new.content, better.content) {
-        (Some(has), Some(had)) if has.keys.saturating_mul(KEYS) < had.keys => {
+        (Some(has), Some(had)) if has_too_few_keys(has.keys, had.keys) => {
             let why = format!(
                 "it has {} keys, and {} has {}",
                 has.keys, better.id, had.keys
@@ -67,6 +67,12 @@ pub fn compare(new: &Manifest, before: &[&Manifest]) -> Option<Doubt> {
         }
         _ => None,
     }
+}
+
+/// Whether so many keys are gone that data may have been lost.
+#[must_use]
+pub fn has_too_few_keys(keys: u64, keys_before: u64) -> bool {
+    keys.saturating_mul(KEYS) < keys_before
 }
 
 #[cfg(test)]

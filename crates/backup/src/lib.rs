@@ -23,6 +23,7 @@
 
 pub mod archive;
 pub mod catalog;
+pub mod checked_stream;
 mod connecting;
 pub mod doubt;
 mod encryption;

@@ -13,9 +13,7 @@ use chrono::{DateTime, Utc};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{
-    GetOptions, GetRange, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt,
-};
+use object_store::{GetResult, GetResultPayload, ObjectStore, ObjectStoreExt};
 use tokio::time::timeout;
 use tokio_util::io::ReaderStream;
 
@@ -291,7 +289,8 @@ impl Store {
         ))
     }
 
-    /// Reads an archive from this byte on.
+    /// Reads an archive from this byte on. All of it is compared with the manifest, and the stream fails before its
+    /// last piece if they differ. Nothing may be used until it has ended.
     ///
     /// # Errors
     ///
@@ -309,33 +308,29 @@ impl Store {
         }
         let path = self.archive_of(manifest);
         let (store, place) = (&self.of(manifest).store, &self.of(manifest).place);
-        let options = GetOptions {
-            range: Some(GetRange::Offset(from)),
-            ..GetOptions::default()
-        };
-        let part = match from > 0 && !manifest.is_encrypted {
-            true => store.get_opts(&path, options).await.ok(),
-            false => None,
-        };
-        // Encrypted archives have to be read from their beginning on. Some servers give parts of a
-        // file in a wrong way.
-        let (found, mut left_out) = match part {
-            Some(part) => (part, 0),
-            None => {
-                let found = store.get(&path).await;
-                (found.map_err(|why| not_read(place, why))?, from)
-            }
-        };
+        let found = store.get(&path).await.map_err(|why| not_read(place, why))?;
         let mut pieces = pieces(found, Arc::clone(place))?;
         if manifest.is_encrypted {
-            pieces = encryption::decrypted(pieces, self.required_keys()?).await?;
+            let has_key = manifest
+                .key_id
+                .is_some_and(|id| self.key_ids().contains(&id));
+            pieces = match encryption::decrypted(pieces, self.required_keys()?).await {
+                Err(BackupError::Key(_)) if has_key => {
+                    return Err(BackupError::Damaged(
+                        "the header of the encrypted archive is damaged".to_owned(),
+                    ));
+                }
+                decrypted => decrypted?,
+            };
         }
-        let rest = pieces.map_ok(move |mut piece| {
-            let limit = usize::try_from(left_out).unwrap_or(usize::MAX);
-            let out = piece.len().min(limit);
-            left_out -= out as u64;
-            piece.split_off(out)
-        });
+        let mut left_out = from;
+        let rest =
+            crate::checked_stream::checked(pieces, manifest).map_ok(move |mut piece| {
+                let limit = usize::try_from(left_out).unwrap_or(usize::MAX);
+                let out = piece.len().min(limit);
+                left_out -= out as u64;
+                piece.split_off(out)
+            });
         Ok(rest.boxed())
     }
 
@@ -384,19 +379,16 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes a backup. The manifest goes first, so that half a backup is never listed.
+    /// Deletes a backup. The archive goes first: one without a manifest would be kept for a repair.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer. The backup is whole then.
+    /// If the store refuses it or does not answer.
     pub async fn delete(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let store = self.of(manifest);
         let manifest_file = self.folder_of(manifest).join(MANIFEST);
+        store.remove(self.archive_of(manifest)).await?;
         store.remove(manifest_file.clone()).await?;
-        if let Err(why) = store.remove(self.archive_of(manifest)).await {
-            self.update(manifest).await?;
-            return Err(why);
-        }
         store.note(&manifest_file, None);
         Ok(())
     }

@@ -114,7 +114,11 @@ async fn a_store_says_what_is_wrong_with_it() {
     create(&operator).await;
     let few = create(&operator).await;
     wait_for_ids(&operator, &[&good, &few]).await;
-    wait_for_warning(&mut service, &format!("type `restore {}`", good.id)).await;
+    wait_for_warning(
+        &mut service,
+        &format!("type `restore {} --all-keys --only-missing`", good.id),
+    )
+    .await;
 
     // Another store, on a disk that is not mounted.
     let nas = root.join("nas");

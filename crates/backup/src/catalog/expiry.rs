@@ -81,13 +81,29 @@ impl Catalog {
                     && (self.manages(folder) || superseded.contains(folder))
             })
             .collect();
-        let mut kept = self.kept_by_count(managed.iter().copied());
+        let mut kept = self.kept_by_count(managed.iter().copied(), None);
+        // An interrupted deletion leaves a manifest. It goes if its backup would have expired even with an archive.
+        for entry in &managed {
+            let is_partial =
+                entry.manifest.is_archive_incomplete && !entry.manifest.is_placeholder();
+            let restorable = managed.iter().copied().filter(|other| {
+                other.id == entry.id || self.includes(View::Restorable, other)
+            });
+            if is_partial
+                && !self
+                    .kept_by_count(restorable, Some(&entry.id))
+                    .contains(&*entry.id)
+            {
+                kept.remove(&*entry.id);
+            }
+        }
         kept.extend(
             self.kept_by_count(
                 managed
                     .iter()
                     .copied()
                     .filter(|entry| self.includes(View::Restorable, entry)),
+                None,
             ),
         );
         // Deleting it would clear the doubt.
@@ -117,6 +133,7 @@ impl Catalog {
     fn kept_by_count<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
+        assumed_intact: Option<&str>,
     ) -> BTreeSet<&'a str> {
         let mut groups: BTreeMap<_, Vec<&Manifest>> = BTreeMap::new();
         for entry in entries {
@@ -124,7 +141,7 @@ impl Catalog {
             let is_taken_over = !self.policy.is_own_disk
                 && self.policy.taken_over.contains(&manifest.cluster_id);
             let quality = (
-                entry.is_intact(),
+                entry.is_intact() || assumed_intact == Some(&*entry.id),
                 manifest.doubt.is_some(),
                 is_ahead(manifest.begun_at_ms, self.now_ms),
             );

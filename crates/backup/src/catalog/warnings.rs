@@ -291,33 +291,35 @@ impl Catalog {
         if self.is_restored() && !self.is_current(&manifest.cluster_id) {
             return None;
         }
-        let (restore, hint) =
-            if doubt.begins_anew || better.cluster_id != manifest.cluster_id {
-                // Restoring `latest` explains what is ambiguous or skipped.
-                let latest = self
-                    .latest()
-                    .ok()
-                    .filter(|latest| latest.skipped.is_empty());
-                (
-                    latest.map_or(LATEST.to_owned(), |latest| latest.point.to_string()),
-                    "",
-                )
+        let (restore, hint) = if doubt.begins_anew
+            || better.cluster_id != manifest.cluster_id
+        {
+            // Restoring `latest` explains what is ambiguous or skipped.
+            let latest = self
+                .latest()
+                .ok()
+                .filter(|latest| latest.skipped.is_empty());
+            (
+                latest.map_or(LATEST.to_owned(), |latest| latest.point.to_string()),
+                "",
+            )
+        } else {
+            let intact = self.intact_revision(&better.id);
+            let point = self.newest_point_until(
+                &better.cluster_id,
+                intact.unwrap_or(better.revision),
+            );
+            let hint = if intact.is_none() && self.is_continuous(&better.cluster_id) {
+                " (`backup history` may find a newer recovery point), and then `backup create`"
             } else {
-                let intact = self.intact_revision(&better.id);
-                let point = self.newest_point_until(
-                    &better.cluster_id,
-                    intact.unwrap_or(better.revision),
-                );
-                let hint = if intact.is_none() && self.is_continuous(&better.cluster_id) {
-                    ", or find a newer recovery point with `backup history`"
-                } else {
-                    " (add --all-keys --only-missing to keep later writes)"
-                };
-                (
-                    point.map_or(better.id.clone(), |point| point.to_string()),
-                    hint,
-                )
+                ", which keeps later writes, and then `backup create`"
             };
+            (
+                point.map_or(better.id.clone(), |point| point.to_string())
+                    + " --all-keys --only-missing",
+                hint,
+            )
+        };
         Some(Warning::Worse {
             id: id.clone(),
             why: doubt.why.clone(),

@@ -254,21 +254,26 @@ impl Store {
     #[must_use]
     pub fn remembered(&self, unread: &[(String, String)]) -> Vec<Manifest> {
         let mut manifests = self.known.manifests(&self.place.url);
-        let mut ids: HashSet<String> = manifests.iter().map(|it| it.id.clone()).collect();
         for earlier in &self.earlier {
             let url = &earlier.place.url;
             if unread.iter().any(|(unread, _)| unread == url) {
                 continue;
             }
-            // Somebody may have copied them to the present store.
             let found = self.known.manifests(url).into_iter();
-            let found = found.filter(|it| ids.insert(it.id.clone()));
             manifests.extend(found.map(|it| Manifest {
                 earlier_store: Some(url.clone()),
                 ..it
             }));
         }
-        manifests.sort_by(|one, other| one.id.cmp(&other.id));
+        // Somebody may have copied a backup to the present store, or only a part of it.
+        manifests.sort_by(|one, other| {
+            (&one.id, one.is_archive_incomplete)
+                .cmp(&(&other.id, other.is_archive_incomplete))
+        });
+        manifests.dedup_by(|later, first| {
+            later.id == first.id
+                && (later.earlier_store.is_some() || first.earlier_store.is_some())
+        });
         manifests
     }
 

@@ -274,6 +274,12 @@ async fn backups_of_an_earlier_store_stay_visible() {
     let found = &store.read_again(&listed[0]).await.unwrap().unwrap();
     let data = Unpacker::default().unpack(&read(&store, found, 0).await);
     assert_eq!(data.unwrap(), b"old");
+    // An interrupted copy to the present store does not hide it.
+    let copy = store.location(found).replace("/old/", "/new/");
+    std::fs::create_dir_all(std::path::Path::new(&copy).parent().unwrap()).unwrap();
+    std::fs::copy(store.location(found), &copy).unwrap();
+    assert_eq!(store.list().await.unwrap(), listed);
+    std::fs::remove_file(copy).unwrap();
     store.delete(found).await.unwrap();
     assert_eq!(store.list().await.unwrap(), [new]);
 }
@@ -481,4 +487,52 @@ async fn reading_many_segments_starts_two_rclone_processes_at_a_time() {
         running += change.parse::<i32>().unwrap();
         assert!(running <= 2, "{log}");
     }
+}
+
+#[tokio::test]
+async fn no_reader_gets_all_of_another_archive() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(
+        &format!("file://{}", directory.path().display()),
+        [],
+        "etcd",
+    )
+    .unwrap();
+    let own = write(&store, b"monday", NOW).await;
+    for other in [&b"friday"[..], b"", b"wednesday, or any later day"] {
+        let other = write(&store, other, NOW + 1000).await;
+        std::fs::copy(store.location(&other), store.location(&own)).unwrap();
+        store.delete(&other).await.unwrap();
+        for from in [0, 10] {
+            let first = store.read(&own, from).await.unwrap().try_next().await;
+            assert!(matches!(first, Err(BackupError::Damaged(_))), "{first:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_header_is_no_wrong_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", directory.path().display());
+    let store = Store::open(
+        &url,
+        [("AGE_SECRET_KEY".to_owned(), KEY.to_owned())],
+        "etcd",
+    )
+    .unwrap();
+    let written = write(&store, b"data", NOW).await;
+    let with_other_key = Store::open(&url, [encryption::generate_key()], "etcd").unwrap();
+    assert!(matches!(
+        with_other_key.read(&written, 0).await,
+        Err(BackupError::Key(_))
+    ));
+
+    let mut stored = std::fs::read(store.location(&written)).unwrap();
+    // In the recipient's stanza.
+    stored[40] = if stored[40] == b'A' { b'B' } else { b'A' };
+    std::fs::write(store.location(&written), stored).unwrap();
+    assert!(matches!(
+        store.read(&written, 0).await,
+        Err(BackupError::Damaged(_))
+    ));
 }

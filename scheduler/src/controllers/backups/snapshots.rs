@@ -210,9 +210,7 @@ impl Snapshots {
     ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, BackupError>>), NoBackup>
     {
         let manifest = self.find(id).await?;
-        // Opened afterwards, since the cache may be new.
-        let store = self.repository.store().await?;
-        let pieces = store.read(&manifest, from).await?;
+        let pieces = self.repository.read(&manifest, from).await?;
         Ok((manifest, pieces))
     }
 

@@ -145,7 +145,7 @@ impl KeyReader {
         wanted: &Wanted,
         doing: &Doing,
     ) -> Result<Database, NoKeys> {
-        // The stream of a member compares its checksum, and gzip that of an archive.
+        // Both kinds of stream compare their checksums at their end.
         let (sender, reading) = spawn_parser(
             coming.name.clone(),
             coming.is_archive,
@@ -157,7 +157,7 @@ impl KeyReader {
             received += piece.len() as u64;
             let percent = (received * 100 / coming.bytes.max(1)).min(100);
             doing.set(format!("reading {}: {percent} %", coming.name));
-            if sender.send(piece).await.is_err() {
+            if sender.send(piece).await.is_err() && !coming.is_archive {
                 // The reader says why it has ended.
                 break;
             }

@@ -134,7 +134,7 @@ async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
     site.type_in(&site.advised("backup accept").await).await;
     assert!(!site.type_in("status").await.contains("may lack data"));
     let (base, revision) = restore.split_once("_r").unwrap();
-    assert_eq!(revision, last.to_string());
+    assert_eq!(revision, format!("{last} --all-keys --only-missing"));
     site.type_in(&format!(
         "{base} --at-revision {last} --all-keys --only-missing --yes"
     ))

@@ -175,7 +175,10 @@ impl World {
             .unwrap();
         assert_eq!(
             (self.advice(), self.build(&point)),
-            (Some(point.to_string()), Some(before))
+            (
+                Some(format!("{point} --all-keys --only-missing")),
+                Some(before)
+            )
         );
         if self.rng.bool() {
             self.restore(&point);

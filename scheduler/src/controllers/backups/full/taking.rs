@@ -42,10 +42,7 @@ pub(crate) async fn take(
         false => Donors::Healthy,
     };
     // Asked first: a change after it must cause another backup.
-    let auth = match backups.repository.config().options.continuous {
-        true => auth(&published).await,
-        false => None,
-    };
+    let auth = auth(&published).await;
     let begun = snapshots::begin_any(&published, &backups.context.readers, donors).await;
     let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
     if let Some(directory) = store.directory()
@@ -90,6 +87,15 @@ pub(crate) async fn take(
         ..manifest
     };
     manifest.doubt = backups.repository.catalog().doubt(&manifest);
+    if timeout(
+        SEARCH_TIMEOUT,
+        Box::pin(is_explained_by_leases(backups, &manifest)),
+    )
+    .await
+        == Ok(Some(true))
+    {
+        manifest.doubt = None;
+    }
     manifest.intact_revision =
         timeout(SEARCH_TIMEOUT, intact_revision(backups, store, &manifest))
             .await
@@ -168,6 +174,26 @@ async fn copy(
 
 /// The backup is not complete until the search has ended.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Whether a doubted backup has enough keys if those of the earlier one that had leases do not count.
+async fn is_explained_by_leases(
+    backups: &FullBackups,
+    doubted: &Manifest,
+) -> Option<bool> {
+    let doubt = doubted.doubt.as_ref().filter(|doubt| !doubt.begins_anew)?;
+    let keys = doubted.content?.keys;
+    let earlier = backups
+        .repository
+        .catalog()
+        .get(&doubt.better)?
+        .manifest
+        .clone();
+    let counts = backups.repository.count_keys(&earlier).await.ok()?;
+    Some(!etcd_backup::doubt::has_too_few_keys(
+        keys,
+        counts.keys - counts.leased_keys,
+    ))
+}
 
 /// The last revision before a doubted backup lost its keys, if the segments show it.
 async fn intact_revision(

@@ -132,14 +132,14 @@ async fn a_refused_delete_does_not_stop_the_others() {
     let oldest = store.location(&store.list().await.unwrap()[0]);
     std::fs::remove_file(&oldest).unwrap();
     std::fs::create_dir(&oldest).unwrap();
-    // Without its archive it is a bad backup, which only a newer bad one displaces.
+    // As after an interrupted deletion.
     std::fs::remove_file(store.location(&store.list().await.unwrap()[1])).unwrap();
     let keep = Keep {
         last: 1,
         ..Keep::default()
     };
     backups.retention.delete_old(keep).await;
-    assert_eq!(store.list().await.unwrap().len(), 3);
+    assert_eq!(store.list().await.unwrap().len(), 2);
     let warnings = backups.warnings();
     assert!(warnings[0].starts_with("Old backups cannot be deleted (1): "));
     assert_eq!(troubles(&backups), "{kind=\"not_deleted\"} 1");
@@ -148,7 +148,7 @@ async fn a_refused_delete_does_not_stop_the_others() {
     // The store takes it now.
     std::fs::remove_dir(&oldest).unwrap();
     backups.retention.delete_old(keep).await;
-    assert_eq!(store.list().await.unwrap().len(), 2);
+    assert_eq!(store.list().await.unwrap().len(), 1);
     assert_eq!(
         (backups.warnings(), troubles(&backups)),
         (vec![], String::new())

@@ -4,8 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::sync::Arc;
 
-use aws_lc_rs::digest;
-use aws_lc_rs::digest::SHA256;
+use bytes::Bytes;
 use etcd_admin::pages::{Contents, Pages};
 use etcd_admin::snapshot::SnapshotSum;
 use etcd_api::What;
@@ -13,13 +12,18 @@ use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified};
 use etcd_backup::catalog::{BackupKind, Catalog};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store, manifest};
+use etcd_keys::Wanted;
+use etcd_keys::report::KeyCounts;
 use futures_util::TryStreamExt;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::Repository;
 use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::NoKeys;
+use crate::controllers::keyspace::{aside, spawn_parser};
 use crate::state::clock;
 use crate::told::events::NewEvent;
 
@@ -54,6 +58,58 @@ impl Repository {
                 .await;
         }
         checked
+    }
+
+    /// The archive from this byte on. Whoever finds it damaged marks the backup.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        from: u64,
+    ) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, NoBackup> {
+        let (repository, marked) = (Arc::clone(self), manifest.clone());
+        let opened = self.store().await?.read(manifest, from).await;
+        let mut pieces = stream::iter([opened])
+            .try_flatten()
+            .try_filter(|piece| std::future::ready(!piece.is_empty()))
+            .or_else(move |error| {
+                let (repository, manifest) = (Arc::clone(&repository), marked.clone());
+                async move {
+                    if let BackupError::Damaged(why) = &error {
+                        repository.note_verified(manifest, Some(why.clone())).await;
+                    }
+                    Err(error)
+                }
+            })
+            .boxed();
+        // Until the first piece, a client can still get a proper error.
+        match pieces.try_next().await {
+            Ok(first) => Ok(stream::iter(first.map(Ok)).chain(pieces).boxed()),
+            Err(BackupError::Damaged(why)) => Err(NoBackup::Damaged {
+                id: manifest.id.clone(),
+                why,
+            }),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) async fn count_keys(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+    ) -> Result<KeyCounts, NoKeys> {
+        let mut pieces = self.read(manifest, 0).await?;
+        let (parser, database) = spawn_parser(
+            manifest.id.clone(),
+            true,
+            Wanted::default(),
+            self.context.scratch.clone(),
+        );
+        while let Some(piece) = pieces.try_next().await.map_err(NoBackup::from)? {
+            // A parser that has ended says why.
+            let _ = parser.send(piece).await;
+        }
+        drop(parser);
+        let database = database.await?;
+        aside(move || Ok(etcd_keys::looks::counts(&database)?)).await
     }
 
     pub(crate) async fn is_damaged(&self, manifest: &Manifest) -> bool {
@@ -195,8 +251,7 @@ async fn check(
         why => why.into(),
     };
     let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
-    let (mut archive, mut unpacker) =
-        (digest::Context::new(&SHA256), Unpacker::for_agents());
+    let mut unpacker = Unpacker::for_agents();
     // This takes about as long as decompression, so it gets a thread of its own.
     let (sender, mut receiver) = mpsc::channel::<Vec<u8>>(1);
     let inspected = spawn_blocking(move || {
@@ -218,18 +273,14 @@ async fn check(
         let data = data.map_err(|why| damaged(why.to_string()))?;
         // Fails only if the thread has panicked, which its result reports.
         let _ = sender.send(data).await;
-        match piece {
-            Some(piece) => archive.update(&piece),
-            None => break,
+        if piece.is_none() {
+            break;
         }
     }
     drop(sender);
     let (snapshot, pages) = inspected
         .await
         .map_err(|error| BackupError::from(std::io::Error::from(error)))?;
-    if hex::encode(archive.finish()) != manifest.archive_sha256 {
-        return Err(damaged("the archive has another checksum".to_owned()));
-    }
     if !is_proven {
         snapshot.finish().map_err(damaged)?;
     }

@@ -71,7 +71,11 @@ async fn damaged_and_strange_archives_are_refused() {
         gzip.write_all(&vec![0; length]).unwrap();
         gzip.finish().unwrap()
     };
-    check(&packed("../etcd_snapshot.db", 9), "begins with").await;
+    let outside = packed("../etcd_snapshot.db", 9);
+    check(&outside, "checksum").await;
+    let mut unpacker = etcd_backup::unpacking::Unpacker::for_agents();
+    let unpacked = unpacker.unpack(&outside).and_then(|_| unpacker.finish());
+    assert!(unpacked.unwrap_err().to_string().contains("begins with"));
     // Much data in few bytes.
     check(&packed("etcd_snapshot.db", 100 << 20), "checksum").await;
     let newer = Manifest {
