@@ -9,11 +9,38 @@ use etcd_conditions::{Code, Condition, Remedy};
 use super::refusal::Answer;
 use super::routes::Routes;
 use super::{ApiState, answer};
+use crate::state::clock;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
         .post("/v1/migration", |state| record(state, true))
-        .delete("/v1/migration", |state| record(state, false))
+        .delete("/v1/migration", dismiss)
+        .post("/v1/migration/heartbeat", |state| {
+            heartbeat(state, clock::now().0)
+        })
+        .delete("/v1/migration/heartbeat", |state| heartbeat(state, 0))
+}
+
+/// Three heartbeats.
+const RUNS_FOR_MS: u64 = 15_000;
+
+async fn heartbeat(State(state): State<ApiState>, at_ms: u64) -> Answer {
+    state
+        .backups
+        .migration_heard_at
+        .store(at_ms, Ordering::Relaxed);
+    Ok(answer::ok(&Message {
+        message: "It is recorded.".to_owned(),
+    }))
+}
+
+async fn dismiss(state: State<ApiState>) -> Answer {
+    let heard_at = state.backups.migration_heard_at.load(Ordering::Relaxed);
+    if clock::now().0.abs_diff(heard_at) < RUNS_FOR_MS {
+        let why = "`migrate` is still running. If it was killed, try again in 15 s.";
+        return Err(super::refusal::Refusal::NotNow(why.to_owned()).into());
+    }
+    record(state, false).await
 }
 
 async fn record(State(state): State<ApiState>, is_incomplete: bool) -> Answer {

@@ -166,6 +166,8 @@ pub(crate) enum Refusal {
     #[error("`format` must be `tar.gz`, `db` or `db.zst`.")]
     BadFormat,
 
+    #[error("{0}")]
+    NotNow(String),
     #[error("This path is unknown or has expired. Each launch gets a new path.")]
     NoSuchProgram,
     #[error("The binary was changed on disk. Restart the scheduler.")]
@@ -241,7 +243,9 @@ impl Refusal {
             Self::Command(CommandRefusal::HostNeeded(why)) if why.may_pass() => {
                 (StatusCode::CONFLICT, MAY_PASS)
             }
-            Self::Command(_) | Self::TargetContested => (StatusCode::CONFLICT, "not_now"),
+            Self::Command(_) | Self::TargetContested | Self::NotNow(_) => {
+                (StatusCode::CONFLICT, "not_now")
+            }
             Self::OtherRelease(..) => (StatusCode::CONFLICT, "other_release"),
             Self::SnapshotsBusy(_) => (StatusCode::TOO_MANY_REQUESTS, "busy"),
             Self::NoData | Self::NoSnapshot(_) => {

@@ -64,6 +64,8 @@ pub struct Backups {
     prefix_restore: Arc<PrefixRestore>,
     usage: Arc<UsageMeter>,
     pub(crate) is_migration_incomplete: std::sync::atomic::AtomicBool,
+    /// When `migrate` last said that it runs, in milliseconds since 1970. 0 once it has ended.
+    pub(crate) migration_heard_at: std::sync::atomic::AtomicU64,
     persisted: Option<Entry<persisted::Persisted>>,
 }
 
@@ -136,6 +138,7 @@ impl Backups {
             )),
             usage: Arc::new(UsageMeter::new(keys.clone())),
             is_migration_incomplete: false.into(),
+            migration_heard_at: 0.into(),
             persisted: None,
             context,
             keys,

@@ -343,6 +343,10 @@ pub static ASKS: &[Ask] = {
             DRY_RUN, YES]),
     api("Report that a migration begins. `status` warns until it is dismissed.").at(Post, "/v1/migration", Writers)
         .answers(&[gives::<Message>("200", "It is recorded.")]),
+    api("Report that a migration runs. It cannot be dismissed for 15 s.").at(Post, "/v1/migration/heartbeat", Writers)
+        .answers(&[gives::<Message>("200", "It is recorded.")]),
+    api("Report that a migration no longer runs.").at(Delete, "/v1/migration/heartbeat", Writers)
+        .answers(&[gives::<Message>("200", "It is recorded.")]),
     api("Create keys that were read from a v2 API. Existing keys are not overwritten.").at(Post, "/v1/v2-keys", Writers)
         .takes(json::<Vec<V2Node>>())
         .with(&[parameter("prefix", Text, "Create v3 keys below it, and no directories. Without it, the v2 API is used.")])
@@ -473,7 +477,8 @@ pub static ASKS: &[Ask] = {
     api("For tools of the DC/OS SDK. There is no cache to refresh.").at(Put, "/v1/state/refresh", Operators)
         .answers(&[gives::<Message>("200", "Nothing was done.")]),
     ask("debug dismiss-migration", "End the warning about a migration that will not be completed.")
-        .at(Delete, "/v1/migration", Writers).answers(&[gives::<Message>("200", "There is no such warning now.")]),
+        .at(Delete, "/v1/migration", Writers).answers(&[gives::<Message>("200", "There is no such warning now."),
+            refuses("409", "The migration is still running.")]),
     ask("debug offers", "Show which offers were accepted or refused, and why.").reads("/v2/debug/offers", OFFERS),
     api("The same as `/v2/debug/offers`.").reads("/v1/debug/offers", OFFERS),
     ask("debug plans", "Show the plans and steps that the scheduler is working on.").with(PART)

@@ -100,12 +100,15 @@ pub(crate) async fn run(
     let snapshot = import(client, &members, &destination, given).await?;
     let migrated = tokio::select! {
         biased;
-        _ = tokio::signal::ctrl_c() => return Err(Failure::GaveUp(INTERRUPTED.to_owned())),
+        _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(INTERRUPTED.to_owned())),
+        never = send_heartbeats(client) => match never {},
         migrated = async {
             restore(client, &snapshot.import.id, &destination.service, waiting, output).await?;
             Box::pin(compare(client, &members, &destination, snapshot, given)).await
-        } => migrated?,
+        } => migrated,
     };
+    end_heartbeats(client).await;
+    let migrated = migrated?;
     output.data(&migrated, describe)?;
     if !migrated.comparison.is_equal(&migrated.members) {
         return Err(Failure::NotDone(preview::member_obstacle(&migrated.members).unwrap_or_else(|| {
@@ -234,6 +237,20 @@ async fn import(
     })
 }
 
+const HEARTBEAT: &[&str] = &["v1", "migration", "heartbeat"];
+
+/// Keeps `debug dismiss-migration` from ending the warning. The migration does not depend on it.
+async fn send_heartbeats(client: &Client) -> std::convert::Infallible {
+    loop {
+        let _ = client.ask(&Request::post(HEARTBEAT)).await;
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    }
+}
+
+async fn end_heartbeats(client: &Client) {
+    let _ = client.ask(&Request::delete(HEARTBEAT)).await;
+}
+
 /// Schedulers before 1.3.0 do not track migrations.
 async fn report_progress(client: &Client, request: &Request) -> Result<(), Failure> {
     match client.ask(request).await {
@@ -260,6 +277,7 @@ async fn restore(
         && matches!(started, Err(Failure::Refused(_) | Failure::NotRestored(_)))
     {
         // Nothing has changed.
+        end_heartbeats(client).await;
         report_progress(
             client,
             &Request::of(&Given::to(CommandId::DebugDismissMigration.ask())),
