@@ -131,7 +131,13 @@ async fn write(
         .get(CONTENT_TYPE)
         .is_some_and(|media_type| media_type == ARCHIVE_TYPE);
     let mut unpacker = (is_archive && opening.is_some()).then(Unpacker::for_agents);
-    let file = File::create(into).await?;
+    let file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(into)
+        .await?;
     let mut file = BufWriter::with_capacity(WRITTEN_AT_ONCE, file);
     while let Some(piece) = response
         .chunk()

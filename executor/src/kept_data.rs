@@ -3,57 +3,71 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use etcd_admin::data_dir::{self, DataDir};
 use etcd_admin::pages::Pages;
 use etcd_launch::volume_jobs::KeptData;
-use etcd_launch::{ClusterId, LaunchSpec, LogPosition, SupersededIdentity};
+use etcd_launch::{LaunchSpec, LogPosition, SupersededIdentity};
 
 use crate::volume;
 
 const MARKER: &str = "kept.json";
 
-/// What to mark the data in place with, if it has to be kept: because the launch spec says so, or because
-/// the scheduler cannot know of it. That is so after the loss of its state, and if the data has appeared
-/// after this member `was_started`, as on a disk that is mounted late.
+/// What to mark the data in place with, if it has to be kept: all data of another cluster that has had a leader.
 pub(crate) fn wanted(
     spec: &LaunchSpec,
     data: &Path,
     owner: SupersededIdentity,
-    was_started: bool,
 ) -> io::Result<Option<KeptData>> {
-    let is_wanted = [owner.cluster_id, ClusterId(0)]
-        .iter()
-        .any(|it| spec.kept_clusters.contains(it));
-    let is_unexpected = was_started || !spec.history.superseded.contains(&owner);
-    if owner.cluster_id == spec.identity.cluster_id || !(is_wanted || is_unexpected) {
+    if owner.cluster_id == spec.identity.cluster_id {
         return Ok(None);
     }
     // An export or a rollback appends to the WAL later.
-    let log_end = last_entry(data)?;
-    // Entries of term 1 come from the bootstrap. Only an elected leader acknowledges writes.
-    Ok((log_end.term > 1).then_some(KeptData { owner, log_end }))
-}
-
-/// The end of the WAL. If only the WAL is lost, the last entry that the database has applied.
-fn last_entry(data: &Path) -> io::Result<LogPosition> {
+    let wal = etcd_admin::log_end(data).map_err(io::Error::other)?;
+    let mut log_end = LogPosition {
+        term: wal.term,
+        index: wal.index,
+    };
+    let lacks_wal = wal.damage.is_some() || wal.index == 0;
     let database = data.join(volume::DATABASE);
-    if lacks_wal(data)? && database.try_exists()? {
+    if lacks_wal && database.try_exists()? {
         // A database that cannot be parsed cannot be saved either.
         let contents = Pages::read(File::open(database)?)?
             .finish()
             .unwrap_or_default();
-        return Ok(LogPosition {
-            term: contents.applied_term,
-            index: contents.applied_index,
-        });
+        if contents.applied_index > wal.index {
+            log_end = LogPosition {
+                term: contents.applied_term,
+                index: contents.applied_index,
+            };
+        }
     }
-    let end = etcd_admin::log_end(data).map_err(io::Error::other)?;
-    Ok(LogPosition {
-        term: end.term,
-        index: end.index,
+    // Entries of term 1 come from the bootstrap. A database of etcd 3.4 has no term.
+    let had_leader = log_end.term != 1 && log_end.index > 0;
+    Ok(had_leader.then_some(KeptData {
+        owner,
+        log_end,
+        lacks_wal,
+    }))
+}
+
+/// The directory of this very copy.
+pub(crate) fn find(data: &Path, copy: &KeptData) -> Option<PathBuf> {
+    let mut directories = volume::directories_set_aside(data).ok()?.into_iter();
+    directories.rfind(|aside| {
+        read(aside).is_ok_and(|kept| kept == Some(*copy))
+            && aside.join(volume::DATABASE).is_file()
     })
+}
+
+/// Whether the database has all that can still be read of the WAL.
+pub(crate) fn is_database_only(aside: &Path) -> bool {
+    let kept = read(aside).ok().flatten().filter(|kept| kept.lacks_wal);
+    lacks_wal(aside).unwrap_or(false)
+        || kept.is_some_and(|kept| {
+            etcd_admin::log_end(aside).is_ok_and(|wal| wal.index < kept.log_end.index)
+        })
 }
 
 pub(crate) fn lacks_wal(data: &Path) -> io::Result<bool> {

@@ -336,9 +336,14 @@ impl Listener<'_> {
         if let Ok(message) = serde_json::from_slice::<SchedulerMessage>(data) {
             match message {
                 SchedulerMessage::Drain => drop(self.reporter.drain()),
-                SchedulerMessage::ReportHealth => self.reporter.links.send_modify(|_| {}),
+                // Both also bring a report of the free disk space.
+                SchedulerMessage::ReportHealth => {
+                    self.reporter.links.send_modify(|_| {});
+                    self.reporter.seen.send_modify(|_| {});
+                }
                 SchedulerMessage::Volume(request) => {
-                    drop(self.jobs.send_replace(*request))
+                    self.jobs.send_replace(*request);
+                    self.reporter.seen.send_modify(|_| {});
                 }
                 // One too many is dropped.
                 message => drop(self.certificates.try_send(message)),

@@ -4,10 +4,11 @@
 //! place, so etcd never starts on a part of it.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use etcd_admin::pages::Pages;
-use etcd_launch::volume_jobs::largest_staged;
+use etcd_admin::pages::{Pages, in_place};
+use etcd_launch::volume_jobs::{NEW_WAL_BYTES, largest_staged};
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE,
 };
@@ -41,44 +42,109 @@ pub async fn restore(
     version: Option<EtcdVersion>,
     sandbox: &Path,
 ) -> Result<(), String> {
+    prepare(spec, version, sandbox).await?;
     let data = sandbox.join(DATA_DIRECTORY);
-    let snapshot = match &spec.reseed_from {
-        Some(owner) => {
-            let former = volume::data_of(&data, owner);
-            let former = former.ok_or("the volume has no data of the former member")?;
-            finish(spec, &former, sandbox).await?;
-            former.join(volume::DATABASE)
+    volume::put_in_place(&data, &data.join(UNFINISHED)).map_err(|error| error.to_string())
+}
+
+/// A file with clients' data. It is deleted on every way out, also if its task is stopped.
+struct TemporaryFile(PathBuf);
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if self.0.exists()
+            && let Err(error) = fs::remove_file(&self.0)
+        {
+            tracing::warn!(%error, "cannot delete the snapshot");
         }
-        None => {
-            // An agent that enforces disk limits allows the sandbox only `scheduler.executor_disk`.
-            let free = volume::free_space(&data, spec.history.volume_bytes, 1);
-            let fits = free.is_ok_and(|free| spec.restored_bytes <= largest_staged(free));
-            let file = match spec.snapshot_url.is_some() && fits {
-                true => data.join(volume::DOWNLOAD),
-                false => sandbox.join(SNAPSHOT_FILE),
-            };
-            match &spec.snapshot_url {
-                Some(url) => download_snapshot(url, &file, |_| {}).await?,
-                None if !file.is_file() => {
-                    return Err(format!("the archive does not contain {SNAPSHOT_FILE}"));
-                }
-                // The scheduler has not seen it.
-                None => judge(spec, &file).await?,
-            }
-            file
-        }
-    };
-    build(spec, version, sandbox, &snapshot).await?;
-    volume::put_in_place(&data, &data.join(UNFINISHED))
-        .map_err(|error| error.to_string())?;
-    // It takes as much space as the database. Data of a former member is deleted once the
-    // new one votes.
-    if spec.reseed_from.is_none()
-        && let Err(error) = fs::remove_file(&snapshot)
-    {
-        tracing::warn!(%error, "cannot delete the snapshot");
     }
-    Ok(())
+}
+
+/// Whether a download and its restored copy fit beside all that the volume has.
+pub(crate) fn fits_on_volume(spec: &LaunchSpec, data: &Path) -> bool {
+    let free = volume::free_space(data, spec.history.volume_bytes, 1);
+    spec.snapshot_url.is_some()
+        && free.is_ok_and(|free| spec.restored_bytes <= largest_staged(free))
+}
+
+/// Writes the member's data directory to [`UNFINISHED`].
+pub(crate) async fn prepare(
+    spec: &LaunchSpec,
+    version: Option<EtcdVersion>,
+    sandbox: &Path,
+) -> Result<(), String> {
+    let data = sandbox.join(DATA_DIRECTORY);
+    if let Some(owner) = &spec.reseed_from {
+        let former = volume::data_of(&data, owner)
+            .ok_or("the volume has no data of the former member")?;
+        return reseed(spec, version, sandbox, &former)
+            .await
+            .map_err(|error| error.to_string());
+    }
+    // An agent that enforces disk limits allows the sandbox only `scheduler.executor_disk`.
+    let snapshot = TemporaryFile(if fits_on_volume(spec, &data) {
+        data.join(volume::DOWNLOAD)
+    } else {
+        sandbox.join(SNAPSHOT_FILE)
+    });
+    match &spec.snapshot_url {
+        Some(url) => download_snapshot(url, &snapshot.0, |_| {}).await?,
+        None if !snapshot.0.is_file() => {
+            return Err(format!("the archive does not contain {SNAPSHOT_FILE}"));
+        }
+        // The scheduler has not seen it.
+        None => judge(spec, &snapshot.0).await?,
+    }
+    build(spec, version, sandbox, &snapshot.0).await
+}
+
+/// Marks a former data directory whose database has all of its WAL, and may have other members by now.
+const REUSED: &str = "reused";
+
+/// `etcdutl` copies its input. Without the space for that, it gets the database without its keys, and what it makes of
+/// that is written into the former database, which the new member then shares.
+async fn reseed(
+    spec: &LaunchSpec,
+    version: Option<EtcdVersion>,
+    sandbox: &Path,
+    former: &Path,
+) -> io::Result<()> {
+    let (data, database) = (sandbox.join(DATA_DIRECTORY), former.join(volume::DATABASE));
+    let reused = former.join(REUSED);
+    if !reused.try_exists()? {
+        finish(spec, former, sandbox)
+            .await
+            .map_err(io::Error::other)?;
+    }
+    if volume::free_space(&data, spec.history.volume_bytes, 1)?
+        >= fs::metadata(&database)?.len() + NEW_WAL_BYTES
+    {
+        return build(spec, version, sandbox, &database)
+            .await
+            .map_err(io::Error::other);
+    }
+    tracing::warn!("the volume has no space for a copy; reusing the former database");
+    let original = File::options().read(true).write(true).open(&database)?;
+    let skeleton = TemporaryFile(data.join(volume::DOWNLOAD));
+    in_place::write_skeleton(&original, File::create(&skeleton.0)?)?;
+
+    // Applied to the changed database, the WAL would repeat its writes.
+    if !reused.try_exists()? {
+        fs::rename(former.join("member/wal"), &reused)?;
+        File::open(former)?.sync_all()?;
+    }
+    for file in fs::read_dir(&reused)? {
+        fs::remove_file(file?.path())?;
+    }
+    build(spec, version, sandbox, &skeleton.0)
+        .await
+        .map_err(io::Error::other)?;
+    let restored = data.join(UNFINISHED).join(volume::DATABASE);
+    in_place::merge_skeleton(&original, &File::open(&restored)?)?;
+    fs::remove_file(&restored)?;
+    // The former directory keeps its name for the file, in case this cluster never forms.
+    fs::hard_link(&database, &restored)?;
+    File::open(restored.with_file_name(""))?.sync_all()
 }
 
 /// Has `etcdutl` write the data directory of the member in `spec` to [`UNFINISHED`].

@@ -9,9 +9,7 @@ use etcd_launch::room::TOLD_EVERY;
 use etcd_launch::volume_jobs::{
     Export, Job, JobState, KeptData, Stage, VolumeReport, VolumeRequest, largest_staged,
 };
-use etcd_launch::{
-    ClusterId, DATA_DIRECTORY, ExecutorMessage, FORMAT, LaunchSpec, SupersededIdentity,
-};
+use etcd_launch::{DATA_DIRECTORY, ExecutorMessage, FORMAT, LaunchSpec};
 use mesos_v1::ExecutorHandle;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -46,7 +44,7 @@ struct Worker<'a> {
     stage: Progress,
     export: Progress,
     /// The revision of kept data whose WAL is applied, so that another attempt only uploads.
-    applied: Cell<Option<(SupersededIdentity, i64)>>,
+    applied: Cell<Option<(PathBuf, i64)>>,
 }
 
 /// Never returns. Must be awaited on the main thread, see [`crate::etcd_process`].
@@ -187,14 +185,17 @@ impl Worker<'_> {
     }
 
     async fn export(&self, job: Export) -> Result<(), JobState> {
-        let former = volume::data_of(&self.data, &job.owner);
+        let former = match &job.copy {
+            Some(copy) => kept_data::find(&self.data, copy),
+            None => volume::data_of(&self.data, &job.owner),
+        };
         let former = former.ok_or_else(|| {
             JobState::Failed("the volume no longer has the data".to_owned())
         })?;
-        let revision = match self.applied.get() {
-            Some((owner, revision)) if owner == job.owner => revision,
+        let revision = match self.applied.take() {
+            Some((directory, revision)) if directory == former => revision,
             // There is nothing to apply. With revision 0, the scheduler reads it from the database.
-            _ if kept_data::lacks_wal(&former).is_ok_and(|lacks| lacks) => 0,
+            _ if kept_data::is_database_only(&former) => 0,
             _ => {
                 let applying = restoring::finish(self.spec, &former, self.sandbox);
                 headroom::guarded(
@@ -205,7 +206,7 @@ impl Worker<'_> {
                 .await?
             }
         };
-        self.applied.set(Some((job.owner, revision)));
+        self.applied.set(Some((former.clone(), revision)));
         let (url, progress) = (format!("{}/{revision}", job.url), self.export.clone());
         let database = former.join(volume::DATABASE);
         let sent = upload(&url, &database, move |bytes, total| {
@@ -231,8 +232,7 @@ impl Worker<'_> {
                 Ok(()) = exports.changed() => false,
                 () = tokio::time::sleep(TOLD_EVERY) => true,
             };
-            let (data, released) =
-                (self.data.clone(), requests.borrow().released.clone());
+            let (data, request) = (self.data.clone(), requests.borrow().clone());
             let own = self.spec.identity.clone();
             let kept = spawn_blocking(move || {
                 // The guard file is ours once all former data is set aside.
@@ -241,7 +241,7 @@ impl Worker<'_> {
                     own.is_unknown() || it.identity.member_id == own.member_id
                 });
                 is_settled
-                    .then(|| release_and_list(&data, &released))
+                    .then(|| release_and_list(&data, &request))
                     .transpose()
             });
             let kept = kept
@@ -277,13 +277,11 @@ impl Worker<'_> {
     }
 }
 
-fn release_and_list(data: &Path, released: &[ClusterId]) -> io::Result<Vec<KeptData>> {
+fn release_and_list(data: &Path, request: &VolumeRequest) -> io::Result<Vec<KeptData>> {
     let mut all = Vec::new();
     for aside in volume::directories_set_aside(data)? {
         match kept_data::read(&aside)? {
-            Some(kept) if released.contains(&kept.owner.cluster_id) => {
-                kept_data::release(&aside)?
-            }
+            Some(kept) if request.covers(&kept) => kept_data::release(&aside)?,
             kept => all.extend(kept),
         }
     }

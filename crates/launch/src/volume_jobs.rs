@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{ClusterId, PodGeneration, PodIndex};
 use crate::spec::{Founder, Identity, LogPosition, SupersededIdentity};
 
+/// etcd preallocates its first WAL file and the next one.
+pub const NEW_WAL_BYTES: u64 = 128 << 20;
+
 /// Space that staging leaves for the new WAL and for the writes of the running member.
 const RESERVED_BYTES: u64 = 256 << 20;
 
@@ -25,8 +28,48 @@ pub struct VolumeRequest {
     pub stage: Option<Stage>,
     /// The data to send to the scheduler.
     pub export: Option<Export>,
-    /// Replaced clusters whose data may be deleted.
+    /// For executors before 1.4.0: replaced clusters whose data may be deleted.
     pub released: Vec<ClusterId>,
+    /// The kept data that may be deleted. If there is any, `released` does not count.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<Release>,
+}
+
+impl VolumeRequest {
+    /// Whether this copy may be deleted.
+    #[must_use]
+    pub fn covers(&self, copy: &KeptData) -> bool {
+        if self.releases.is_empty() {
+            self.released.contains(&copy.owner.cluster_id)
+        } else {
+            self.releases.iter().any(|release| release.covers(copy))
+        }
+    }
+}
+
+/// A fact about kept data. It stays true however late it arrives, and whichever disk is mounted then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Release {
+    /// A backup, or the cluster of a reseed, has this cluster's log up to this entry.
+    Through(ClusterId, LogPosition),
+    /// This very copy was saved or discarded.
+    Copy(KeptData),
+}
+
+impl Release {
+    /// As in a Raft election, a log with a later last entry has all that was committed of another.
+    #[must_use]
+    pub fn covers(&self, copy: &KeptData) -> bool {
+        match self {
+            Release::Through(cluster_id, end) => {
+                *cluster_id == copy.owner.cluster_id
+                    && !copy.lacks_wal
+                    && (copy.log_end.term, copy.log_end.index) <= (end.term, end.index)
+            }
+            Release::Copy(released) => released == copy,
+        }
+    }
 }
 
 /// Builds the data directory that the pod's next member starts on.
@@ -57,6 +100,9 @@ pub struct Export {
     pub url: String,
     /// The former member.
     pub owner: SupersededIdentity,
+    /// Which of its copies. No other one may be uploaded, since the scheduler releases data by that position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<KeptData>,
 }
 
 /// The state of a volume and its jobs.
@@ -86,6 +132,9 @@ pub struct KeptData {
     pub owner: SupersededIdentity,
     /// The last entry of its WAL when it stopped.
     pub log_end: LogPosition,
+    /// Whether its WAL is missing or damaged. The copy may then have more than `log_end` says.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_wal: bool,
 }
 
 /// One attempt of a job.

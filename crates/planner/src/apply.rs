@@ -179,11 +179,7 @@ impl Model {
             Event::ReseedAsked { pod, fenced, by } => {
                 restore::ask_member(&mut self.record, pod, fenced, by, now);
             }
-            Event::KeptDataDiscarded => self
-                .record
-                .replaced
-                .iter_mut()
-                .for_each(restore::saving::release),
+            Event::KeptDataDiscarded => restore::saving::discard(&mut self.record),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }
         client_impact::note_addresses(&mut self.record);

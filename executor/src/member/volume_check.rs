@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use etcd_admin::data_dir;
+use etcd_launch::volume_jobs::NEW_WAL_BYTES;
 use etcd_launch::{DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal};
 
 use super::Member;
@@ -18,8 +19,6 @@ const GATE_ROUNDS: usize = 16;
 
 /// How often a member that waits for the space of kept data looks whether it is released.
 const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_millis(200);
-/// etcd preallocates its first WAL file and the next one.
-const NEW_WAL_BYTES: u64 = 128 << 20;
 
 pub(super) fn unusable(why: impl Display) -> Refusal {
     let why = why.to_string();
@@ -55,13 +54,11 @@ impl<R: Reporter> Member<'_, R> {
             match data_gate::decide(identity, history, guard.as_ref(), &found) {
                 Gate::Refuse(refusal) => return Err(refusal),
                 Gate::SetAside(owner) => {
-                    let kept = kept_data::wanted(
-                        self.spec,
-                        &self.data,
-                        owner,
-                        history.was_started,
-                    )
-                    .map_err(unusable)?;
+                    if !self.stage_backup().await? {
+                        return Ok(false);
+                    }
+                    let kept = kept_data::wanted(self.spec, &self.data, owner)
+                        .map_err(unusable)?;
                     let aside = volume::set_aside_marked(&self.data, &owner, kept)
                         .map_err(unusable)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
@@ -73,6 +70,28 @@ impl<R: Reporter> Member<'_, R> {
         Err(unusable(
             "old data is still in the way after it was set aside",
         ))
+    }
+
+    /// Where the volume can hold both, former data stays in place until the backup has passed its check. Returns false if
+    /// a stop was requested first.
+    async fn stage_backup(&self) -> Result<bool, Refusal> {
+        if self.has_started || volume::staged(&self.data, &self.spec.identity).is_dir() {
+            return Ok(true);
+        }
+        self.remove_leftovers();
+        if self.spec.restore_from.is_none()
+            || !restoring::fits_on_volume(self.spec, &self.data)
+        {
+            return Ok(true);
+        }
+        self.reporter.report(Phase::Restoring);
+        let prepared = restoring::prepare(self.spec, self.version, self.sandbox);
+        let Some(prepared) = self.unless_stopped(Box::pin(prepared)).await else {
+            return Ok(false);
+        };
+        prepared.map_err(|why| Refusal::NotRestored { why })?;
+        volume::finish_staging(&self.data, &self.spec.identity).map_err(unusable)?;
+        Ok(true)
     }
 
     /// Goes on with the member's own data.

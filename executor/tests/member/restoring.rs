@@ -1,6 +1,7 @@
 //! A new cluster that begins with a snapshot.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use etcd_launch::{Refusal, SNAPSHOT_FILE};
 
@@ -32,6 +33,7 @@ fn a_new_cluster_has_the_data_of_the_snapshot() {
         let refusal = Executor::start(&new, &spec).refusal();
         assert!(matches!(refusal, Refusal::NotRestored { .. }), "{refusal}");
         assert!(!new.data().join("member").exists());
+        assert!(!file.exists());
     }
     fs::write(new.path().join(SNAPSHOT_FILE), &whole).unwrap();
     let executor = Executor::answering(&new, &spec);
@@ -60,5 +62,33 @@ fn a_reseeded_cluster_has_all_that_the_log_has() {
     new.reseed_from = Some(former);
     let executor = Executor::answering(&sandbox, &new);
     assert_eq!(sandbox.get("owner"), "alice");
+    executor.stop();
+}
+
+#[test]
+fn a_rollback_needs_no_space_for_a_copy() {
+    let sandbox = Sandbox::new();
+    let mut old = sandbox.spec("in-place-0");
+    let mut executor = Executor::answering(&sandbox, &old);
+    // Several leaves below a branch.
+    let value = "x".repeat(1500);
+    (0..12).for_each(|number| sandbox.put(&format!("key-{number}"), &value));
+    let database = sandbox.data().join("member/snap/db");
+    let inode = fs::metadata(&database).unwrap().ino();
+
+    for round in 1..=2 {
+        sandbox.put("round", &round.to_string());
+        executor.kill();
+        let mut new = sandbox.spec(&format!("in-place-{round}"));
+        let former = superseded(&old.identity);
+        (new.history.superseded, new.reseed_from) = (vec![former], Some(former));
+        new.history.volume_bytes = 1;
+        executor = Executor::answering(&sandbox, &new);
+        assert_eq!(fs::metadata(&database).unwrap().ino(), inode);
+        assert_eq!(sandbox.get("round"), round.to_string());
+        assert!((0..12).all(|number| sandbox.get(&format!("key-{number}")) == value));
+        assert!(sandbox.revision() > round * etcd_launch::NEW_REVISIONS);
+        old = new;
+    }
     executor.stop();
 }

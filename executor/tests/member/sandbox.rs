@@ -200,6 +200,13 @@ impl Sandbox {
         self.etcdctl(&["get", "--print-value-only", key])
     }
 
+    pub(crate) fn revision(&self) -> u64 {
+        let answer: serde_json::Value =
+            serde_json::from_str(&self.etcdctl(&["get", "any", "--write-out=json"]))
+                .unwrap();
+        answer["header"]["revision"].as_u64().unwrap()
+    }
+
     pub(crate) fn save_snapshot(&self, file: &Path) {
         self.etcdctl(&["snapshot", "save", file.to_str().unwrap()]);
     }

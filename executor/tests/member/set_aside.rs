@@ -15,6 +15,7 @@ fn the_only_voter_needs_no_older_data() {
     let executor = Executor::answering(&sandbox, &spec);
     assert_eq!(sandbox.get("owner"), "", "a new member knows nothing");
     let aside = sandbox.data().join(aside_name(&old.identity));
+    release(&aside);
     wait_until("the old data is deleted", || !aside.exists());
     wait_until("that is logged", || {
         executor.log().contains("data set aside is deleted")
@@ -67,6 +68,7 @@ fn a_learner_keeps_it_until_it_is_promoted() {
     wait_until("the executor has seen it", || {
         executor.log().contains("kept until this member votes")
     });
+    release(&aside);
     // An executor that starts anew goes on keeping it.
     executor.stop();
     let executor = Executor::answering(&second, &added);
@@ -82,4 +84,9 @@ fn a_learner_keeps_it_until_it_is_promoted() {
     assert_eq!(second.get("owner"), "aside-3");
     executor.stop();
     leader.stop();
+}
+
+/// The data of another cluster is marked as kept, although the launch has not asked for that.
+fn release(aside: &std::path::Path) {
+    fs::remove_file(aside.join("kept.json")).unwrap();
 }

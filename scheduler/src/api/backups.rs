@@ -108,6 +108,7 @@ async fn check(
         }
     }
     let checker = &state.backups.restore;
+    let asked_at = crate::state::clock::now();
     let checked = if let Some(id) = given.optional(arg::BACKUP) {
         let (manifest, _) = checker.check_stored(id).await?;
         RestoreCheck {
@@ -129,6 +130,14 @@ async fn check(
         orders::command(&given).map_err(Refused::bad_request)?,
     )
     .await?;
+    checker
+        .check_disks(
+            asked_at,
+            checked.database_bytes,
+            given.is_set(arg::DELETE_OLD_DATA),
+        )
+        .await
+        .map_err(|why| Refusal::NotNow(format!("Cannot restore data: {why}")))?;
     if given.is_set(arg::DELETE_OLD_DATA) {
         checker.check_can_save().await?;
     }
@@ -230,7 +239,7 @@ pub(crate) fn unpacked(
             None => Some((unpacker.finish()?, (archive, None))),
         })
     });
-    pieces.boxed()
+    etcd_backup::checked_stream::hold_back_end(pieces.boxed())
 }
 
 pub(crate) type Snapshot = BoxStream<'static, Result<Vec<u8>, BackupError>>;

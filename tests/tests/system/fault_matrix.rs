@@ -13,7 +13,7 @@ macro_rules! matrix {
 }
 
 mod faults;
-mod hosts;
+pub(crate) mod hosts;
 mod permanent;
 
 use std::collections::BTreeSet;

@@ -61,6 +61,7 @@ mod repair_recipe;
 mod replace;
 mod restore_checks;
 mod restore_faults;
+mod restore_refusals;
 mod roles;
 mod rolling;
 mod routine_work;

@@ -12,6 +12,7 @@
 //! No member may be on an agent that Mesos does not reach: it could still serve clients, and the new
 //! cluster would wait for its end.
 
+pub mod disk_space;
 pub(crate) mod jobs;
 mod judging;
 pub mod preview;
@@ -33,15 +34,15 @@ use std::time::Duration;
 use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
-use crate::health::alarms::{self, megabytes};
+use crate::health::alarms;
 use crate::health::{member_status, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::observed::DiskRoom;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::record::{
-    Cluster, Failures, Record, Restore, RestoreSource, RestoreStage, Seat, VolumeFault,
+    Cluster, Failures, Record, Restore, RestorePhase, RestoreSource, RestoreStage, Seat,
+    VolumeFault,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -94,10 +95,14 @@ impl Procedure for Plan {
                 format!("checking backup {}", restore.what)
             }
             None if stages
-                && is_to_stop(&model.record, restore)
-                && matches!(restore.source(), Some(RestoreSource::Member { .. })) =>
+                && model.record.restore_phase() == Some(RestorePhase::Staging) =>
             {
-                format!("checking {}", restore.what)
+                match restore.source()? {
+                    RestoreSource::Member { .. } => format!("checking {}", restore.what),
+                    RestoreSource::Backup { .. } => {
+                        "checking the members and their free disk space".to_owned()
+                    }
+                }
             }
             None => return saving::first_attempt(model).map(|(_, reason)| reason),
         };
@@ -168,6 +173,8 @@ fn begin(
         stage,
         before,
         otherwise,
+        unchecked: None,
+        saved_newer_data_at: None,
     });
 }
 
@@ -177,14 +184,14 @@ pub(crate) fn cancel(record: &mut Record) -> bool {
     let Some(restore) = record.restore.clone() else {
         return false;
     };
-    if restore.stage == RestoreStage::Complete {
-        return false;
-    }
-    let is_formed = record.cluster.is_formed();
-    // No member was told to stop yet.
-    if is_formed && (restore.is_undecided() || is_to_stop(record, &restore)) {
-        record.restore = None;
-        return true;
+    match record.restore_phase() {
+        Some(RestorePhase::Joining | RestorePhase::Complete) => return false,
+        // No member was told to stop yet.
+        _ if record.cluster.is_formed() => {
+            record.restore = None;
+            return true;
+        }
+        _ => {}
     }
     let is_from_before = restore
         .source()
@@ -195,9 +202,6 @@ pub(crate) fn cancel(record: &mut Record) -> bool {
     let Some(from) = next_source(record, &restore).filter(|_| !is_final) else {
         return false;
     };
-    if has_formed(record, &restore) {
-        return false;
-    }
     let replaces = record.cluster.incarnation().map(|it| it.cluster_id);
     if let Some(restore) = &mut record.restore {
         restore.what = "the data from before".to_owned();
@@ -222,24 +226,6 @@ fn next_source(record: &Record, restore: &Restore) -> Option<RestoreSource> {
         .iter()
         .filter(|source| restore.source() != Some(source));
     others.find(has_data).cloned()
-}
-
-/// Whether the cluster that is replaced is still there.
-fn is_to_stop(record: &Record, restore: &Restore) -> bool {
-    let present = record.cluster.incarnation().map(|it| it.cluster_id);
-    match &restore.stage {
-        RestoreStage::Restoring { replaces, .. } => {
-            present.is_some() && present == *replaces
-        }
-        _ => false,
-    }
-}
-
-/// Whether there is a cluster with the restored data.
-fn has_formed(record: &Record, restore: &Restore) -> bool {
-    record.cluster.is_formed()
-        && matches!(restore.stage, RestoreStage::Restoring { .. })
-        && !is_to_stop(record, restore)
 }
 
 /// Takes in that a backup was checked, or why it cannot be used. A result for another restore
@@ -327,11 +313,8 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
     });
     let by = "service.reseed_after".to_owned();
     // A restore that has failed needs an operator.
-    let has_failed = draft
-        .record
-        .restore
-        .as_ref()
-        .is_some_and(|it| it.by == by && it.is_undecided());
+    let has_failed = draft.record.awaits_source()
+        && draft.record.restore.as_ref().is_some_and(|it| it.by == by);
     match newest.and_then(|pod| sources::newer(model, pod).ok()) {
         Some(sources::Source::Member(pod)) => {
             ask_member(&mut draft.record, pod, Vec::new(), by, now)
@@ -353,6 +336,7 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
     reseed_if_allowed(draft);
     explain_total_loss(draft);
     staging::forget_unneeded(draft);
+    saving::record_reseed(&mut draft.record);
     advance(draft);
     staging::forget_unneeded(draft);
     saving::go_on(draft);
@@ -363,36 +347,60 @@ fn advance(draft: &mut Draft<'_>) {
     let Some(restore) = draft.record.restore.clone() else {
         return;
     };
-    if restore.stage == RestoreStage::Preparing {
-        if let Some(why) = saving::why_all_is_fenced(&draft.record, &restore) {
-            return note_prepared(&mut draft.record, restore.since, Err(why));
+    match draft.record.restore_phase() {
+        Some(RestorePhase::Checking) => check_backup(draft, restore),
+        Some(RestorePhase::Staging) => stop_members(draft, restore),
+        Some(RestorePhase::Stopped) => choose_other_source(draft, restore),
+        Some(RestorePhase::Bootstrapping) => {
+            if let Some(why) = why_hopeless(draft, &restore) {
+                take_back(draft, why);
+            }
         }
-        if !restore.without_saving {
-            staging::begin(draft);
-        }
-        let prepares = |effect: &Effect| matches!(effect, Effect::PrepareRestore { .. });
-        if !draft.model.is_in_flight(prepares) {
-            draft.effects.push(Effect::PrepareRestore {
-                backup: restore.what,
-                must_save: restore.deletes_old,
-                // A cluster that has not formed has acknowledged nothing.
-                without_saving: restore.without_saving
-                    || !draft.record.cluster.is_formed(),
-                since: restore.since,
+        Some(RestorePhase::Joining) if is_complete(draft.model, &draft.record) => {
+            draft.record.restore = Some(Restore {
+                stage: RestoreStage::Complete,
+                ..restore
             });
         }
-    } else if is_to_stop(&draft.record, &restore) {
-        stop_members(draft, restore);
-    } else if draft.record.cluster == Cluster::Unborn {
-        choose_other_source(draft, restore);
-    } else if let Some(why) = why_hopeless(draft, &restore) {
-        take_back(draft, why);
-    } else if restore.is_under_way()
-        && is_complete(draft.model, &draft.record)
-        && let Some(restore) = &mut draft.record.restore
-    {
-        restore.stage = RestoreStage::Complete;
+        Some(
+            RestorePhase::Stopping
+            | RestorePhase::Joining
+            | RestorePhase::Complete
+            | RestorePhase::Failed,
+        )
+        | None => {}
     }
+}
+
+fn check_backup(draft: &mut Draft<'_>, restore: Restore) {
+    if let Some(why) = saving::why_all_is_fenced(&draft.record, &restore) {
+        return note_prepared(&mut draft.record, restore.since, Err(why));
+    }
+    if !restore.without_saving {
+        staging::begin(draft);
+    }
+    if draft
+        .model
+        .is_in_flight(|effect| matches!(effect, Effect::PrepareRestore { .. }))
+    {
+        return;
+    }
+    let is_formed = draft.record.cluster.is_formed();
+    draft.effects.push(Effect::PrepareRestore {
+        backup: restore.what.clone(),
+        must_save: restore.deletes_old,
+        // A cluster that has not formed has acknowledged nothing.
+        without_saving: restore.without_saving || !is_formed,
+        since: restore.since,
+    });
+    // A check beforehand protects a cluster that could go on. This one has no data left.
+    let is_lost = is_formed
+        && preview::safety_backup(draft.model, &restore.fenced)
+            == preview::SafetyBackup::Impossible;
+    draft.record.restore = Some(Restore {
+        unchecked: is_lost.then(|| restore.what.clone()),
+        ..restore
+    });
 }
 
 /// No host has to be brought back if no member has data there.
@@ -411,9 +419,7 @@ fn not_restored(what: &str, why: &str) -> String {
 
 /// Why a majority cannot begin with a backup. Members that have begun may have served clients.
 fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
-    let is_forming = matches!(draft.record.cluster, Cluster::Forming(_));
-    let is_backup = matches!(restore.source(), Some(RestoreSource::Backup { .. }));
-    if !is_forming || !is_backup {
+    if !matches!(restore.source(), Some(RestoreSource::Backup { .. })) {
         return None;
     }
     let seats = draft.record.seats.iter();
@@ -439,6 +445,11 @@ fn take_back(draft: &mut Draft<'_>, why: String) {
     {
         let why = format!("{why}. The cluster is rolled back to its data from before");
         restore.refused = what.map(|what| not_restored(&what, &why));
+    } else if let Some(restore) = &mut draft.record.restore
+        && let Some(requested) = restore.unchecked.take()
+    {
+        // The full check says what is wrong with the backup, and `latest` moves on to another.
+        (restore.what, restore.stage) = (requested, RestoreStage::Preparing);
     }
 }
 
@@ -475,6 +486,18 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         // Mesos will tell.
         return;
     }
+    if restore.unchecked.is_some()
+        && draft.record.cluster.is_formed()
+        && who_serves(draft.model).is_some()
+    {
+        // The members have returned meanwhile, and must not stop for a backup that nobody has read.
+        restore.what = restore.unchecked.take().unwrap_or_default();
+        draft.record.restore = Some(Restore {
+            stage: RestoreStage::Preparing,
+            ..restore
+        });
+        return;
+    }
     match sources::validate_reseed(draft, &restore) {
         Verdict::Stop => {}
         Verdict::Wait => return draft.wake_in(Duration::from_secs(1)),
@@ -486,17 +509,18 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     }
     let is_formed = draft.record.cluster.is_formed();
     let replaced = saving::of_current_cluster(draft, &restore);
-    let is_kept = is_formed && replaced.is_some() && !restore.without_saving;
+    let is_kept = is_formed
+        && replaced
+            .as_ref()
+            .is_some_and(|data| !saving::is_source(&draft.record, data))
+        && !restore.without_saving;
     let is_safe = is_kept || restore.is_saved;
-    // Staged data takes the space that the disks report as missing.
-    let has_room = draft.record.staging.is_some();
     let may_serve = why_not_lost(draft.model, &restore).filter(|_| is_formed && !is_safe);
     let awaited = awaiting_volume_check(draft.model)
         .pop()
         .filter(|_| may_serve.is_some() && who_serves(draft.model).is_none());
     let why = why_unreachable(draft.model, &[])
         .or_else(|| preview::options_obstacle(draft.model))
-        .or_else(|| why_no_room(draft.model, &restore).filter(|_| !has_room))
         .or_else(|| {
             saving::obstacle(draft, replaced.as_ref()?)
                 .filter(|_| is_kept && !restore.is_saved)
@@ -507,6 +531,10 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         // Release 1.0.0 has blocked the clients when it has saved their data.
         None if is_kept && !restore.is_saved => staging::go_on(draft),
         None => Verdict::Stop,
+    };
+    let verdict = match verdict {
+        Verdict::Stop if is_formed => disk_space::check(draft, &restore),
+        verdict => verdict,
     };
     let returning = may_bring_quorum_back(draft, &restore).filter(|_| !is_safe);
     match (verdict, returning.or(awaited)) {
@@ -551,37 +579,6 @@ fn why_not_lost(model: &Model, restore: &Restore) -> Option<String> {
     ))
 }
 
-/// Volumes that cannot hold the data of a backup beside their present data.
-fn why_no_room(model: &Model, restore: &Restore) -> Option<String> {
-    if restore.deletes_old {
-        return None;
-    }
-    let rooms = model.seen_of_all(|seen| seen.disk_room);
-    let mut rooms = rooms.iter();
-    match restore.source()? {
-        RestoreSource::Backup { bytes, .. } => {
-            let (pod, room) = rooms.find(|(_, room)| room.snapshot_bytes < *bytes)?;
-            let (most, needed) = (room.snapshot_bytes >> 20, megabytes(*bytes));
-            Some(format!(
-                "the disk of {pod} has space for a backup of {most} MB, and this one has {needed} MB. \
-                 Start the restore again with --delete-old-data to delete the current data of the \
-                 members"
-            ))
-        }
-        RestoreSource::Member { pod, .. } => {
-            let bytes = quorum::fresh_answer(model, *pod)?.db_size_bytes;
-            let full = |(of, room): &(&PodIndex, &DiskRoom)| {
-                *of == pod && room.free_bytes < bytes
-            };
-            let (pod, room) = rooms.find(full)?;
-            let (free, needed) = (room.free_bytes >> 20, megabytes(bytes));
-            Some(format!(
-                "the volume of {pod} has {free} MB free, and a copy of its data needs {needed} MB"
-            ))
-        }
-    }
-}
-
 /// Voters with data, the one with the newest data first. Of several, the first pod comes last: it
 /// begins the new cluster, and deletes its old data.
 fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
@@ -617,13 +614,13 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
 /// Whether a pod does not have the restored data yet.
 fn lacks_data(model: &Model, record: &Record, pod: PodIndex) -> bool {
     let restore = record.restore.as_ref().filter(|it| it.is_under_way());
-    restore.is_some_and(|restore| {
+    restore.is_some_and(|_| {
         // A pod that growth has yet to add belongs to the plan `deploy`.
         let is_member = record
             .seats
             .get(pod)
             .is_some_and(|seat| seat.deployed || seat.membership.enrolled().is_some());
-        !has_formed(record, restore)
+        record.restore_phase() != Some(RestorePhase::Joining)
             || is_member && !member_status::of(model, pod).is_serving()
     })
 }

@@ -11,7 +11,7 @@ use crate::members::{peer_url, recipe};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::record::{
-    Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource, VolumeFault,
+    Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource,
 };
 use crate::model::retries::OperationKind;
 use crate::model::target::{Needs, Network};
@@ -317,7 +317,8 @@ fn launch_spec(
         new_revisions,
         first_raft_index,
         restored_bytes,
-        kept_clusters: kept_clusters(draft, index),
+        // Executors before 1.4.0 keep only the listed clusters, and read 0 as all.
+        kept_clusters: vec![ClusterId(0)],
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.
             was_started: was_started && reseed_from.is_none(),
@@ -341,35 +342,6 @@ fn launch_spec(
         stop_grace_ms: recipe.stop_grace_ms,
         paused: seat.wish.paused.is_some(),
     })
-}
-
-/// The replaced clusters whose data must stay on a volume until a backup has it. If the volume could not be
-/// read when its cluster was replaced, whatever it has now is in no backup.
-fn kept_clusters(draft: &Draft<'_>, index: PodIndex) -> Vec<ClusterId> {
-    let record = &draft.record;
-    let mut clusters: Vec<ClusterId> =
-        record.unsaved().map(|data| data.cluster_id).collect();
-    let is_unread = record
-        .reservation_of(index)
-        .is_some_and(|id| record.unread_volumes.contains(id));
-    if is_unread
-        || record
-            .volume_fault(index)
-            .is_some_and(|fault| fault != VolumeFault::Damaged)
-    {
-        let current = record
-            .cluster
-            .incarnation()
-            .map(|cluster| cluster.cluster_id);
-        let former = draft
-            .seat(index)
-            .superseded
-            .iter()
-            .map(|member| member.cluster_id);
-        clusters.extend(former.filter(|id| Some(*id) != current));
-        clusters.dedup();
-    }
-    clusters
 }
 
 /// etcd's `initial-cluster` for a launch. `None` if it is not known well enough.

@@ -24,6 +24,7 @@ mod authority;
 mod duty;
 mod formats;
 mod launch;
+mod ledger;
 mod maintenance;
 mod membership;
 mod placement;
@@ -38,6 +39,7 @@ pub use authority::{Authority, Rotation, RotationStage};
 pub use duty::{Duty, Exchange, HowToReplace, NewPlace, Replace, ReplaceCause};
 pub(crate) use launch::back_off;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
+pub(crate) use ledger::LedgerInput;
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
@@ -47,6 +49,7 @@ pub use placement::{
     Resize, ResizeStage,
 };
 pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
+pub(crate) use restore::RestorePhase;
 pub use restore::{Restore, RestoreSource, RestoreStage};
 pub use seat::{Reached, Seat};
 pub use seats::Seats;
@@ -249,7 +252,10 @@ impl Record {
 
     /// Whether no cluster may be born now, because an operator has to say what it begins with.
     pub(crate) fn awaits_source(&self) -> bool {
-        self.restore.as_ref().is_some_and(Restore::is_undecided)
+        matches!(
+            self.restore_phase(),
+            Some(RestorePhase::Checking | RestorePhase::Failed)
+        )
     }
 
     /// Whether the cluster is being re-bootstrapped from the data in this member slot.

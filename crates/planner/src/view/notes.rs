@@ -14,7 +14,9 @@ pub fn notes(model: &Model) -> Vec<String> {
 }
 
 pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
-    let mut notes: Vec<Condition> = saving::notes(&model.record).collect();
+    let mut notes: Vec<Condition> = saving::notes(&model.record)
+        .chain(saving::newer_data(model))
+        .collect();
     notes.extend(model.record.unmanaged.iter().map(|member| {
         let cause =
             format!("The cluster has {member}, which the scheduler does not manage");

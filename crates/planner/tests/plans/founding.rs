@@ -104,6 +104,8 @@ fn restore() -> Restore {
         bytes: 1,
     };
     Restore {
+        unchecked: None,
+        saved_newer_data_at: None,
         what: "1".into(),
         number: 1,
         by: "alice".into(),

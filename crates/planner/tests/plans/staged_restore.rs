@@ -34,6 +34,7 @@ impl Run {
 
     fn asked_to_restore(change: impl FnOnce(&mut Model)) -> Self {
         let mut run = Run::new(|_| {});
+        (0..3).for_each(|pod| run.report_disk(pod, 1 << 40, 0));
         change(&mut run.model);
         let asked = Event::RestoreAsked {
             backup: "1".into(),
@@ -72,6 +73,21 @@ impl Run {
         decision
     }
 
+    fn report_disk(&mut self, pod: u16, free_bytes: u64, data_bytes: u64) {
+        let report = etcd_launch::RoomReport {
+            format: FORMAT,
+            pod: PodIndex(pod),
+            generation: self.model.record.seats[PodIndex(pod)].generation,
+            volume_free_bytes: free_bytes,
+            snapshot_bytes: Some(free_bytes),
+            log_end: None,
+            data_bytes: Some(data_bytes),
+            is_paused: false,
+            etcd: None,
+        };
+        self.model.apply(Event::RoomTold(report), self.now);
+    }
+
     /// What each executor is asked next.
     fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
         self.wait(2);
@@ -108,7 +124,13 @@ impl Run {
             member_id: member_id(pod),
         };
         let log_end = LogPosition { term, index };
-        self.reports(pod, |it| it.kept = Some(vec![KeptData { owner, log_end }]));
+        self.reports(pod, |it| {
+            it.kept = Some(vec![KeptData {
+                owner,
+                log_end,
+                lacks_wal: false,
+            }])
+        });
     }
 
     /// The restore is complete, and cluster 1 is not saved yet.
@@ -497,4 +519,135 @@ fn an_upload_that_was_given_up_releases_nothing() {
         run.upload_ends(Ok(()));
         assert_eq!(run.model.record.unsaved().count(), 0);
     }
+}
+
+#[test]
+fn members_stop_only_after_a_fresh_look_at_the_disks() {
+    for (free, deletes_old, expected) in [
+        (6000, false, "stops"),
+        (4500, false, "again with --delete-old-data"),
+        (4500, true, "stops"),
+        (3000, true, "would not be enough"),
+        (10, false, "has 10 MB free"),
+        (10, true, "has 10 MB free"),
+    ] {
+        let mut run = Run::restoring(5000 * MB, |model| {
+            model.see(PodIndex(1), |seen| {
+                seen.disk_room.as_mut().unwrap().at = Timestamp(NOW.0 - 1)
+            });
+        });
+        run.model.record.restore.as_mut().unwrap().deletes_old = deletes_old;
+        assert!(run.outcome().contains("free disk space"));
+        assert!(run.requests().contains_key(&1));
+        run.report_disk(1, free * MB, 1000 * MB);
+        let outcome = run.outcome();
+        assert!(outcome.contains(expected), "{free} MB: {outcome}");
+    }
+}
+
+/// One of them may be removed just as they stop, and two of the other three then commit a write.
+#[test]
+fn two_of_four_voters_do_not_prove_that_all_is_saved() {
+    let mut run = Run::restoring(5000 * MB, |model| {
+        model.target.members = 4;
+        model.record.seats.insert(PodIndex(3), pod(3));
+        fail(model, 3);
+    });
+    assert_eq!(run.decides().record.replaced[0].read_quorum, 3);
+}
+
+/// Its disk may have been mounted since it was seen without a WAL.
+#[test]
+fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
+    let mut run = Run::restoring(5000 * MB, |model| {
+        model.see(PodIndex(2), |seen| {
+            seen.probe = None;
+            seen.disk_room.as_mut().unwrap().has_no_log = true;
+        });
+    });
+    assert!(
+        run.decides()
+            .record
+            .unread_volumes
+            .contains(&ReservationId("r-2".into()))
+    );
+}
+
+/// It may have served while no scheduler listened.
+#[test]
+fn an_initial_member_that_has_ended_unseen_has_data() {
+    let mut run = Run::restoring(MB, |model| {
+        model.record.cluster =
+            Cluster::Forming(model.record.cluster.incarnation().unwrap().clone());
+        for index in 0..3 {
+            fail(model, index);
+            let seat = model.record.seats.get_mut(PodIndex(index)).unwrap();
+            let enrolled = seat.membership.enrolled().unwrap().clone();
+            seat.membership = Membership::Founder(Enrolled {
+                started: false,
+                ..enrolled
+            });
+        }
+    });
+    assert_eq!(run.decides().record.replaced[0].copies.len(), 3);
+}
+
+#[test]
+fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
+    let mut run = Run::restored();
+    let identity = SupersededIdentity {
+        cluster_id: ClusterId(1),
+        member_id: member_id(0),
+    };
+    run.model.record.restore.as_mut().unwrap().stage = RestoreStage::Restoring {
+        replaces: None,
+        from: RestoreSource::Member {
+            pod: PodIndex(0),
+            identity,
+        },
+    };
+    for (pod, index) in [(0, 20), (1, 19), (2, 21)] {
+        run.keeps(pod, (2, index));
+    }
+    let requests = run.requests();
+    assert_eq!(
+        [0, 1, 2].map(|pod| requests[&pod].releases.len()),
+        [1, 1, 0]
+    );
+    assert!(requests[&2].export.is_some());
+    run.upload_ends(Ok(()));
+    assert!(
+        etcd_planner::view::notes::notes(&run.model)
+            .concat()
+            .contains("newer log entries")
+    );
+}
+
+/// Release 1.3.0 has recorded that the data is saved, but not through which entry.
+#[test]
+fn a_release_without_a_position_is_saved_again() {
+    let mut run = Run::restored();
+    run.model.record.replaced[0].is_released = true;
+    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
+    assert!(run.exporter().is_some());
+    run.upload_ends(Ok(()));
+    assert!(
+        run.requests()
+            .values()
+            .map(|request| &request.released)
+            .eq([&[ClusterId(1)]; 3])
+    );
+}
+
+#[test]
+fn only_expendable_copies_are_discarded_when_saving_fails() {
+    let mut run = Run::restored();
+    run.model.record.replaced[0].copies[0].is_expendable = true;
+    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
+    for _ in 0..3 {
+        assert!(run.model.record.replaced[0].releases.is_empty());
+        assert!(run.exporter().is_some());
+        run.upload_ends(Err("the store is down".into()));
+    }
+    assert!(run.requests().keys().eq([&0]));
 }

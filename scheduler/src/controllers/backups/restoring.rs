@@ -1,6 +1,7 @@
 //! What comes before a restore, while all members run: the backup and the service are checked.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use etcd_admin::MemberClient;
 use etcd_admin::pages::Contents;
@@ -10,11 +11,15 @@ use etcd_api::{What, backup_id};
 use etcd_backup::Manifest;
 use etcd_backup::catalog::{Defect, Latest, RecoveryPoint};
 use etcd_launch::SNAPSHOT_FILE;
+use etcd_planner::Timestamp;
 use etcd_planner::alarms::megabytes;
+use etcd_planner::changes::restore::disk_space;
 use etcd_planner::programs::Programs;
 use etcd_planner::record::RestoreSource;
+use etcd_planner::record::RestoreStage;
 use etcd_planner::{Event, Target};
 use futures_util::future::join_all;
+use tokio::time::timeout;
 use tracing::info;
 use uuid::Uuid;
 
@@ -32,6 +37,8 @@ use crate::controllers::options::etcd_choice;
 use crate::state::clock;
 use crate::told::events::NewEvent;
 use crate::told::history::largest_database;
+
+const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct RestoreChecker {
     context: Arc<Context>,
@@ -77,7 +84,10 @@ impl RestoreChecker {
         }
         let current = current_revision(self).await;
         let announce = |manifest: &Manifest| self.announce(manifest, current);
-        let (manifest, passed_over) = self.check_announcing(id, &announce).await?;
+        let (manifest, passed_over) = match self.for_one_pass(id).await {
+            Some(manifest) => (manifest, None),
+            None => self.check_announcing(id, &announce).await?,
+        };
         info!(id = manifest.id, "the backup can be restored");
         if must_save && !without_saving {
             self.check_can_save().await?;
@@ -94,6 +104,70 @@ impl RestoreChecker {
             announced.unwrap_or_else(|| self.source(&manifest, current)),
             false,
         ))
+    }
+
+    /// The backup, if the cluster is lost and the manifest alone shows that the service can use it. Its archive is then read
+    /// once, and checked on its way to the executors.
+    async fn for_one_pass(&self, id: &str) -> Option<Manifest> {
+        let mut published = self.context.published.clone();
+        // The pass that asks for this check is published only afterwards.
+        let is_checking = published.wait_for(|published| {
+            published
+                .record
+                .restore
+                .as_ref()
+                .is_some_and(|restore| restore.stage == RestoreStage::Preparing)
+        });
+        let published = timeout(PUBLISHED_WITHIN, is_checking)
+            .await
+            .ok()?
+            .ok()?
+            .clone();
+        published.record.restore.as_ref()?.unchecked.as_ref()?;
+
+        self.repository.look().await.ok()?;
+        let resolved = self.snapshots.resolve(id).await.ok()?;
+        let has_users = resolved.point.base.auth.is_none_or(|auth| auth.is_enabled);
+        let manifest = self.snapshots.find(id).await.ok()?;
+        let at_most = Contents {
+            live_bytes: manifest.database_bytes,
+            has_users,
+            ..Contents::default()
+        };
+        let is_usable = resolved.skipped.is_empty()
+            && self.repository.catalog().defect(&manifest).is_none()
+            && self
+                .validate(&manifest.etcd_version, Some(&at_most))
+                .is_ok();
+        is_usable.then_some(manifest)
+    }
+
+    /// The restore's check of the disks, with the reports since `asked_at`. Earlier executors send none on request.
+    pub(crate) async fn check_disks(
+        &self,
+        asked_at: Timestamp,
+        bytes: u64,
+        deletes_old: bool,
+    ) -> Result<(), String> {
+        let mut published = self.context.published.clone();
+        let are_fresh = published.wait_for(|published| {
+            published.healthy.iter().all(|pod| {
+                published
+                    .disk_room
+                    .get(pod)
+                    .is_some_and(|disk| disk.at >= asked_at)
+            })
+        });
+        drop(timeout(PUBLISHED_WITHIN, are_fresh).await);
+        let published = published.borrow();
+        let is_served = !published.healthy.is_empty();
+        let mut disks = published
+            .disk_room
+            .iter()
+            .filter(|_| is_served || !deletes_old);
+        disks.try_for_each(|(pod, disk)| {
+            disk_space::validate(*pod, disk, bytes, deletes_old)
+        })
     }
 
     fn source(

@@ -80,7 +80,7 @@ impl EventLoop {
     }
 
     /// The verdict needs each executor's report, and the next periodic one may take 10 s.
-    fn request_health_reports(&mut self, epoch: Epoch) {
+    pub(super) fn request_health_reports(&mut self, epoch: Epoch) {
         let seats = self.model.record.seats.values();
         let calls: Vec<Call> = seats
             .filter_map(|seat| {

@@ -31,6 +31,12 @@ impl EventLoop {
         } = order;
         // In all cases, the client may have disconnected. The command stays valid.
         if is_preview {
+            // Its dry run waits for reports of the free disk space.
+            if let (Command::Restore { .. }, Some(session)) =
+                (&command, self.model.session())
+            {
+                self.request_health_reports(super::Epoch(session.epoch));
+            }
             let _ = reply.send(self.preview(command, &by));
             return false;
         }

@@ -186,10 +186,10 @@ impl Site {
 }
 
 /// A file system of its own, which can be frozen.
-pub(super) struct LoopDisk(PathBuf);
+pub(crate) struct LoopDisk(PathBuf);
 
 impl LoopDisk {
-    pub(super) fn mount(shell: &Shell, directory: PathBuf) -> Self {
+    pub(crate) fn mount(shell: &Shell, directory: PathBuf) -> Self {
         let path = directory.display();
         shell.run(&format!(
             "PATH=$PATH:/usr/sbin; mkdir -p {path}; truncate -s 1G {path}.image; mkfs.ext4 -q {path}.image; \

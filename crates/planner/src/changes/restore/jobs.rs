@@ -8,7 +8,7 @@ use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
 use super::{saving, staging};
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::record::Cluster;
+use crate::model::record::{Cluster, RestorePhase};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -30,11 +30,23 @@ pub(super) fn ask(draft: &mut Draft<'_>) {
                 .then(|| staging::job(draft, pod))
                 .flatten(),
             export: saving::job(&draft.record, pod),
-            released: saving::released(draft, pod),
+            released: saving::released(&draft.record, pod)
+                .filter(|data| data.is_released)
+                .map(|data| data.cluster_id)
+                .collect(),
+            releases: saving::released(&draft.record, pod)
+                .flat_map(|data| data.releases.clone())
+                .collect(),
         };
         let has_job = report(draft.model, pod)
             .is_some_and(|it| it.stage.is_some() || it.export.is_some());
+        // Each request also brings a report of the free disk space.
+        let is_before_stop = matches!(
+            draft.record.restore_phase(),
+            Some(RestorePhase::Checking | RestorePhase::Staging)
+        );
         let is_needed = has_job
+            || is_before_stop
             || request != VolumeRequest::default()
             || saving::awaits_report(&draft.record, pod);
         let launch = draft

@@ -8,10 +8,9 @@ use crate::floor::stopping;
 use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
 use crate::health::{links, member_status, quorum, quorum_loss};
 use crate::model::Model;
+use crate::model::record::RestorePhase;
 use crate::model::record::{Cluster, Restore, RestoreStage, Seat};
 use crate::turn::draft::Draft;
-
-use super::has_formed;
 
 /// Members that restore a backup form a cluster within seconds.
 const USUAL_START: Duration = Duration::from_secs(60);
@@ -77,7 +76,7 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
     let is_formed = record.cluster.is_formed();
     if let Some(restore) = restore {
         let is_busy = restore.stage == RestoreStage::Preparing || !is_stuck(model);
-        if is_busy && !has_formed(record, restore) {
+        if is_busy && record.restore_phase() != Some(RestorePhase::Joining) {
             return Err(RestoreRefusal::UnderWay(restore.what.clone()));
         }
     } else if !is_formed && !record.awaits_source() {

@@ -1,15 +1,14 @@
 //! Saves the data that a restore has replaced.
 //!
 //! Stopped members acknowledge nothing, so their volumes have every acknowledged write. Executors keep
-//! that data and report where each WAL ends. As in a Raft election, a WAL that is at least as new as a
-//! read quorum of them is complete. Its executor uploads it, and only a verified backup releases the
-//! copies.
+//! that data and report where each WAL ends. The executor with the newest one uploads it, and so on until the
+//! [ledger](ReplacedData::step) covers all copies.
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use etcd_launch::volume_jobs::{Export, JobState, KeptData};
+use etcd_launch::volume_jobs::{Export, JobState, KeptData, Release};
 use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
 use super::jobs;
@@ -18,8 +17,8 @@ use crate::health::{alarms, links, quorum};
 use crate::model::Model;
 use crate::model::offer::ReservationId;
 use crate::model::record::{
-    Cluster, DataCopy, Failures, PlacementStage, Record, ReplacedData, Restore,
-    RestoreSource, Seat, Upload, VolumeFault,
+    Cluster, DataCopy, LedgerInput, PlacementStage, Record, ReplacedData, Restore,
+    RestorePhase, RestoreSource, Seat, Upload, VolumeFault,
 };
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -29,6 +28,7 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
+const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The data that a restore or its rollback would replace now. `None` if no member has any. A cluster that is
 /// still forming may serve clients already, unseen by the scheduler.
@@ -41,19 +41,19 @@ pub(super) fn of_current_cluster(
     let replaced_by = match restore.source()? {
         _ if !record.cluster.is_formed() => None,
         RestoreSource::Backup { id, .. } => Some(id.clone()),
-        // A reseed carries the data over.
-        RestoreSource::Member { identity, .. }
-            if identity.cluster_id == old.cluster_id =>
-        {
-            return None;
-        }
         RestoreSource::Member { .. } => None,
     };
-    let data = unsaved(
+    let mut data = ReplacedData::new(
         old.cluster_id,
         quorum::voters(record).len(),
         copies(model, record, &restore.fenced, replaced_by.is_some()),
     );
+    // The operator has given up what `status` could rank, and not what turns up later.
+    for copy in data.copies.iter_mut().filter(|_| restore.without_saving) {
+        let end = pod_with(record, &copy.reservation_id)
+            .and_then(|pod| super::sources::last_entry(model, pod));
+        copy.is_expendable = end.is_some() || copy.reached == u64::MAX;
+    }
     (!data.copies.is_empty()).then_some(ReplacedData {
         replaced_by,
         ..data
@@ -92,12 +92,11 @@ pub(super) fn copies(
                 _ => seat.reached().map_or(0, |it| it.index),
             };
             Some(DataCopy {
-                reservation_id: record.reservation_of(pod)?.clone(),
                 is_voter: seat.votes(),
                 reached,
                 is_corrupt: quorum::fresh_answer(model, pod)
                     .is_some_and(alarms::is_corrupt),
-                found: None,
+                ..DataCopy::unreported(record.reservation_of(pod)?)
             })
         });
     copies.collect()
@@ -121,20 +120,6 @@ pub(super) fn empty_volumes(model: &Model, record: &Record) -> Vec<ReservationId
         })
         .filter_map(|pod| record.reservation_of(pod));
     missing.chain(without_wal).cloned().collect()
-}
-
-fn unsaved(cluster_id: ClusterId, voters: usize, copies: Vec<DataCopy>) -> ReplacedData {
-    // Of an even number, one may be removed before the members have stopped. Fewer then commit a write.
-    let write_quorum = voters.div_ceil(2).max(1);
-    ReplacedData {
-        cluster_id,
-        replaced_by: None,
-        read_quorum: voters + 1 - write_quorum,
-        copies,
-        is_released: false,
-        upload: None,
-        failures: Failures::default(),
-    }
 }
 
 /// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
@@ -190,13 +175,6 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
         return;
     };
     record.unread_volumes.remove(&id);
-    let unread = |reservation_id: &ReservationId| DataCopy {
-        reservation_id: reservation_id.clone(),
-        is_voter: true,
-        reached: 0,
-        is_corrupt: false,
-        found: None,
-    };
     // After the loss of the state store, only the volumes know of it.
     for cluster_id in kept.iter().map(|it| it.owner.cluster_id) {
         if record.replaced.iter().all(|it| it.cluster_id != cluster_id) {
@@ -204,34 +182,16 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
                 .seats
                 .names()
                 .filter_map(|pod| record.reservation_of(pod));
-            let data = unsaved(
+            let data = ReplacedData::new(
                 cluster_id,
                 model.target.members.into(),
-                volumes.map(unread).collect(),
+                volumes.map(DataCopy::unreported).collect(),
             );
             record.replaced.push(data);
         }
     }
     for data in &mut record.replaced {
-        let here = kept
-            .iter()
-            .find(|it| it.owner.cluster_id == data.cluster_id);
-        let known = data.copies.iter().position(|it| it.reservation_id == id);
-        let found = here.map(|it| (it.owner.member_id, it.log_end));
-        match (known, found) {
-            (Some(at), Some(_)) => data.copies[at].found = found,
-            (None, Some(_)) => {
-                // It may have more than what was saved.
-                data.is_released = false;
-                data.copies.push(DataCopy {
-                    found,
-                    is_voter: false,
-                    ..unread(&id)
-                });
-            }
-            (Some(at), None) => drop(data.copies.remove(at)),
-            (None, None) => {}
-        }
+        data.step(LedgerInput::Reported(&id, kept));
     }
     rank_for_rollback(record);
 }
@@ -266,32 +226,52 @@ pub(crate) fn note_received(
     let Some(data) = all.find(|it| it.cluster_id == cluster_id) else {
         return;
     };
-    if data
-        .upload
-        .as_ref()
-        .is_none_or(|upload| upload.secret != secret)
+    let (before, at) = (data.releases.len(), model.clock);
+    data.step(match &result {
+        Ok(()) => LedgerInput::Saved(secret),
+        Err(why) => LedgerInput::NotSaved { secret, why, at },
+    });
+    let is_newer_than_reseed = data.is_reseeded()
+        && matches!(data.releases.get(before), Some(Release::Through(..)));
+    if let Some(restore) = model
+        .record
+        .restore
+        .as_mut()
+        .filter(|_| is_newer_than_reseed)
     {
+        restore.saved_newer_data_at = Some(at);
+    }
+}
+
+/// `backup discard-kept-data`.
+pub(crate) fn discard(record: &mut Record) {
+    for data in record.replaced.iter_mut().filter(|data| !data.is_released) {
+        data.step(LedgerInput::Discarded);
+    }
+}
+
+/// The member whose data the cluster has formed from, until that restore is complete.
+fn reseeded_from(record: &Record) -> Option<SupersededIdentity> {
+    match (record.restore_phase()?, record.restore_source()?) {
+        (RestorePhase::Joining, RestoreSource::Member { identity, .. }) => {
+            Some(*identity)
+        }
+        _ => None,
+    }
+}
+
+/// Lets a reseed release the copies that are no newer than its source.
+pub(super) fn record_reseed(record: &mut Record) {
+    let Some(source) = reseeded_from(record) else {
         return;
+    };
+    for data in record
+        .replaced
+        .iter_mut()
+        .filter(|data| data.cluster_id == source.cluster_id)
+    {
+        data.step(LedgerInput::Reseeded(source.member_id));
     }
-    match result {
-        Ok(()) if has_newer_copy(data) => {}
-        Ok(()) => release(data),
-        Err(why) => data.failures.note(&why, model.clock),
-    }
-    data.upload = None;
-}
-
-/// Whether a copy that has turned up during the upload makes the uploaded one incomplete.
-fn has_newer_copy(data: &ReplacedData) -> bool {
-    data.upload.as_ref().is_some_and(|upload| {
-        let is_source = |copy: &DataCopy| copy.reservation_id == upload.from;
-        data.copies.iter().any(is_source)
-            && !complete_copies(data).into_iter().any(is_source)
-    })
-}
-
-pub(crate) fn release(data: &mut ReplacedData) {
-    (data.is_released, data.upload) = (true, None);
 }
 
 /// The next step for all replaced data.
@@ -307,6 +287,9 @@ pub(super) fn go_on(draft: &mut Draft<'_>) {
     if let Some(at) = uploads {
         follow_upload(draft, &mut all[at]);
     } else if may_upload(draft) {
+        for data in all.iter_mut().filter(|data| data.is_released) {
+            set_former_volumes_apart(draft, data);
+        }
         for data in all.iter_mut().rev().filter(|it| !it.is_released) {
             begin_upload(draft, data);
             if data.upload.is_some() {
@@ -338,6 +321,7 @@ fn forget_deleted(record: &mut Record) {
                     && it.stage != PlacementStage::GivenUp
             })
         });
+        data.refresh();
     }
     for data in all.extract_if(.., |it| it.copies.is_empty()) {
         let was_known = data.cluster_id != ClusterId(0) && data.replaced_by.is_some();
@@ -417,20 +401,22 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     {
         return;
     }
-    let mut sources = complete_copies(data);
-    sources.retain(|it| is_readable(it));
+    let mut sources = data.sources();
+    // Otherwise the safety backup would look complete, and might not be.
+    let is_known = !data.releases.is_empty() || data.has_read_quorum();
+    sources.retain(|it| is_known && is_readable(it));
     if sources.iter().any(|it| !it.is_corrupt) {
         sources.retain(|it| !it.is_corrupt);
     }
     // The last attempt may have failed because of its copy.
     let turn = (data.failures.in_a_row as usize).checked_rem(sources.len());
-    match turn.map(|turn| sources[turn].reservation_id.clone()) {
-        Some(from) => {
-            let secret = draft.names.next();
+    match turn.map(|turn| sources[turn].clone()) {
+        Some(source) => {
             data.upload = Some(Upload {
-                from,
-                secret,
+                from: source.reservation_id.clone(),
+                secret: draft.names.next(),
                 since: now,
+                copy: data.kept(&source),
             });
         }
         None if is_early => {}
@@ -446,40 +432,18 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
 /// No executor reads a volume that its pod has left. Such volumes are retained for the operator, so that
 /// what the others have can be saved. Returns whether there was one.
 fn set_former_volumes_apart(draft: &mut Draft<'_>, data: &mut ReplacedData) -> bool {
-    let (current, former): (Vec<DataCopy>, Vec<DataCopy>) = data
-        .copies
-        .iter()
-        .cloned()
-        .partition(|copy| pod_with(&draft.record, &copy.reservation_id).is_some());
+    let uncovered = data.uncovered().map(|copy| copy.reservation_id.clone());
+    let former: Vec<ReservationId> = uncovered
+        .filter(|id| pod_with(&draft.record, id).is_none())
+        .collect();
     if former.is_empty() {
         return false;
     }
-    data.is_released = current.is_empty();
-    data.copies = current;
-    draft
-        .record
-        .unread_volumes
-        .extend(former.into_iter().map(|copy| copy.reservation_id));
+    data.copies
+        .retain(|copy| !former.contains(&copy.reservation_id));
+    data.is_released |= data.copies.is_empty();
+    draft.record.unread_volumes.extend(former);
     true
-}
-
-/// The copies that have every acknowledged write that any volume still has, the newest first.
-fn complete_copies(data: &ReplacedData) -> Vec<&DataCopy> {
-    let end = |copy: &DataCopy| copy.found.map(|(_, end)| (end.term, end.index));
-    // A WAL that has lost entries says nothing about what its member acknowledged.
-    let counts =
-        |copy: &&DataCopy| copy.found.is_none_or(|(_, end)| end.index >= copy.reached);
-    let ends: Vec<_> = data.copies.iter().filter(counts).map(end).collect();
-    let needed = data.copies_to_read().min(ends.len());
-    let is_complete = |copy: &&DataCopy| {
-        let covered = ends
-            .iter()
-            .filter(|other| other.is_some() && **other <= end(copy));
-        copy.found.is_some() && covered.count() >= needed
-    };
-    let mut complete: Vec<&DataCopy> = data.copies.iter().filter(is_complete).collect();
-    complete.sort_by_key(|it| Reverse(end(it)));
-    complete
 }
 
 fn follow_upload(draft: &Draft<'_>, data: &mut ReplacedData) {
@@ -507,8 +471,12 @@ fn follow_upload(draft: &Draft<'_>, data: &mut ReplacedData) {
             _ => return,
         },
     };
-    data.upload = None;
-    data.failures.note(&why, draft.now());
+    let secret = &upload.secret.clone();
+    data.step(LedgerInput::NotSaved {
+        secret,
+        why: &why,
+        at: draft.now(),
+    });
 }
 
 fn state<'m>(model: &'m Model, pod: PodIndex, upload: &Upload) -> Option<&'m JobState> {
@@ -521,36 +489,30 @@ pub(super) fn job(record: &Record, pod: PodIndex) -> Option<Export> {
     let id = record.reservation_of(pod)?;
     record.replaced.iter().find_map(|data| {
         let upload = data.upload.as_ref().filter(|it| it.from == *id)?;
-        let (member_id, _) = data
-            .copies
-            .iter()
-            .find(|it| it.reservation_id == *id)?
-            .found?;
         Some(Export {
             id: upload.since.0.to_string(),
             url: upload.secret.clone(),
-            owner: SupersededIdentity {
-                cluster_id: data.cluster_id,
-                member_id,
-            },
+            owner: upload.copy?.owner,
+            copy: upload.copy,
         })
     })
 }
 
 /// The released data that a pod's volume still keeps.
-pub(super) fn released(draft: &Draft<'_>, pod: PodIndex) -> Vec<ClusterId> {
-    let id = draft.record.reservation_of(pod);
-    let is_here =
-        |copy: &DataCopy| Some(&copy.reservation_id) == id && copy.found.is_some();
-    let all = draft.record.replaced.iter();
-    all.filter(|it| it.is_released && it.copies.iter().any(is_here))
-        .map(|it| it.cluster_id)
-        .collect()
+pub(super) fn released(
+    record: &Record,
+    pod: PodIndex,
+) -> impl Iterator<Item = &ReplacedData> {
+    let volume = record.reservation_of(pod);
+    record
+        .replaced
+        .iter()
+        .filter(move |data| volume.is_some_and(|volume| data.is_released_on(volume)))
 }
 
 /// Whether a pod's executor has yet to say which unsaved data its volume has.
 pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
-    let mut copies = record.unsaved().flat_map(|it| &it.copies);
+    let mut copies = record.replaced.iter().flat_map(|it| &it.copies);
     record
         .reservation_of(pod)
         .is_some_and(|id| record.unread_volumes.contains(id))
@@ -563,8 +525,7 @@ pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
 /// After a failure the data counts as kept, and the plan does not wait for further attempts.
 pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> {
     let record = &model.record;
-    let data = record
-        .unsaved()
+    let data = to_be_saved(record)
         .filter(|it| it.failures.in_a_row == 0)
         .last()?;
     let upload = data.upload.as_ref();
@@ -587,13 +548,38 @@ pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> 
     Some((pod.unwrap_or(PodIndex(0)), reason))
 }
 
+/// Unsaved data, but for that from which a reseed is just starting.
+fn to_be_saved(record: &Record) -> impl Iterator<Item = &ReplacedData> {
+    record.unsaved().filter(|data| {
+        !is_source(record, data)
+            || !data.releases.is_empty()
+            || data.failures.last.is_some()
+    })
+}
+
+/// Whether the restore under way begins with a copy of this data.
+pub(super) fn is_source(record: &Record, data: &ReplacedData) -> bool {
+    matches!(record.restore_source(), Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == data.cluster_id)
+}
+
+/// Points to writes that a reseed has left behind.
+pub(crate) fn newer_data(model: &Model) -> Option<Condition> {
+    let saved_at = model.record.restore.as_ref()?.saved_newer_data_at?;
+    let cause = "A volume had newer log entries than the member that the cluster was reseeded from. They are in a safety backup";
+    let remedy = Remedy::manual(
+        "Find it with `backup list`, and compare it with `backup diff ID now`. This warning ends after a day",
+    );
+    (model.clock.since(saved_at) < NEWER_DATA_IS_SHOWN_FOR)
+        .then(|| Condition::of_service(Code::BackupTrouble, cause).with([remedy]))
+}
+
 /// Names unsaved data and where it is, for `status`.
 pub(crate) fn notes(record: &Record) -> impl Iterator<Item = Condition> {
-    record.unsaved().map(|data| {
+    to_be_saved(record).map(|data| {
         let current = record.seats.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
         let places = current.chain(record.abandoned.iter().map(|it| (it.pod, &it.placement)));
         let volumes: Vec<String> = places
-            .filter(|(_, place)| data.copies.iter().any(|it| it.reservation_id == place.reservation_id))
+            .filter(|(_, place)| data.uncovered().any(|it| it.reservation_id == place.reservation_id))
             .map(|(pod, place)| format!("{pod} on {}", place.hostname))
             .collect();
         let (id, volumes) = (data.cluster_id, volumes.join(", "));

@@ -165,6 +165,11 @@ pub(super) fn go_on(draft: &mut Draft<'_>) -> Verdict {
     verdict
 }
 
+pub(super) fn is_staged(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let staging = draft.record.staging.as_ref();
+    staging.and_then(|staging| state(draft.model, staging, pod)) == Some(&JobState::Done)
+}
+
 fn pods(staging: &Staging) -> impl Iterator<Item = PodIndex> + use<> {
     (0..).map(PodIndex).take(staging.founders.len())
 }

@@ -1,5 +1,6 @@
 //! What a restore prepares before the members stop, and the data that it leaves behind.
 
+use etcd_launch::volume_jobs::{KeptData, Release};
 use etcd_launch::{ClusterId, ClusterToken, Founder, LogPosition, MemberId};
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +35,11 @@ pub struct ReplacedData {
     pub read_quorum: usize,
     /// The volumes that have it.
     pub copies: Vec<DataCopy>,
-    /// Whether it is in a backup, or an operator has discarded it.
+    /// Whether nothing is known to be left to save. What may be deleted does not depend on that.
     pub is_released: bool,
+    /// What backups and a reseed have of it, and which copies were discarded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<Release>,
     /// The current attempt to save it.
     pub upload: Option<Upload>,
     /// The failed attempts.
@@ -63,6 +67,12 @@ pub struct DataCopy {
     pub is_corrupt: bool,
     /// The member and the end of its WAL, once an executor has reported them.
     pub found: Option<(MemberId, LogPosition)>,
+    /// As in [`KeptData`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_wal: bool,
+    /// Whether an operator has discarded it in case that it cannot be saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_expendable: bool,
 }
 
 /// One attempt to save replaced data.
@@ -74,6 +84,9 @@ pub struct Upload {
     pub secret: String,
     /// When it began.
     pub since: Timestamp,
+    /// What is uploaded. `None` from releases before 1.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<KeptData>,
 }
 
 impl Record {
@@ -84,7 +97,7 @@ impl Record {
 
     /// Whether the volume of this reservation has such data.
     pub(crate) fn holds_unsaved(&self, id: &ReservationId) -> bool {
-        let mut copies = self.unsaved().flat_map(|it| &it.copies);
+        let mut copies = self.replaced.iter().flat_map(ReplacedData::uncovered);
         self.uninstall.is_none() && copies.any(|it| it.reservation_id == *id)
     }
 }

@@ -3,6 +3,7 @@
 use etcd_launch::{ClusterId, NEW_REVISIONS, PodIndex, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
+use super::{Cluster, Record};
 use crate::model::time::Timestamp;
 
 /// The newest restore that an operator asked for.
@@ -41,6 +42,12 @@ pub struct Restore {
     /// members have stopped already.
     #[serde(default)]
     pub otherwise: Option<Box<Restore>>,
+    /// The backup as it was requested, if it may be checked only on its way to the executors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchecked: Option<String>,
+    /// When a safety backup got writes that the source of this reseed lacked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_newer_data_at: Option<Timestamp>,
 }
 
 /// How far a restore is.
@@ -114,12 +121,45 @@ impl Restore {
         };
         u64::from(self.number) * NEW_REVISIONS + newer
     }
+}
 
-    /// Whether it is not known what a new cluster has to begin with.
-    pub(crate) fn is_undecided(&self) -> bool {
-        matches!(
-            self.stage,
-            RestoreStage::Preparing | RestoreStage::Failed { .. }
-        )
+/// Where a restore, a reseed or a rollback stands. It follows from the stored stage and the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RestorePhase {
+    /// The scheduler checks the backup.
+    Checking,
+    /// The source is known, and the cluster that it replaces is still there.
+    Staging,
+    /// Its members stop.
+    Stopping,
+    /// There is no cluster, and the initial members are not chosen yet.
+    Stopped,
+    /// They start with the restored data.
+    Bootstrapping,
+    /// The new cluster has formed, and cannot be rolled back any more.
+    Joining,
+    Complete,
+    Failed,
+}
+
+impl Record {
+    pub(crate) fn restore_phase(&self) -> Option<RestorePhase> {
+        let replaces = match &self.restore.as_ref()?.stage {
+            RestoreStage::Preparing => return Some(RestorePhase::Checking),
+            RestoreStage::Complete => return Some(RestorePhase::Complete),
+            RestoreStage::Failed { .. } => return Some(RestorePhase::Failed),
+            RestoreStage::Restoring { replaces, .. } => *replaces,
+        };
+        Some(match &self.cluster {
+            Cluster::Forming(cluster) | Cluster::Formed(cluster)
+                if Some(cluster.cluster_id) == replaces =>
+            {
+                RestorePhase::Staging
+            }
+            Cluster::Abandoning { .. } => RestorePhase::Stopping,
+            Cluster::Unborn => RestorePhase::Stopped,
+            Cluster::Forming(_) => RestorePhase::Bootstrapping,
+            Cluster::Formed(_) => RestorePhase::Joining,
+        })
     }
 }

@@ -19,18 +19,11 @@ pub(super) struct Restores {
     /// Each task's jobs.
     jobs: BTreeMap<TaskId, [Option<Job>; 2]>,
     /// Replaced clusters whose writes must not be lost, and how many of them a safety backup has.
-    protected: BTreeMap<ClusterId, u64>,
+    pub(super) protected: BTreeMap<ClusterId, u64>,
     /// Volumes that the operator has released, after a warning that they may have unsaved data.
     pub(super) warned: BTreeSet<ReservationId>,
     /// When a cluster was last given up. Without running tasks, the next one begins in the same decision.
     pub(super) stopped_at: u64,
-}
-
-impl Restores {
-    /// The operator has accepted the loss.
-    pub(super) fn give_up(&mut self) {
-        self.protected.clear();
-    }
 }
 
 impl World {
@@ -48,7 +41,10 @@ impl World {
         let before =
             matches!(event, Event::PlanCommand(_)).then(|| retained(&self.model.record));
         if matches!(event, Event::KeptDataDiscarded) && self.faults.restores > 0 {
-            self.restores.give_up();
+            // Only what `status` has named.
+            for data in self.model.record.unsaved() {
+                self.restores.protected.remove(&data.cluster_id);
+            }
         }
         self.model.apply(event, self.now);
         if let Some(before) = before {
@@ -130,11 +126,7 @@ impl World {
             self.restores.stopped_at = self.tick;
         }
         let restore = next.restore.as_ref().filter(|it| !it.without_saving);
-        let is_reseed = |source: &RestoreSource| matches!(source, RestoreSource::Member { identity, .. } if identity.cluster_id == cluster);
-        if restore
-            .and_then(Restore::source)
-            .is_some_and(|source| !is_reseed(source))
-        {
+        if restore.and_then(Restore::source).is_some() {
             let is_advised = restore.is_some_and(|restore| restore.by == OBEDIENT);
             let restored = if is_advised {
                 self.backed_up(cluster)
@@ -193,7 +185,7 @@ impl World {
         };
         let staged = disk.staged.take_if(|_| is_first);
         let staged = staged.filter(|it| it.identity == spec.identity);
-        let mut old = None;
+        let (mut old, mut reseeded) = (None, None);
         if disk.guard.take_if(|(found, _)| is_former(found)).is_some() {
             old = disk.wal.take();
         }
@@ -208,22 +200,20 @@ impl World {
             .find(is_source)
             .cloned();
         if let Some(wal) = source.filter(|_| is_first && disk.wal.is_none()) {
+            reseeded = Some((wal.identity.cluster_id, wal.log));
             disk.wal = Some(Wal::new(spec.identity.clone(), wal.log, wal.data));
             disk.guard = Some((spec.identity.clone(), true));
         }
         let is_kept = |wal: &mut Wal| {
-            let cluster = wal.identity.cluster_id;
-            let is_wanted = [cluster, ClusterId(0)]
-                .iter()
-                .any(|it| spec.kept_clusters.contains(it));
-            let is_unexpected = spec.history.was_started
-                || !is_first
-                || !former.contains(&lost_record::ids(&wal.identity));
-            cluster != spec.identity.cluster_id
-                && (is_wanted || is_unexpected)
-                && wal.term > 1
+            wal.identity.cluster_id != spec.identity.cluster_id && wal.term > 1
         };
         disk.kept.extend(old.take_if(is_kept));
+        if let Some((cluster, log)) = reseeded {
+            self.restores
+                .protected
+                .entry(cluster)
+                .and_modify(|saved| *saved = log.max(*saved));
+        }
         if let Some(wal) = old {
             self.check_deleted(&wal);
         }
@@ -257,6 +247,8 @@ impl World {
         else {
             return;
         };
+        // The executor also reports its free disk space.
+        self.shut_out.told.remove(&id);
         let [stage, export] = self.restores.jobs.remove(&id).unwrap_or_default();
         let had_stage = stage.is_some();
         let stage = request
@@ -267,7 +259,7 @@ impl World {
         let export = request.export.as_ref().map(|it| {
             let (job, has_ended) = self.next_step(export, &it.id);
             if has_ended {
-                self.receive(&id, it.owner, &it.url);
+                self.receive(&id, it.copy.unwrap(), &it.url);
             }
             job
         });
@@ -278,9 +270,8 @@ impl World {
                 disk.staged = request.stage.clone().filter(|_| is_staged);
             }
             released.extend(
-                disk.kept.extract_if(.., |it| {
-                    request.released.contains(&it.identity.cluster_id)
-                }),
+                disk.kept
+                    .extract_if(.., |it| request.covers(&kept_data(it))),
             );
         }
         released.iter().for_each(|wal| self.check_deleted(wal));
@@ -322,12 +313,11 @@ impl World {
     }
 
     /// The scheduler gets an upload, and the store may refuse it.
-    fn receive(&mut self, id: &TaskId, owner: SupersededIdentity, secret: &str) {
-        let kept = self.disk_of(id).and_then(|it| {
-            it.kept
-                .iter()
-                .find(|it| lost_record::ids(&it.identity) == owner)
-        });
+    fn receive(&mut self, id: &TaskId, copy: KeptData, secret: &str) {
+        let owner = copy.owner;
+        let kept = self
+            .disk_of(id)
+            .and_then(|it| it.kept.iter().find(|it| kept_data(it) == copy));
         let log = kept
             .filter(|wal| !wal.is_damaged)
             .map(|it| it.log)
@@ -337,11 +327,16 @@ impl World {
         {
             *saved = log.max(*saved);
         }
-        self.inbox.push(Event::ReplacedDataReceived {
-            cluster_id: owner.cluster_id,
-            secret: secret.to_owned(),
-            result: log.map(drop).ok_or_else(|| "the store is down".to_owned()),
-        });
+        // The scheduler reads the backup back. Meanwhile, the attempt may be given up.
+        let verified_at = self.tick + self.chance.below(25);
+        self.later.push((
+            verified_at,
+            Event::ReplacedDataReceived {
+                cluster_id: owner.cluster_id,
+                secret: secret.to_owned(),
+                result: log.map(drop).ok_or_else(|| "the store is down".to_owned()),
+            },
+        ));
     }
 
     fn report_volume(&mut self, id: &TaskId) {
@@ -351,10 +346,7 @@ impl World {
             .disk_of(id)
             .filter(|it| it.guard.as_ref().is_some_and(|(found, _)| *found == own));
         let kept = disk.map(|disk| {
-            let kept = disk.kept.iter().map(|wal| KeptData {
-                owner: lost_record::ids(&wal.identity),
-                log_end: wal.end(),
-            });
+            let kept = disk.kept.iter().map(kept_data);
             kept.collect()
         });
         let [stage, export] = self.restores.jobs.get(id).cloned().unwrap_or_default();
@@ -415,8 +407,18 @@ impl World {
         };
         if self.stored.unsaved().any(is_hopeless) {
             self.note(|| "discard the kept data".into());
-            self.restores.give_up();
+            for data in self.stored.unsaved() {
+                self.restores.protected.remove(&data.cluster_id);
+            }
             self.inbox.push(Event::KeptDataDiscarded);
         }
+    }
+}
+
+fn kept_data(wal: &Wal) -> KeptData {
+    KeptData {
+        owner: lost_record::ids(&wal.identity),
+        log_end: wal.end(),
+        lacks_wal: false,
     }
 }

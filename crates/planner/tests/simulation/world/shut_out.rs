@@ -124,20 +124,21 @@ impl World {
                 false => Ok(()),
             };
         }
-        // The preview has said that no safety backup is expected. `check_deleted` protects the disks.
-        let is_unread =
-            !self.hidden.unmounted.is_empty() || !self.stored.unread_volumes.is_empty();
-        if restore.is_some_and(|restore| restore.by != OBEDIENT) && is_unread {
-            return Ok(());
-        }
+        // Each deletion of a protected cluster's data is checked. Beyond that, advice has to name the newest data.
+        let is_protected = self.restores.protected.contains_key(&replaced);
+        let is_advised = restore.is_some_and(|restore| restore.by == OBEDIENT);
         let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
         let kept = match from {
+            RestoreSource::Backup { .. } if is_protected && !is_advised => return Ok(()),
             RestoreSource::Backup { .. } => backup.unwrap_or_default(),
             RestoreSource::Member { identity, .. } => {
                 let mut own = self.logs_left(replaced);
                 let own = own.find(|it| it.identity.member_id == identity.member_id);
-                // No report can have told the scheduler yet that this data is gone.
-                if own.is_none() && !self.hidden.is_seen(None, self.restores.stopped_at) {
+                // It has just vanished, and another copy has to be the source.
+                if own.is_none()
+                    && is_protected
+                    && !self.hidden.is_seen(None, self.restores.stopped_at)
+                {
                     return Ok(());
                 }
                 own.map_or(0, |wal| wal.log)

@@ -6,6 +6,7 @@ use etcd_conditions::{Code, Condition};
 use etcd_launch::health::Diagnostics;
 use etcd_launch::{EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage};
 use etcd_planner::Event;
+use etcd_planner::Timestamp;
 use etcd_planner::adoption::NotAdopted;
 use etcd_planner::effect::{Effect, Operation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
@@ -17,6 +18,7 @@ use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{
     AbandonedPlacement, Fate, RestoreSource, Rotation, RotationStage, VolumeFault,
 };
+use etcd_planner::record::{Resize, ResizeStage, RestoreSource};
 
 use super::scenario::{PODS, Scenario, placement};
 use crate::api::conditions;
@@ -170,6 +172,46 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             scenario.wait(5);
             scenario.plan();
         }
+    }),
+    (Code::GrowthRefused, |scenario| {
+        scenario.change_target(|target| target.needs.mem.0 += 100);
+        let model = &mut scenario.model;
+        let stage = ResizeStage::Refused {
+            until: Timestamp(u64::MAX),
+            why: "not authorized".into(),
+        };
+        let resize = Resize {
+            to: model.target.needs,
+            stage,
+            missing_since: None,
+        };
+        for pod in PODS {
+            model
+                .record
+                .seats
+                .get_mut(pod)
+                .unwrap()
+                .placement
+                .as_mut()
+                .unwrap()
+                .resize = Some(resize.clone());
+        }
+    }),
+    (Code::RestoreIsStaging, |scenario| {
+        scenario.apply(Event::RestoreAsked {
+            backup: "1".into(),
+            deletes_old: false,
+            without_saving: false,
+            fenced: Vec::new(),
+            by: "alice".into(),
+        });
+        scenario.apply(Event::RestoreCheckBegan(RestoreSource::Backup {
+            id: "1".into(),
+            path: String::new(),
+            newer_revisions: 0,
+            bytes: 1,
+        }));
+        scenario.apply(Event::RestartAsked { pod: POD });
     }),
     (Code::SwitchingAuth, |scenario| {
         scenario.change_target(|target| target.authentication = true);

@@ -1,0 +1,180 @@
+//! What cannot be restored changes nothing.
+
+use std::fs;
+use std::path::PathBuf;
+
+use etcd_api::ServiceStatus;
+use etcd_api::backups::Backup;
+use etcd_conditions::Code;
+use etcd_tests::service::task_ids;
+use etcd_tests::{Service, etcd};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::fault_matrix::hosts::LoopDisk;
+use crate::shell::Shell;
+
+/// A service with a backup of Monday, and Tuesday's keys.
+async fn deploy(
+    mut service: Service,
+    shell: &Shell,
+) -> (Service, ServiceStatus, (String, PathBuf)) {
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None).unwrap();
+    let status = service.wait_until_healthy().await.unwrap();
+    // So that Monday's archive is the larger one. A shorter one would be noticed by its listing.
+    let filler = shell.run("head -c 300000 /dev/urandom | base64");
+    for (key, value) in [("/filler", filler.as_str()), ("/app/x", "monday")] {
+        etcd::put(&status, key, value).await.unwrap();
+    }
+    let monday = back_up(shell);
+    for key in ["/filler", "/app/x", "/app/y"] {
+        etcd::put(&status, key, "tuesday").await.unwrap();
+    }
+    (service, status, monday)
+}
+
+/// Returns the ID and the archive.
+fn back_up(shell: &Shell) -> (String, PathBuf) {
+    shell.run("dcos-etcd backup create");
+    let backup: Backup =
+        serde_json::from_str(&shell.run("dcos-etcd backup show latest --json")).unwrap();
+    (
+        backup.id,
+        backup
+            .content
+            .unwrap()
+            .location
+            .trim_start_matches("file://")
+            .into(),
+    )
+}
+
+async fn assert_unchanged(shell: &Shell, before: &ServiceStatus) {
+    assert_eq!(task_ids(&shell.status()), task_ids(before));
+    for key in ["/app/x", "/app/y"] {
+        assert_eq!(
+            etcd::get(before, key).await.unwrap().as_deref(),
+            Some("tuesday")
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_command_uses_the_archive_of_another_backup() {
+    let service = Service::on_agents(3).await.unwrap();
+    let shell = Shell::for_service(&service, "");
+    let (service, before, (monday, wrong_archive)) = deploy(service, &shell).await;
+    shell.run("dcos-etcd defragment --free-space && dcos-etcd plan watch maintenance");
+    let fails = |command: &str, id: &str| {
+        let output =
+            shell.run(&format!("! dcos-etcd {} 2>&1", command.replace("ID", id)));
+        assert!(
+            output.contains("checksum") && !output.contains("monday"),
+            "{command}: {output}"
+        );
+        let backup: Backup = serde_json::from_str(
+            &shell.run(&format!("dcos-etcd backup show {id} --json")),
+        )
+        .unwrap();
+        assert!(backup.unrestorable.is_some(), "{command}");
+    };
+    // Each command gets a backup that no other one has marked.
+    let swapped = || {
+        let (id, archive) = back_up(&shell);
+        fs::copy(&wrong_archive, archive).unwrap();
+        id
+    };
+    for command in [
+        "backup get ID /app/x",
+        "backup keys ID",
+        "backup diff ID /app/ --values",
+        "backup download ID downloaded.db",
+        "backup download ID downloaded.tar.gz",
+        "backup verify ID",
+        "restore ID --prefix /app/ --delete-new --yes",
+        "restore ID --drop-leased-keys --yes --wait",
+        "restore ID --dry-run",
+        "restore ID --yes --wait",
+    ] {
+        fails(command, &swapped());
+        assert_unchanged(&shell, &before).await;
+    }
+    shell.run("! ls downloaded.db && ! ls downloaded.tar.gz");
+
+    // A lost cluster gets its backup unread. No member starts from it.
+    let id = swapped();
+    for agent in 0..3 {
+        let member = service.process_on("etcd", agent).unwrap();
+        service.signal(member, Signal::STOP).unwrap();
+    }
+    for agent in 0..3 {
+        let member = service.process_on("etcd", agent).unwrap();
+        shell.run(&format!(
+            "find {} -mindepth 1 -delete",
+            service.volume_on(agent).unwrap().display()
+        ));
+        service.signal(member, Signal::KILL).unwrap();
+    }
+    shell.wait_for("dcos-etcd status --json", |text| {
+        let status: ServiceStatus = serde_json::from_str(text).unwrap();
+        let conditions = status.all_conditions();
+        (0..3).all(|number| {
+            conditions.iter().any(|fault| {
+                fault.code == Code::DataMissing
+                    && fault.pod().is_some_and(|pod| pod.0 == number)
+            })
+        })
+    });
+    fails("restore ID --without-saving-present-data --yes --wait", &id);
+    assert_ne!(shell.status().cluster.cluster_id, before.cluster.cluster_id);
+    assert!(service.processes("etcd").unwrap().is_empty());
+    shell.run(&format!("dcos-etcd restore {monday} --yes --wait"));
+    assert_eq!(
+        etcd::get(&shell.status(), "/app/x")
+            .await
+            .unwrap()
+            .as_deref(),
+        Some("monday")
+    );
+}
+
+#[tokio::test]
+async fn nearly_full_disks_keep_serving() {
+    let mut service = Service::on_agents(3).await.unwrap();
+    let shell = Shell::for_service(&service, "");
+    let volumes: Vec<PathBuf> = service
+        .cluster
+        .agents()
+        .iter()
+        .map(|agent| agent.work_dir().join("volumes"))
+        .collect();
+    let disks: Vec<LoopDisk> = volumes
+        .iter()
+        .map(|directory| LoopDisk::mount(&shell, directory.clone()))
+        .collect();
+    let (_service, before, (id, _)) = deploy(service, &shell).await;
+    let on_each_disk = |line: &str| {
+        volumes.iter().for_each(|directory| {
+            drop(shell.run(&format!("cd {} && {line}", directory.display())))
+        })
+    };
+    for flags in [
+        "--yes --wait",
+        "--dry-run",
+        "--delete-old-data --yes --wait",
+        "--delete-old-data --dry-run",
+    ] {
+        // The last report has seen the disks with space.
+        shell.run(&format!("dcos-etcd restore {id} --dry-run"));
+        on_each_disk(
+            "fallocate -l $(($(df --output=avail . | tail -1) - 10240))K filler",
+        );
+        let refusal = shell.run(&format!("! dcos-etcd restore {id} {flags} 2>&1"));
+        assert!(refusal.contains("MB free"), "{refusal}");
+        assert_unchanged(&shell, &before).await;
+        on_each_disk("rm filler");
+    }
+    shell.run(&format!("dcos-etcd restore {id} --yes --wait"));
+    drop(disks);
+}
