@@ -523,7 +523,9 @@ async fn a_failure_is_told(service: &mut Service, operator: &CommandLine, old: &
     assert_eq!(start("prefix=/app/&revision=7").await, 202);
     let warns = |status: &ServiceStatus| {
         let mut warnings = status.warnings.iter();
-        warnings.any(|it| it.contains("has failed: 0 keys written; cannot read backup"))
+        warnings.any(|it| {
+            it.contains("has failed: 0 keys written") && it.contains("another checksum")
+        })
     };
     service
         .wait_for("the failure is told", warns)

@@ -130,6 +130,7 @@ fn condition(draft: &Draft<'_>, index: PodIndex) -> Condition {
     let is_down = match status {
         // The quorum guard has counted it as down since its kill.
         _ if stopping::does_not_stop(draft, index) => true,
+        _ if seat.is_told_to_stop() && !draft.is_reachable(index) => true,
         MemberStatus::Serving => return Condition::Healthy,
         // The other members do not need it for quorum.
         MemberStatus::Failing {

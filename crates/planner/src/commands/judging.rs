@@ -310,7 +310,8 @@ fn judge(model: &Model, asked: &Event) -> Result<Option<String>, CommandRefusal>
             let place = place.map_err(|why| R::Replace(*pod, why))?;
             let moving = (place != NewPlace::InPlace).then_some(*pod);
             return Ok(Some(
-                way(place).to_owned() + &client_impact::of_move(&model.record, moving),
+                way(place, how.force).to_owned()
+                    + &client_impact::of_move(&model.record, moving),
             ));
         }
         Event::ReplaceCanceled { pod } => {
@@ -377,12 +378,15 @@ fn may_be_ours(model: &Model, id: &ReservationId) -> bool {
 }
 
 /// How a member will be replaced, for the operator who requested it.
-fn way(place: NewPlace) -> &'static str {
+fn way(place: NewPlace, is_forced: bool) -> &'static str {
     match place {
         NewPlace::InPlace => {
             "The member is replaced in place: the old member leaves first. Its data is \
              deleted once the new member is a voter. If the disk cannot hold both copies, \
              the old data is deleted earlier."
+        }
+        _ if is_forced => {
+            "The old member leaves first. The new one goes to another agent, if one offers enough resources within 60 s."
         }
         NewPlace::Any | NewPlace::Elsewhere => {
             "The new member goes to another agent, if one offers enough resources within \

@@ -15,6 +15,7 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
     conditions.extend(options(model));
     conditions.extend(many_open_files(model));
     conditions.extend(volumes(model));
+    conditions.extend(failed_maintenance(model));
     if let Some(why) = placing::impossible(model) {
         let cause =
             format!("{why}. Running members stay. A lost member could not be replaced.");
@@ -28,6 +29,24 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
         );
     }
     conditions
+}
+
+fn failed_maintenance(model: &Model) -> Option<Condition> {
+    let why = model
+        .record
+        .maintenance
+        .round
+        .as_ref()?
+        .end
+        .as_ref()?
+        .why
+        .as_ref()?;
+    let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Maintenance);
+    let condition = Condition::of_service(
+        Code::LeftUndone,
+        format!("The last maintenance has failed: {why}"),
+    );
+    Some(condition.with([Remedy::command("Once that is corrected, run", retry)]))
 }
 
 fn options(model: &Model) -> Vec<Condition> {

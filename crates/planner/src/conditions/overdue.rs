@@ -3,9 +3,11 @@
 use etcd_conditions::{Action, Code, Condition, Remedy, Report, Subject};
 
 use super::refusals;
+use crate::health::member_status;
 use crate::model::Model;
+use crate::model::record::Seat;
 
-/// A subject whose fault among `known` has a next step needs no second one.
+/// A subject whose fault among `known` has a next step needs no second one, unless its very replacement is overdue.
 pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
     let has_next_step = |subject: &Subject| {
         known.iter().any(|fault| {
@@ -20,7 +22,9 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
     let waits = model.evidence.waits.iter();
     waits
         .filter_map(|(subject, wait)| {
-            let overdue = wait.overdue.as_ref().filter(|_| !has_next_step(subject))?;
+            let overdue = wait.overdue.as_ref()?;
+let is_replaced = matches!(subject, Subject::Pod(pod) if model.record.seats.get(pod.0).is_some_and(Seat::is_to_be_replaced));
+if has_next_step(subject) && !is_replaced { return None; }
             let cause = format!(
                 "no progress for over {} s: {}",
                 overdue.deadline.as_secs(),
@@ -82,7 +86,18 @@ fn remedy(model: &Model, subject: &Subject, code: Code) -> Remedy {
         )),
         (Code::Retrying | Code::Uninstalling, _) => refusals::mesos_remedy(None),
         (Code::StopWouldCostQuorum | Code::RemovalBlocked | Code::OthersNotWell, _) => {
-            Remedy::manual("Repair the other members first. The request then continues")
+            let missing = model.record.seats.iter().find(|(other, seat)| {
+                Some(*other) != pod.map(|pod| pod.0)
+                    && (seat.is_told_to_stop()
+                        || !member_status::of(model, *other).is_serving())
+            });
+            let missing = missing
+                .map_or("the member that is named".to_owned(), |(other, _)| {
+                    other.to_string()
+                });
+            Remedy::manual(format!(
+                "Repair or replace {missing} first. The request then continues"
+            ))
         }
         (
             Code::MembershipUnsettled

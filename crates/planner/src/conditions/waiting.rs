@@ -9,7 +9,7 @@ use crate::changes::{rotate_ca, switch_tls, update};
 use crate::health::member_status;
 use crate::members::newest_data;
 use crate::model::Model;
-use crate::model::record::Seat;
+use crate::model::record::{NewPlace, Seat};
 use crate::places::{earlier_service, lent_memory};
 use crate::view::plans::PlanView;
 use crate::words::WaitingReason;
@@ -170,6 +170,13 @@ pub(super) fn with_remedies(
                     .only_if(Precondition::NothingElseHelps),
             ]
         }
+        Code::NoAgentLeft if is_replaced_in_place(model, index) => {
+            condition.remedies.clear();
+            let text = format!(
+                "Bring back agent {host}. To use another agent instead, first run"
+            );
+            vec![Remedy::command(text, Action::CancelReplacement { pod })]
+        }
         Code::AgentDrained => vec![Remedy::command(
             format!("Reactivate agent {host} in Mesos, or run"),
             replace,
@@ -213,6 +220,15 @@ pub(super) fn with_remedies(
         _ => Vec::new(),
     };
     condition.with(remedies)
+}
+
+fn is_replaced_in_place(model: &Model, pod: PodIndex) -> bool {
+    let request = model
+        .record
+        .seats
+        .get(pod)
+        .and_then(|seat| seat.duty.request());
+    request.is_some_and(|request| request.how.place == NewPlace::InPlace)
 }
 
 pub(super) fn has_quorum(model: &Model) -> bool {

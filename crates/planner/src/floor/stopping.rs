@@ -216,7 +216,7 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
     }
     quorum::voters(&draft.record)
         .into_iter()
-        .filter(|voter| *voter != index)
+        .filter(|voter| *voter != index && !quorum::is_going_down(&draft.record, *voter))
         .filter(|voter| draft.status(*voter).is_serving())
         .filter_map(|voter| quorum::fresh_answer(draft.model, voter))
         .max_by_key(|answer| (answer.raft_applied_index, answer.member_id))

@@ -524,3 +524,19 @@ fn four_of_five_members_free_space_without_the_fifth() {
     let is_outage = |condition: &Condition| condition.impact == Verdict::Down;
     assert!(!service.conditions.iter().any(is_outage));
 }
+
+#[test]
+fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves() {
+    let mut service = Service::healthy(3);
+    tell_to_stop(&mut service);
+    service.model.see(ONE, |seen| {
+        seen.task.as_mut().unwrap().state = TaskState::Unreachable
+    });
+    service.pass(6, |_, _| {});
+    service.apply(Event::ReplaceAsked {
+        pod: ONE,
+        how: HowToReplace::default(),
+    });
+    service.pass(5, |_, _| {});
+    assert!(service.count("remove-member") > 0);
+}

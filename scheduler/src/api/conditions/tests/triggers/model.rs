@@ -18,7 +18,7 @@ use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{
     AbandonedPlacement, Fate, RestoreSource, Rotation, RotationStage, VolumeFault,
 };
-use etcd_planner::record::{Resize, ResizeStage, RestoreSource};
+use etcd_planner::record::{Resize, ResizeStage};
 
 use super::scenario::{PODS, Scenario, placement};
 use crate::api::conditions;
