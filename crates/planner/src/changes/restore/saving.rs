@@ -402,9 +402,10 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
         return;
     }
     let mut sources = data.sources();
-    // Otherwise the safety backup would look complete, and might not be.
-    let is_known = !data.releases.is_empty() || data.has_read_quorum();
-    sources.retain(|it| is_known && is_readable(it));
+    // The first safety backup is the one that operators take for complete.
+    sources.retain(|copy| {
+        is_readable(copy) && (!data.releases.is_empty() || data.is_complete(copy))
+    });
     if sources.iter().any(|it| !it.is_corrupt) {
         sources.retain(|it| !it.is_corrupt);
     }

@@ -114,15 +114,18 @@ impl ReplacedData {
             (self.is_released || !self.releases.is_empty()) && self.sources().is_empty();
     }
 
-    /// Whether the newest copy that is reported has every acknowledged write that any volume still has.
-    pub(crate) fn has_read_quorum(&self) -> bool {
+    /// Whether this copy has every acknowledged write that any volume still has.
+    pub(crate) fn is_complete(&self, copy: &DataCopy) -> bool {
         // A WAL that has lost entries says nothing about what its member acknowledged.
         let whole = self
             .copies
             .iter()
             .filter(|copy| copy.found.is_none_or(|(_, end)| end.index >= copy.reached));
-        let reported = whole.clone().filter(|copy| copy.found.is_some()).count();
-        reported >= self.copies_to_read().min(whole.count())
+        let end = |copy: &DataCopy| self.kept(copy).as_ref().map(rank);
+        let no_newer = whole
+            .clone()
+            .filter(|other| other.found.is_some() && end(other) <= end(copy));
+        no_newer.count() >= self.copies_to_read().min(whole.count())
     }
 
     fn record_report(&mut self, volume: &ReservationId, kept: &[KeptData]) {
