@@ -186,13 +186,17 @@ fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
         return !alarms::is_corrupt(answer) && is_within(PROGRESSES_WITHIN);
     }
     let task = model.task(pod);
+    let report = seen.disk_room.filter(|report| report.at > launch.issued);
+    let runs_etcd = report.and_then(|report| report.etcd?.open_files).is_some();
     match task.and_then(|task| Some(&task.report.as_ref()?.phase)) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
         Some(Phase::EtcdStarted) => is_within(PROGRESSES_WITHIN),
         // A learner answers nothing while it loads a snapshot.
         Some(Phase::Answering { .. }) => is_learner && is_within(PROGRESSES_WITHIN),
         // Mesos repeats no report to a new scheduler.
-        None if task.is_some_and(|task| task.state == TaskState::Running) => {
+        None if task.is_some_and(|task| task.state == TaskState::Running)
+            || runs_etcd =>
+        {
             is_within(PROGRESSES_WITHIN)
         }
         _ => is_within(STARTS_WITHIN),

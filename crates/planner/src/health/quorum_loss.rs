@@ -372,6 +372,13 @@ impl<'a> Observation<'a> {
         };
         let host = &placement.hostname;
         let repair = |task: &str| {
+            // The refusal of a restart would hide the remedies that follow.
+            let state = self.model.task(pod).map(|seen| seen.state);
+            if state.is_some_and(|state| state.is_out_of_reach()) {
+                return Remedy::manual(format!(
+                    "{task} on agent {host}, and bring the agent back"
+                ));
+            }
             let restart = Action::RestartPod { pod: Pod(pod) };
             let text = format!("{task} on agent {host}, then run {restart}");
             Remedy::new(

@@ -7,7 +7,9 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::member_status;
 use etcd_planner::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use etcd_planner::offer::AgentFacts;
-use etcd_planner::record::{Fate, HowToReplace, MaintenanceRequest, NewPlace, StopCause};
+use etcd_planner::record::{
+    Fate, HowToReplace, MaintenanceRequest, NewPlace, StopCause, VolumeFault,
+};
 
 use super::ticking::*;
 use super::*;
@@ -539,4 +541,43 @@ fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves(
     });
     service.pass(5, |_, _| {});
     assert!(service.count("remove-member") > 0);
+}
+
+#[test]
+fn a_start_that_hangs_is_a_fault_although_its_status_update_was_lost() {
+    let mut service = Service::healthy(3);
+    service.relaunch(ONE);
+    service.model.see(ONE, |seen| {
+        let task = seen.task.as_mut().unwrap();
+        (task.state, task.report) = (TaskState::Starting, None);
+    });
+    // So far, the executor may still be preparing the volume.
+    assert_eq!(service.pass(30, only(ONE, hangs)), Verdict::Changing);
+    service.model.see(ONE, |seen| {
+        let signs = seen.disk_room.as_mut().unwrap().etcd.as_mut().unwrap();
+        signs.open_files = Some(etcd_launch::OpenFiles {
+            used: 50,
+            limit: 1 << 20,
+        });
+    });
+    assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Degraded);
+}
+
+#[test]
+fn a_broken_volume_on_an_unreachable_agent_does_not_hide_the_last_resort() {
+    let mut service = Service::healthy(3);
+    for pod in (0..3).map(PodIndex) {
+        service.relaunch(pod);
+        let id = service.model.record.reservation_of(pod).unwrap().clone();
+        service
+            .model
+            .record
+            .volume_faults
+            .insert(id, VolumeFault::Unusable);
+        service.model.see(pod, |seen| {
+            seen.task.as_mut().unwrap().state = TaskState::Unreachable
+        });
+    }
+    service.pass(30, |_, sources| refused(sources));
+    service.assert_next_step(Code::NoQuorum, "agent gone");
 }

@@ -469,7 +469,12 @@ impl World {
                 is_paused: task.spec.paused,
                 etcd: Some(EtcdSigns {
                     serves,
-                    open_files: None,
+                    open_files: matches!(task.phase, TaskPhase::Up { .. }).then_some(
+                        etcd_launch::OpenFiles {
+                            used: 50,
+                            limit: 1 << 20,
+                        },
+                    ),
                 }),
             }));
         }
