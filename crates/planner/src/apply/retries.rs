@@ -218,8 +218,12 @@ pub(super) fn forget_finished(model: &mut Model) {
         let unused_for = model.clock.since(attempts.backoff_ends_at(*call));
         match *call {
             Call::Operation(pod, kind) => {
-                unused_for < OPERATION_EXPIRES_AFTER
-                    && is_unfinished(model, pod, kind, attempts)
+                let is_open = is_unfinished(model, pod, kind, attempts);
+                // The member stops next, and earlier failures must not delay its launch.
+                if !is_open && kind == OperationKind::Grow && has_grown(model, pod) {
+                    retries.streaks.remove(&pod);
+                }
+                unused_for < OPERATION_EXPIRES_AFTER && is_open
             }
             _ => {
                 unused_for < EXPIRES_AFTER
@@ -234,6 +238,17 @@ pub(super) fn forget_finished(model: &mut Model) {
         !has_launched && model.clock.since(streak.last_at) < OPERATION_EXPIRES_AFTER
     });
     model.evidence.retries = retries;
+}
+
+fn has_grown(model: &Model, pod: PodIndex) -> bool {
+    let seat = model.record.seats.get(pod);
+    let resize = seat.and_then(|seat| seat.placement.as_ref()?.resize.as_ref());
+    resize.is_some_and(|resize| {
+        matches!(
+            resize.stage,
+            ResizeStage::Reserved | ResizeStage::AtNextLaunch
+        )
+    })
 }
 
 /// Whether the record still lacks what the operation is to bring about.

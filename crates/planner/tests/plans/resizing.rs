@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_planner::Effect;
 use etcd_planner::event::{OperationStatus, OperationVerdict, TaskStatus, TaskVerdict};
 use etcd_planner::observed::TaskEnd;
 use etcd_planner::offer::{
@@ -834,4 +835,39 @@ fn an_update_does_not_fail_before_the_member_was_asked() {
             has_failed
         );
     }
+}
+
+#[test]
+fn earlier_failures_do_not_delay_the_launch_of_a_member_that_has_grown() {
+    let mut run = Run::new(more_memory);
+    let pass = |run: &mut Run, extra: Option<Effect>| {
+        let mut decision = plan(&run.model, &turn_at(run.now));
+        decision.effects.extend(extra);
+        let text = decision.to_string();
+        for (id, _) in run.model.absorb(decision, run.now) {
+            let outcome = etcd_planner::Outcome::Done;
+            run.model.apply(Event::EffectDone { id, outcome }, run.now);
+        }
+        text
+    };
+    pass(&mut run, None);
+    run.wait(1);
+    run.offers(1, bundle(600), Bundle::default(), false);
+    let mut effects = plan(&run.model, &turn_at(run.now)).effects.into_iter();
+    let growth = effects
+        .find(|effect| matches!(effect, Effect::Accept { .. }))
+        .unwrap();
+    pass(&mut run, None);
+    run.wait(12);
+    pass(&mut run, Some(growth));
+
+    run.wait(1);
+    run.offers(1, bundle(88), bundle(512), false);
+    run.turn(1, "kill etcd-1\netcd-1: etcd is stopping");
+    run.wait(1);
+    run.ends(1);
+    pass(&mut run, None);
+    run.offers(1, bundle(88), whole(&run.model.target.needs), true);
+    let decision = pass(&mut run, None);
+    assert!(decision.contains("launch as existing"), "{decision}");
 }
