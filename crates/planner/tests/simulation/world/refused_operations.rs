@@ -115,6 +115,10 @@ impl World {
         if is_still_refused && !conditions.iter().any(explains) {
             return Err(format!("no fault has Mesos' reason: {conditions:?}"));
         }
+        // The last backoff runs out.
+        for _ in 0..60 {
+            self.step()?;
+        }
         Ok(())
     }
 }
