@@ -104,6 +104,8 @@ async fn no_command_uses_the_archive_of_another_backup() {
 
     // A lost cluster gets its backup unread. No member starts from it.
     let id = swapped();
+    // The scheduler checks the newest backup by itself when the cluster is lost.
+    back_up(&shell);
     for agent in 0..3 {
         let member = service.process_on("etcd", agent).unwrap();
         service.signal(member, Signal::STOP).unwrap();

@@ -184,6 +184,9 @@ impl Fault {
             }
             Fault::AuthIsDisabled => {
                 wait_for_authentication(site);
+                // Setting the password after its first reading may undo this one unnoticed.
+                site.by_hand(&["auth", "disable"]).await;
+                wait_for_authentication(site);
                 site.by_hand(&["auth", "disable"]).await;
             }
             Fault::DatabaseBelongsToRoot => {
