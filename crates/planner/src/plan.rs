@@ -107,7 +107,7 @@ fn recover_cluster(draft: &mut Draft<'_>) {
     birth::clear_failed_birth(draft);
 }
 
-/// Before new work, which the guard admits only when no stop or membership change is under way.
+/// Before new work, which the guard admits only when no stop or membership change is in progress.
 fn continue_started_work(draft: &mut Draft<'_>) {
     stopping::finish_stops(draft);
     joining::change_one_member(draft);

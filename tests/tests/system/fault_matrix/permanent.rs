@@ -13,7 +13,7 @@ use super::faults::Fault;
 use super::hosts::Site;
 use super::sample;
 
-/// A restart in vain, and then a replacement.
+/// A failed restart, and then a replacement.
 const ENDS_WITHIN: Duration = Duration::from_secs(420);
 /// The operator gives each command this time.
 const PATIENCE: Duration = Duration::from_secs(40);

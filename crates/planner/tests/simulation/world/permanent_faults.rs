@@ -7,7 +7,7 @@ use etcd_conditions::{Action, Remedy, Verdict};
 use super::{TaskPhase, World};
 use crate::etcd::Block;
 
-/// Two faults, each with a restart in vain and a replacement, take less.
+/// Two faults, each with a failed restart and a replacement, take less.
 const REPAIRED_WITHIN: u64 = 1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
