@@ -22,6 +22,7 @@
 //! | `usage` and `backup diff` of one million keys | `keys.rs` |
 //! | what TLS costs, and the exchange of the authorities | `secure.rs` |
 //! | the scheduler at rest, at its start and on a slow disk | `scheduler.rs` |
+//! | its cost with many agents and members | `scale.rs`, `offers.rs` |
 //! | a clean stop with a standby | `handover.rs` |
 //! | speed of the simulation | `simulation.rs` |
 //! | `make up` and `make test` in a fresh clone | `fresh_clone.rs` |
@@ -40,12 +41,14 @@ mod growth;
 mod handover;
 mod keys;
 mod migration;
+mod offers;
 mod package;
 mod recovery;
 mod replacement;
 mod requests;
 mod restore;
 mod rolling_update;
+mod scale;
 mod scheduler;
 mod secure;
 mod simulation;
@@ -72,10 +75,11 @@ pub(crate) struct Build {
 }
 
 /// The groups of a whole run, in its order.
-const GROUPS: [&str; 19] = [
+const GROUPS: [&str; 20] = [
     "start",
     "handover",
     "memory",
+    "scale",
     "scheduler",
     "sizes",
     "package",
@@ -95,10 +99,11 @@ const GROUPS: [&str; 19] = [
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 10] = [
+const DOCUMENTED: [&str; 11] = [
     "start",
     "handover",
     "memory",
+    "scale",
     "sizes",
     "replacement-large",
     "rolling-update",
@@ -141,6 +146,7 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
         "handover" => handover::rows(quickest).await,
         "memory" => of_each(builds, footprint::memory_at_rest).await,
         "scheduler" => of_each(builds, scheduler::rows).await,
+        "scale" => scale::rows(quickest).await,
         "sizes" => footprint::sizes(quickest),
         "package" => package::rows(builds).await,
         "growth" => growth::rows().await,

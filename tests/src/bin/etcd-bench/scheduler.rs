@@ -11,9 +11,9 @@ use crate::spent::{Spent, TICK};
 use crate::{Build, Goal, Row, birth};
 
 /// By then nothing is left to be done.
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+pub(crate) const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 
-const RESTS_FOR: Duration = Duration::from_secs(60);
+pub(crate) const RESTS_FOR: Duration = Duration::from_secs(60);
 
 const STARTS: usize = 7;
 
