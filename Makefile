@@ -35,7 +35,7 @@ protoc: platform
 
 preflight: platform
 	@crates/local/install-packages
-	@[ -e $(LOCAL) ] || echo 'First build: 6 to 11 minutes on 2 cores; later builds take seconds.'
+	@[ -e $(LOCAL) ] || echo 'First build: 6 to 11 minutes on 2 cores.'
 
 # Mesos and etcd are fetched and built beside the rest of our programs. If that fails, whoever needs
 # them says why.
@@ -109,6 +109,7 @@ fuzz: build-tests
 # The pictures and output blocks in the documents, from real clusters.
 pictures: setup-tests
 	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run system page::
+	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run long page::under_load::
 	ETCD_PICTURES="$(CURDIR)/docs/pictures" tests/run long manual::
 
 lint: protoc

@@ -57,6 +57,8 @@ impl Browser {
             _profile: profile,
         };
         let options = json!({
+            // Tests create their own CAs.
+            "acceptInsecureCerts": true,
             "goog:chromeOptions": {"args": arguments},
             // The driver's own 30 s are too few for a long script beside other clusters.
             "timeouts": {"script": PATIENCE.as_millis()},

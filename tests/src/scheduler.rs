@@ -179,7 +179,9 @@ impl Scheduler {
 
     /// The address and port of the API.
     pub fn address(&self) -> &str {
-        self.url.trim_start_matches("http://")
+        self.url
+            .trim_start_matches("http://")
+            .trim_start_matches("https://")
     }
 
     /// The scheduler's process, if it was started.

@@ -2,6 +2,7 @@
 //! clicks. Once at the scheduler's own address, and once below `/service/etcd/`, where DC/OS has it.
 
 mod in_trouble;
+mod under_load;
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -245,7 +246,6 @@ async fn at_the_address_of_the_scheduler() {
     read_and_click(&browser, &mut service).await;
     go_back_to_the_previous_options(&browser, &mut service).await;
     back_up(&browser).await;
-    picture(&browser, "page", "light", 1180, 1250).await;
     a_lost_scheduler_is_noticed(&browser, &mut service, &rules).await;
     browser.click("Options").await.unwrap();
     browser.wait_for("Show what would change").await.unwrap();
