@@ -44,7 +44,7 @@ async fn the_charts_show_the_load_of_a_cluster_with_mtls() {
     let text = browser.text().await.unwrap();
     writer.abort();
 
-    assert!(!text.contains("serious"), "{text}");
+    assert!(text.contains("check: 0 serious"), "{text}");
     let rate = text
         .split_once("Requests: last ")
         .and_then(|(_, rest)| rest.split_once("/s")?.0.parse::<u32>().ok());
