@@ -64,15 +64,18 @@ pub(super) fn write(
     let text = format!(
         "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
          export MESOS_MASTER={}\nexport ETCDCTL_ENDPOINTS={endpoints}\n{tls}\
-         export PATH={}:{}:\"$PATH\"\n{}",
+         export PATH={}:{}:\"$PATH\"\n",
         OF_OTHER_CLUSTERS.join(" "),
         layout.gateway_address(),
         layout.token()?,
         layout.master_address(),
         quoted(programs.as_os_str()),
         quoted(dcos_client::directory(layout).as_os_str()),
-        shell_function(&layout.with_names()?, etcdctl),
     );
+    let directory = dcos_client::directory(layout);
+    std::fs::create_dir_all(&directory)?;
+    let script = wrapper_script(&layout.with_names()?, etcdctl);
+    etcd_launch::write_program(&directory.join("etcdctl"), script)?;
     layout.write_private(&layout.root().join("env"), &text)
 }
 
@@ -101,17 +104,16 @@ pub(super) fn quoted(word: &OsStr) -> String {
 }
 
 /// etcdctl refuses an option whose variable is set, too. So the variable gives way, as for other programs.
-fn shell_function(within: &[OsString], etcdctl: &Path) -> String {
+fn wrapper_script(within: &[OsString], etcdctl: &Path) -> String {
     let options = ["endpoints", "cacert", "cert", "key"].map(|option| {
         let variable = option.to_uppercase();
-        format!("        --{option}|--{option}=*) unset ETCDCTL_{variable} ;;\n")
+        format!("    --{option}|--{option}=*) unset ETCDCTL_{variable} ;;\n")
     });
     let words = within.iter().map(OsString::as_os_str);
     let words = words.chain([etcdctl.as_os_str()]);
     let words: String = words.map(|word| quoted(word) + " ").collect();
     format!(
-        "etcdctl() (\n    for word do\n        case $word in\n{}        esac\n    done\n    \
-         exec {words}\"$@\"\n)\n",
+        "#!/bin/sh\nfor word do\n    case $word in\n{}    esac\ndone\nexec {words}\"$@\"\n",
         options.concat()
     )
 }
@@ -128,9 +130,13 @@ mod tests {
         let program = directory.path().join("it's etcdctl");
         let script = "#!/bin/sh\necho \"$ETCDCTL_ENDPOINTS,$ETCDCTL_CACERT,$*\"\n";
         etcd_launch::write_program(&program, script).unwrap();
-        let function = shell_function(&["env".into()], &program);
+        let wrapper = wrapper_script(&["env".into()], &program);
+        etcd_launch::write_program(&directory.path().join("etcdctl"), wrapper).unwrap();
         let check = |line: &str, expected: &str| {
-            let text = format!("{function}{line}; echo $ETCDCTL_ENDPOINTS");
+            let text = format!(
+                "PATH={}:$PATH; timeout 60 {line}; echo $ETCDCTL_ENDPOINTS",
+                quoted(directory.path().as_os_str())
+            );
             let mut shell = Command::new("sh");
             shell
                 .env("ETCDCTL_ENDPOINTS", "a")
