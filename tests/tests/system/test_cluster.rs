@@ -27,6 +27,10 @@ fn it_refuses_a_service_with_data_and_notices_a_lost_write() {
     let once_it_writes =
         "until etcdctl get /etcd-test-cluster/20 | grep -q .; do sleep 0.2; done";
     for (script, expected) in [
+        (
+            "unset DCOS_URL; etcd-test-cluster".to_owned(),
+            "--json: no scheduler address",
+        ),
         ("etcd-test-cluster other".to_owned(), "CONFIRM=etcd"),
         (
             "etcdctl put key value; etcd-test-cluster etcd".to_owned(),

@@ -41,7 +41,7 @@ impl Cli {
         ensure!(
             output.status.success(),
             "dcos-etcd {arguments}: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
+            error_message(&output.stderr)
         );
         Ok(output)
     }
@@ -70,6 +70,13 @@ impl Cli {
             read("root.key")?,
         ))))
     }
+}
+
+/// With `--json`, the CLI prints its errors as JSON too.
+fn error_message(stderr: &[u8]) -> String {
+    let error: serde_json::Value = serde_json::from_slice(stderr).unwrap_or_default();
+    let text = String::from_utf8_lossy(stderr);
+    error["message"].as_str().unwrap_or(text.trim()).to_owned()
 }
 
 /// Repeats the check for as long as an operation may take.

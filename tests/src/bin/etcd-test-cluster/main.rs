@@ -11,7 +11,7 @@ use etcd_api::agents::Agent;
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::configurations::TargetChange;
 use etcd_tests::mission::Operator;
-use etcd_tests::service::{is_healthy, summary};
+use etcd_tests::service::is_healthy;
 use serde_json::Value;
 
 use cli::Cli;
@@ -47,6 +47,10 @@ fn main() -> Result<()> {
         "nothing was changed, since the service has another name. It needs CONFIRM={service}"
     );
 
+    eprintln!(
+        "To clean up after Ctrl-C, see docs/getting-started/test-cluster.md. Now node.count is {} and etcd.heartbeat_interval is {}.",
+        run.members, run.heartbeat_ms
+    );
     let versions = String::from_utf8(Cli.output("version")?.stdout)?;
     let result = run.operate();
     println!(
@@ -82,7 +86,7 @@ impl Run {
         ensure!(
             is_healthy(status) && status.plans.iter().all(|plan| !plan.has_work()),
             "the service is not at rest: {}",
-            summary(status)
+            status.headline()
         );
         let (members, options) =
             (status.pods.len(), Cli.json::<Value>("describe --all")?);
@@ -103,8 +107,12 @@ impl Run {
             "the service has keys ({count}). Use an empty one"
         );
         ensure!(
-            backups()?.is_empty() && options["backup"]["continuous"] != true,
-            "the service has backups. Set backup.continuous=false, and use a store without any"
+            options["backup"]["continuous"] != true,
+            "the service has a continuous backup. Use one without it"
+        );
+        ensure!(
+            backups()?.is_empty(),
+            "the service has backups: see `dcos-etcd backup list`. Use a store without any"
         );
         let agents: Vec<Agent> = Cli.json("agent list")?;
         ensure!(
