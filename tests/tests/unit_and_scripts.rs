@@ -18,6 +18,31 @@ fn the_unit_keeps_backups_and_restarts_after_trouble_with_disks() {
 }
 
 #[test]
+fn a_release_needs_an_etcd_archive_with_its_checksum() {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = "etcd-v3.7.4-linux-amd64.tar.gz";
+    fs::write(directory.path().join(archive), "").unwrap();
+    for (name, checksum, expected) in [
+        (archive, "", "and its ETCD_SHA256"),
+        (archive, "abc", "does not have the SHA-256"),
+        ("etcd.tar.gz", "abc", "under that name"),
+        ("etcd-v3.6.0-linux-amd64.tar.gz", "abc", "does not exist"),
+    ] {
+        let output =
+            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packages/dist"))
+                .env("ETCD_ARCHIVE", directory.path().join(name))
+                .env("ETCD_SHA256", checksum)
+                .output()
+                .unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            !output.status.success() && error.contains(expected),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn the_preflight_names_all_missing_packages_at_once() {
     let path = tempfile::tempdir().unwrap();
     let last_line = || {
