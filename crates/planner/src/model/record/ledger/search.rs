@@ -34,7 +34,7 @@ fn volume(number: usize) -> ReservationId {
 }
 
 fn number(copy: &DataCopy) -> usize {
-    copy.reservation_id.0.parse().unwrap()
+    usize::from(copy.reservation_id.0.as_bytes()[0] - b'0')
 }
 
 impl Disks {
@@ -156,27 +156,26 @@ impl Disks {
     }
 
     /// The order of copies and releases does not matter, and failures only delay.
-    fn fingerprint(self, state: &State) -> impl std::hash::Hash + Eq + use<> {
+    /// It is one number, since hashing each field is slow in an unoptimised build.
+    fn fingerprint(self, state: &State) -> u64 {
         let ledger = &state.ledger;
-        let volumes = [0, 1, 2].map(|volume| {
+        let mut bits = ledger.read_quorum as u64;
+        let mut push = |bit: bool| bits = bits << 1 | u64::from(bit);
+        push(ledger.is_released);
+        push(ledger.upload.is_some());
+        for volume in 0..3 {
             let copy = ledger.copies.iter().find(|copy| number(copy) == volume);
-            (
-                copy.map(|copy| (copy.found.is_some(), copy.is_voter)),
-                ledger.covers(&self.kept(volume)),
-            )
-        });
-        let flags = (
-            ledger.is_released,
-            ledger.upload.is_some(),
-            ledger.read_quorum,
-        );
-        (
-            volumes,
-            flags,
-            state.uploads.clone(),
-            state.saved,
-            state.discarded,
-        )
+            push(copy.is_some());
+            push(copy.is_some_and(|copy| copy.found.is_some()));
+            push(copy.is_some_and(|copy| copy.is_voter));
+            push(ledger.covers(&self.kept(volume)));
+            push(state.saved[volume]);
+            push(state.discarded[volume]);
+            for upload in 0..UPLOADS {
+                push(state.uploads.get(upload) == Some(&volume));
+            }
+        }
+        bits
     }
 
     fn search(self, step: Step) -> Result<(), String> {
