@@ -1,6 +1,7 @@
 //! The HTTP server: connections, limits and the access check in front of the API and the web UI.
 
 mod access_check;
+mod drain;
 mod normalize;
 pub(crate) mod server;
 mod silence;

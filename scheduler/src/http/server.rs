@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::{Extension, Router};
-use hyper::body::{Frame, SizeHint};
+use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -26,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
+use super::drain::DrainOnDrop;
 use super::silence::Watched;
 use crate::controllers::certificates::api_tls::{Shown, Tls};
 
@@ -139,9 +140,9 @@ async fn answer(
 ) {
     let service = TowerToHyperService::new(router);
     let seat = Arc::clone(&taken.seat);
-    let service = service_fn(move |request| {
+    let service = service_fn(move |request: hyper::Request<Incoming>| {
         let answering = Answering::begin(&seat);
-        let answer = service.call(request);
+        let answer = service.call(request.map(|body| DrainOnDrop(Body::new(body))));
         async move {
             let answer = answer.await?;
             Ok::<_, Infallible>(answer.map(|body| Counted {

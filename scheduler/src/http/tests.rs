@@ -367,6 +367,38 @@ async fn liveness_answers_whatever_others_do() {
     );
 }
 
+#[tokio::test]
+async fn a_refused_upload_gets_its_response() {
+    let service = healthy();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap())
+        .await
+        .unwrap();
+    tokio::spawn(serve(
+        listener,
+        service.state.clone(),
+        None,
+        std::future::pending(),
+    ));
+    // More than the sockets' buffers hold.
+    let body = vec![0; 12 << 20];
+    let head = format!(
+        "POST /v1/backups/import HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
+    let mut status = [0; 12];
+    let exchange = async {
+        client.write_all(head.as_bytes()).await?;
+        client.write_all(&body).await?;
+        client.read_exact(&mut status).await
+    };
+    tokio::time::timeout(Duration::from_secs(60), exchange)
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(&status, b"HTTP/1.1 401");
+}
+
 /// An agent fetches programs while its host has as many requests as one may have.
 #[tokio::test]
 async fn one_request_too_many_waits_for_its_turn() {
