@@ -270,7 +270,7 @@ impl FullBackups {
         loop {
             match self.enter(by) {
                 Err(NoBackup::Busy(id)) => {
-                    info!(id, "the restore waits for the end of a backup");
+                    info!(id, by, "waiting for the end of a backup");
                     self.copy_ended(&id).await;
                 }
                 entered => return entered,

@@ -66,6 +66,9 @@ fn broken(why: impl ToString) -> NoBackup {
     NoBackup::NotImported(why.to_string())
 }
 
+/// How long an upload waits for another backup. The API closes a connection that is silent for 60 s.
+const BUSY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 impl Source {
     /// Reads on until the length of the snapshot is known.
     async fn open(mut upload: Upload, is_plain_copy: bool) -> Result<Self, NoBackup> {
@@ -207,7 +210,9 @@ impl FullBackups {
         by: &str,
         is_plain_copy: bool,
     ) -> Result<Backup, NoBackup> {
-        let backup = self.enter(&format!("import by {by}"))?;
+        let by = format!("import by {by}");
+        let entered = tokio::time::timeout(BUSY_TIMEOUT, self.enter_next(&by)).await;
+        let backup = entered.unwrap_or_else(|_| self.enter(&by))?;
         let this = Arc::clone(self);
         // It comes to an end also if nobody waits for it any more.
         let task = tokio::spawn(async move {

@@ -49,6 +49,25 @@ async fn never_two_at_once() {
 }
 
 #[tokio::test]
+async fn an_upload_waits_for_the_running_backup() {
+    let state = tempfile::tempdir().unwrap();
+    let backups = backups(state.path(), samples::published(&samples::healthy_model()));
+    backups.full.enter("one").unwrap();
+    let upload = Upload {
+        data: stream::empty().boxed(),
+        length: None,
+    };
+    let mut import = Box::pin(backups.import(upload, "two", false));
+    assert!(futures_util::FutureExt::now_or_never(&mut import).is_none());
+    backups
+        .full
+        .attempt
+        .send_modify(|attempt| attempt.backup = None);
+    let error = import.await.unwrap_err();
+    assert!(!matches!(error, NoBackup::Busy(_)), "{error}");
+}
+
+#[tokio::test]
 async fn a_backup_that_was_missed_is_taken_at_once() {
     let state = tempfile::tempdir().unwrap();
     let mut published = samples::published(&samples::healthy_model());
