@@ -1,7 +1,8 @@
 //! What the offers of many agents cost a scheduler that looks for room and finds none.
 //!
 //! The master is a stand-in, since one machine cannot run thousands of agents. It speaks the scheduler
-//! API over HTTP, and ignores all calls but `SUBSCRIBE` and `DECLINE`.
+//! API over HTTP, and ignores all calls but `SUBSCRIBE` and `DECLINE`. It redirects the search for an
+//! earlier service to a real master.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::post;
 use etcd_tests::Service;
 use etcd_tests::scheduler::PATIENCE;
@@ -33,12 +34,13 @@ const FRAMEWORK_ID: &str = "framework";
 
 /// `published_ms` is the CPU time of one round on the benchmarks page.
 pub(crate) async fn row(build: &Build, agents: usize, published_ms: f64) -> Result<Row> {
-    let mut service = Service::on_agents(1).await?;
+    let mut service = Service::on_agents(3).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     service.use_programs_in(&build.directory);
     service.set_option("scheduler", "masters", json!([listener.local_addr()?]));
     service.set_option("scheduler", "offer_collection", json!(0));
-    let mut master = StandInMaster::start(listener);
+    let mut master =
+        StandInMaster::start(listener, &service.cluster.master_address().to_string());
     service.start_scheduler(None)?;
     master.accept_subscription().await?;
     service
@@ -71,12 +73,18 @@ struct StandInMaster {
 }
 
 impl StandInMaster {
-    fn start(listener: TcpListener) -> Self {
+    fn start(listener: TcpListener, real_master: &str) -> Self {
         let events = broadcast::Sender::new(4);
         let (call_sender, calls) = mpsc::unbounded_channel();
+        let redirect = |path| Redirect::temporary(&format!("//{real_master}{path}"));
         let router = Router::new()
             .route("/api/v1/scheduler", post(handle_call))
-            .with_state((events.clone(), call_sender));
+            .fallback(redirect("/api/v1"))
+            .with_state(Routes {
+                events: events.clone(),
+                calls: call_sender,
+                to_real_master: redirect("/api/v1/scheduler"),
+            });
         let mut server = JoinSet::new();
         server.spawn(axum::serve(listener, router).into_future());
         StandInMaster {
@@ -106,6 +114,7 @@ impl StandInMaster {
         self.send(&Event {
             r#type: Some(event::Type::Subscribed.into()),
             subscribed: Some(event::Subscribed {
+                heartbeat_interval_seconds: Some(PATIENCE.as_secs_f64()),
                 framework_id: v1::FrameworkId {
                     value: FRAMEWORK_ID.into(),
                 },
@@ -136,15 +145,26 @@ impl StandInMaster {
     }
 }
 
+#[derive(Clone)]
+struct Routes {
+    events: broadcast::Sender<Bytes>,
+    calls: mpsc::UnboundedSender<Call>,
+    to_real_master: Redirect,
+}
+
 async fn handle_call(
-    State((events, calls)): State<(
-        broadcast::Sender<Bytes>,
-        mpsc::UnboundedSender<Call>,
-    )>,
+    State(Routes {
+        events,
+        calls,
+        to_real_master,
+    }): State<Routes>,
     body: Bytes,
 ) -> Result<Response, StatusCode> {
     let call = Call::decode(body).map_err(|_| StatusCode::BAD_REQUEST)?;
-    let response = if call.subscribe.is_some() {
+    let response = if let Some(subscribe) = &call.subscribe {
+        if subscribe.framework_info.name.ends_with(".starting") {
+            return Ok(to_real_master.into_response());
+        }
         let stream =
             futures_util::stream::unfold(events.subscribe(), async |mut events| {
                 Some((Ok::<_, Infallible>(events.recv().await.ok()?), events))
@@ -163,7 +183,7 @@ async fn handle_call(
     Ok(response)
 }
 
-/// It has too few CPUs for a member.
+/// It has no ports, and too few CPUs for a member.
 fn small_offer(agent: usize, round: u32) -> v1::Offer {
     let scalar = |name: &str, value: f64| v1::Resource {
         name: name.into(),
