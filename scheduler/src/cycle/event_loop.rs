@@ -364,6 +364,22 @@ impl EventLoop {
             tokio::spawn(effects::ask_backups(id, effect, backups, results, metrics));
             return;
         }
+        let secrets = self.wiring.backups.secrets.get();
+        let effect = match effect {
+            // Without a password, `root` keeps its current one.
+            Effect::SwitchAuthentication {
+                on,
+                password: Some(_),
+                ..
+            } if secrets.is_some_and(|secrets| secrets.is_password_stale()) => {
+                Effect::SwitchAuthentication {
+                    on,
+                    password: None,
+                    revokes: false,
+                }
+            }
+            effect => effect,
+        };
         let urls = self.client_urls(&effect);
         let delay = self.drain_before(&effect).unwrap_or_default();
         let backups = Arc::clone(&self.wiring.backups);

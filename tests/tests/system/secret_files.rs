@@ -114,7 +114,7 @@ impl Site {
             shell.healthy(1);
         }
         let url = shell.healthy(1).pods.remove(0).client_url.unwrap();
-        shell.run(&format!("dcos-etcd tls issue --cn root --out .; echo export ETCDCTL_{{ENDPOINTS={url},CACERT=ca.crt,CERT=root.crt,KEY=root.key}} >client.env"));
+        shell.run(&format!("dcos-etcd tls issue --cn root --out .; echo export ETCDCTL_{{ENDPOINTS={url},CACERT=ca.crt,CERT=root.crt,KEY=root.key,DIAL_TIMEOUT=30s}} >client.env"));
         shell.wait_for("etcdctl auth status", |status| status.contains("true"));
         Site {
             schedulers,
@@ -233,6 +233,11 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
 
     site.shell.run("cp 0/scheduler.mesos_credential 1");
     site.assert_warning("has an earlier password");
+    // Nor does the scheduler set it when it enables authentication again.
+    site.shell.healthy(1);
+    site.shell.run("etcdctl auth disable");
+    site.shell
+        .wait_for("etcdctl auth status", |status| status.contains("true"));
     site.shell.healthy(1);
     site.shell
         .run("dcos-etcd backup create; etcdctl --user root:newer get key");

@@ -24,7 +24,7 @@ async fn start(change: impl FnOnce(&mut Service)) -> (Service, Shell) {
     let status = service.wait_until_healthy().await.unwrap();
     let url = status.pods[0].client_url.as_ref().unwrap();
     let variables = format!(
-        "export ETCDCTL_{{ENDPOINTS={url},CACERT=ca.crt,CERT=root.crt,KEY=root.key}}"
+        "export ETCDCTL_{{ENDPOINTS={url},CACERT=ca.crt,CERT=root.crt,KEY=root.key,DIAL_TIMEOUT=30s}}"
     );
     let shell = Shell::for_service(&service, &variables);
     shell.run("dcos-etcd tls issue --cn root --out .");
