@@ -34,7 +34,7 @@ const SECRETS: [(&str, &str); 6] = [
         "backup.credentials",
         "etcd-scheduler secret --backup-key >>",
     ),
-    ("etcd.root_password", "etcd-scheduler secret >"),
+    ("etcd.root_password", "echo $(etcd-scheduler secret) >"),
 ];
 
 struct Site {
@@ -235,9 +235,11 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
     site.assert_warning("has an earlier password");
     // Nor does the scheduler set it when it enables authentication again.
     site.shell.healthy(1);
-    site.shell.run("etcdctl auth disable");
-    site.shell
-        .wait_for("etcdctl auth status", |status| status.contains("true"));
+    for enabled in [false, true] {
+        site.shell.run(&format!(
+            "dcos-etcd update start --set etcd.auth_enabled={enabled} --wait"
+        ));
+    }
     site.shell.healthy(1);
     site.shell
         .run("dcos-etcd backup create; etcdctl --user root:newer get key");
