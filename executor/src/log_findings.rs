@@ -93,7 +93,8 @@ impl LogFindings {
         }
         let entry: Value = serde_json::from_str(&line).unwrap_or_default();
         let field = |name: &str| entry[name].as_str().unwrap_or_default();
-        let (message, error) = (field("msg"), field("error"));
+        let error = without_source_port(field("error"));
+        let (message, error) = (field("msg"), error.as_str());
         let quote = truncate(&match (message, error) {
             ("", _) => line.trim_end().to_owned(),
             (message, "") => message.to_owned(),
@@ -165,6 +166,18 @@ impl LogFindings {
     }
 }
 
+/// Go names a connection `SOURCE:PORT->TARGET:PORT`. The first port changes with each attempt, which would make
+/// one fault look like many.
+pub(crate) fn without_source_port(error: &str) -> String {
+    if let Some((source, target)) = error.split_once("->")
+        && let Some((host, port)) = source.rsplit_once(':')
+        && port.parse::<u16>().is_ok()
+    {
+        return format!("{host}->{target}");
+    }
+    error.to_owned()
+}
+
 /// Keeps the end too, since Go puts the cause of an error last.
 fn truncate(text: &str) -> String {
     if text.len() <= MAX_QUOTE_BYTES {
@@ -203,6 +216,29 @@ mod tests {
         );
         findings.process_exited(now);
         assert_eq!(findings.exit_reason(now), None);
+    }
+
+    #[test]
+    fn an_error_has_the_same_text_for_each_attempt() {
+        for (error, expected) in [
+            (
+                "read tcp 10.0.0.1:56862->10.0.0.5:2380: i/o timeout",
+                "read tcp 10.0.0.1->10.0.0.5:2380: i/o timeout",
+            ),
+            (
+                "read tcp [::1]:4711->[::2]:2380",
+                "read tcp [::1]->[::2]:2380",
+            ),
+            ("dial tcp 10.0.0.5:2380", "dial tcp 10.0.0.5:2380"),
+            ("rename: a->b", "rename: a->b"),
+        ] {
+            let (findings, at) = (LogFindings::default(), clock());
+            let line = PROBE.replace("i/o timeout", error);
+            for second in [0, 5, 10] {
+                findings.read_line(line.as_bytes(), at(second));
+            }
+            assert_eq!(findings.unreachable_peers(at(10))[0].1, expected);
+        }
     }
 
     #[test]

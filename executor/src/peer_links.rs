@@ -7,6 +7,8 @@ use etcd_launch::MemberId;
 use etcd_launch::health::{LinkState, PeerLinks};
 use serde_json::Value;
 
+use crate::log_findings::without_source_port;
+
 const MAX_ERROR_CHARS: usize = 200;
 
 /// Applies one line of etcd's log. Returns whether a link has gone up or down.
@@ -16,7 +18,10 @@ pub(crate) fn apply_log_line(links: &mut PeerLinks, line: &[u8]) -> bool {
     }
     let entry: Value = serde_json::from_slice(line).unwrap_or_default();
     let field = |name: &str| entry[name].as_str().unwrap_or_default();
-    let error: String = field("error").chars().take(MAX_ERROR_CHARS).collect();
+    let error: String = without_source_port(field("error"))
+        .chars()
+        .take(MAX_ERROR_CHARS)
+        .collect();
     if field("msg") == "rejected connection on peer endpoint" {
         // A port scan or TCP health check closes without a handshake.
         if error != "EOF"
