@@ -126,7 +126,7 @@ async fn dashboard_and_alerts_have_their_metrics() {
         service.set_option("etcd", option, json!(true));
     }
     let credentials = service.root().join("backup-credentials");
-    fs::write(&credentials, "").unwrap();
+    fs::write(&credentials, "# A directory needs none.\n").unwrap();
     let store = service.root().join("store");
     fs::create_dir(&store).unwrap();
     let store = format!("file://{}", store.display());

@@ -29,6 +29,9 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
     shell.run("mkdir store; etcd-scheduler secret >ca.key");
     service.set_option("node", "count", json!(1));
     service.set_option("etcd", "tls_enabled", json!(true));
+    // The mTLS pass provides a CA, which a new installation would share.
+    service.remove_option("etcd", "tls_ca_certificate");
+    service.remove_option("etcd", "tls_ca_key");
     service.set_option("scheduler", "ca_key_file", json!(shell.0.join("ca.key")));
     service.set_option(
         "backup",
