@@ -329,9 +329,16 @@ impl EventLoop {
         Ok(())
     }
 
-    /// One log line whenever the reason changes for which a pod waits.
-    fn log_changes_of_waiting(&self, waiting: &BTreeMap<PodIndex, WaitingReason>) {
+    /// One log line whenever the reason changes for which the service or a pod waits.
+    fn log_changes_of_waiting(&self, decision: &Decision) {
         let before = self.wiring.published.borrow();
+        if let Some(reason) = &decision.service_waiting
+            && before.service_waiting.as_ref().map(WaitingReason::code)
+                != Some(reason.code())
+        {
+            info!(%reason, "the service is waiting");
+        }
+        let waiting = &decision.waiting;
         for (pod, reason) in waiting {
             let known = before
                 .waiting
@@ -478,7 +485,7 @@ impl Shell for EventLoop {
         let now = clock::now();
         let pause = decision.wake_at.map(|moment| moment.since(now));
         self.wake_at = Instant::now() + pause.unwrap_or(Duration::from_secs(1));
-        self.log_changes_of_waiting(&decision.waiting);
+        self.log_changes_of_waiting(decision);
         self.wiring.offer_history.note(&decision.judged, now);
         self.waiting = (decision.waiting.clone(), decision.service_waiting.clone());
         Ok(())

@@ -56,6 +56,10 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
     shell.run("mv ca.key kept.key; etcd-scheduler secret >ca.key");
     lose_state(&mut service);
     wait_for_status("opens none of the copies");
+    shell.run(&format!(
+        "grep 'the service is waiting.*opens none of the copies' '{}'",
+        service.scheduler_log().display()
+    ));
     shell.run("cp kept.key ca.key");
     assert!(!wait_for_status("To review and restore").contains("does not decrypt"));
     let preview = shell.run("dcos-etcd state restore --dry-run");
