@@ -125,13 +125,10 @@ async fn dashboard_and_alerts_have_their_metrics() {
     for option in ["tls_enabled", "client_cert_auth", "auth_enabled"] {
         service.set_option("etcd", option, json!(true));
     }
-    let credentials = service.root().join("backup-credentials");
-    fs::write(&credentials, "# A directory needs none.\n").unwrap();
     let store = service.root().join("store");
     fs::create_dir(&store).unwrap();
-    let store = format!("file://{}", store.display());
-    service.set_option("backup", "store", json!(store));
-    service.set_option("backup", "credentials", json!(credentials));
+    let store_url = format!("file://{}", store.display());
+    service.set_option("backup", "store", json!(store_url));
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     let directory = service.root().join("prometheus");
@@ -145,7 +142,8 @@ async fn dashboard_and_alerts_have_their_metrics() {
 
     let seen = replace(&mut service, &before).await;
     // The metric of backup trouble exists only while there is some.
-    fs::write(&credentials, "AGE_KEY=misnamed\n").unwrap();
+    fs::rename(&store, service.root().join("moved")).unwrap();
+    fs::write(&store, "not a directory").unwrap();
     let operator = service.command_line().unwrap();
     let backup = operator.run("backup create").await.unwrap();
     assert_ne!(backup.code, 0, "{backup:?}");
