@@ -56,7 +56,7 @@ pub enum Warning {
     EarlierUnreadable { url: String, why: String },
     #[error("The continuous backup lacks the last {seconds} s of writes: {why}")]
     Behind { seconds: u64, why: String },
-    #[error("The continuous backup failed its verification: {0}")]
+    #[error("The continuous backup is not verified: {0}")]
     ContinuousNotVerified(String),
     #[error("{0}")]
     RequestsSuspended(String),

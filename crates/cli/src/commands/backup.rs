@@ -308,9 +308,9 @@ async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
         Some(now) if begun.verified.as_ref() != Some(now) => match &now.error {
             None => match moment {
                 None => return Ok(backup),
-                Some(why) => format!(
-                    "is good, but the continuous backup failed its verification: {why}"
-                ),
+                Some(why) => {
+                    format!("is good, but the continuous backup is not verified: {why}")
+                }
             },
             Some(why) => format!("cannot be restored: {why}"),
         },

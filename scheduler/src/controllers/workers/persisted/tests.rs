@@ -88,7 +88,7 @@ fn format_1_is_read_whole() {
         backups.warnings(),
         [
             "The last backup failed: access denied",
-            "The continuous backup failed its verification: keys differ",
+            "The continuous backup is not verified: keys differ",
         ]
     );
     let sample: serde_json::Value = serde_json::from_str(&sample).unwrap();
