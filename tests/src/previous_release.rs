@@ -7,16 +7,18 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 /// Release 1.3.0.
-const COMMIT: &str = "7d8b32d0";
+pub const COMMIT: &str = "7d8b32d0";
 
 /// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
-/// dependencies of this checkout: naming a test gives them the same features.
+/// dependencies of this checkout: it takes our profiles, and naming a test gives them the same features.
 const BUILD: &str = r#"
     unset $(env | sed -n 's/^\(CARGO_\(PKG\|MANIFEST\)_[A-Z_]*\)=.*/\1/p') LD_LIBRARY_PATH
     export CARGO_BUILD_BUILD_DIR="$PWD/target" CARGO_INCREMENTAL=0
     rm -rf "$2.source"; mkdir "$2.source"
     git archive --output "$2.source/source.tar" "$1"
+    profiles=$(sed -n '/^\[profile/,$p' Cargo.toml)
     cd "$2.source"; tar -xf source.tar; mkdir built
+    sed -i '/^\[profile/,$d' Cargo.toml; printf '%s\n' "$profiles" >>Cargo.toml
     binaries='etcd-scheduler etcd-executor dcos-etcd etcd-universe'
     timeout 1800 cargo build --locked --quiet --target-dir target \
         --workspace --test options_page $(printf -- '--bin %s ' $binaries)
