@@ -1,12 +1,12 @@
-//! What the two commands of the README take in a fresh clone of the last commit. Crates, Go's modules
-//! and Debian's packages stay as the machine has them; all else is fetched and built anew.
+//! What the two commands of the README take in a fresh clone of the last commit, and of the previous release.
+//! Crates, Go's modules and Debian's packages stay as the machine has them; all else is fetched and built anew.
 
-use std::fs;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_tests::previous_release;
 use tempfile::TempDir;
 use tokio::process::Command;
 
@@ -17,62 +17,49 @@ use crate::{Goal, Row};
 const LIMIT: Duration = Duration::from_secs(90 * 60);
 
 /// It needs the ports of `make up`, so no other may run.
-pub(crate) async fn make_up() -> Result<Vec<Row>> {
-    let clone = FreshClone::new().await?;
-    let measured = async {
-        let first = clone.make(&["up"]).await?;
-        clone.change_one_line()?;
-        anyhow::Ok((first, clone.make(&["up"]).await?))
-    };
-    let measured = measured.await;
-    let ended = clone.make(&["down", "CLEAN=1"]).await;
-    let ((first, again), _) = (measured?, ended?);
-    let is_quick = first.time.as_secs() < 150 && first.cpu.as_secs() < 280;
-    Ok(vec![
-        row("`make up`", first, "150 s, 280 s of CPU", is_quick),
-        row(
-            "`make up` after a change of one line of the scheduler",
-            again,
-            "10 s",
-            again.time.as_secs() < 10,
-        ),
-    ])
-}
-
-pub(crate) async fn make_test() -> Result<Vec<Row>> {
-    let clone = FreshClone::new().await?;
-    let building = clone.make(&["build-tests"]).await?;
+pub(crate) async fn rows() -> Result<Vec<Row>> {
+    let before = FreshClone::new(previous_release::COMMIT)
+        .await?
+        .first_use()
+        .await?;
+    let clone = FreshClone::new("HEAD").await?;
+    let now = clone.first_use().await?;
     let built = clone.make(&["test"]).await?;
-    let minutes = |spent: Spent| spent.time.as_secs() / 60;
-    let all = building + built;
+    let ratio = now.cpu.div_duration_f64(before.cpu);
     Ok(vec![
-        row("`make test`", all, "20 minutes", minutes(all) < 20),
-        row(
-            "`make test`, built",
-            built,
-            "12 minutes",
-            minutes(built) < 12,
-        ),
+        Row {
+            figure: "`make up` and `make test`".to_owned(),
+            measured: format!(
+                "{now}; previous release {before}: {ratio:.2} times the CPU"
+            ),
+            goal: Some(Goal {
+                text: "at most 0.75 times",
+                met: ratio <= 0.75,
+            }),
+        },
+        Row {
+            figure: "`make test`, built".to_owned(),
+            measured: built.to_string(),
+            goal: Some(Goal {
+                text: "under 5 minutes",
+                met: built.time < Duration::from_secs(5 * 60),
+            }),
+        },
     ])
-}
-
-fn row(figure: &str, spent: Spent, text: &'static str, met: bool) -> Row {
-    Row {
-        figure: figure.to_owned(),
-        measured: spent.to_string(),
-        goal: Some(Goal { text, met }),
-    }
 }
 
 /// Removed when it is dropped.
 struct FreshClone(TempDir);
 
 impl FreshClone {
-    async fn new() -> Result<Self> {
+    async fn new(commit: &str) -> Result<Self> {
         let clone = FreshClone(tempfile::tempdir()?);
         let mut git = Command::new("git");
         git.args(["clone", concat!(env!("CARGO_MANIFEST_DIR"), "/..")]);
         run(git.arg(clone.project())).await?;
+        let mut checkout = Command::new("git");
+        checkout.args(["checkout", "--quiet", commit]);
+        run(checkout.current_dir(clone.project())).await?;
         Ok(clone)
     }
 
@@ -93,12 +80,11 @@ impl FreshClone {
         stopwatch.spent()
     }
 
-    fn change_one_line(&self) -> Result<()> {
-        const BEFORE: &str = "the pod is ready";
-        let file = self.project().join("scheduler/src/cycle/event_loop.rs");
-        let text = fs::read_to_string(&file)?;
-        ensure!(text.contains(BEFORE), "{BEFORE:?} is not in {file:?}");
-        Ok(fs::write(file, text.replace(BEFORE, "the pod is done"))?)
+    async fn first_use(&self) -> Result<Spent> {
+        let up = self.make(&["up"]).await;
+        let down = self.make(&["down", "CLEAN=1"]).await;
+        let (up, _) = (up?, down?);
+        Ok(up + self.make(&["test"]).await?)
     }
 }
 

@@ -74,8 +74,8 @@ pub(crate) struct Build {
     pub(crate) core: (f64, &'static str),
 }
 
-/// The groups of a whole run, in its order.
-const GROUPS: [&str; 20] = [
+/// The groups that an error message lists.
+const GROUPS: [&str; 19] = [
     "start",
     "handover",
     "memory",
@@ -94,8 +94,7 @@ const GROUPS: [&str; 20] = [
     "keys",
     "tls",
     "simulation",
-    "make-up",
-    "make-test",
+    "first-use",
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
@@ -164,8 +163,7 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
         "keys" => Box::pin(keys::rows()).await,
         "tls" => Box::pin(secure::rows()).await,
         "simulation" => simulation::rows().await,
-        "make-up" => fresh_clone::make_up().await,
-        "make-test" => fresh_clone::make_test().await,
+        "first-use" => fresh_clone::rows().await,
         other => bail!(
             "{other} is not one of {}, replacement-small, replacement-large, in-place-small, \
              in-place-large",

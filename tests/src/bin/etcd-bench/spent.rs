@@ -13,8 +13,7 @@ pub(crate) const TICK: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy)]
 pub(crate) struct Spent {
     pub(crate) time: Duration,
-    /// Of the whole machine, since members are no children of this process. Work that was started
-    /// with `nice` does not count.
+    /// Of the whole machine, since members are no children of this process.
     pub(crate) cpu: Duration,
 }
 
@@ -65,12 +64,12 @@ fn busy() -> Result<Duration> {
 fn busy_in(stat: &str) -> Option<Duration> {
     let ticks = stat.lines().next()?.split_whitespace().skip(1);
     let ticks: Vec<u64> = ticks.map(|it| it.parse().ok()).collect::<Option<_>>()?;
-    let [user, _nice, system, _idle, _disk, hard, soft, ..] = ticks[..] else {
+    let [user, nice, system, _idle, _disk, hard, soft, ..] = ticks[..] else {
         return None;
     };
     let milliseconds = u64::try_from(TICK.as_millis()).ok()?;
     Some(Duration::from_millis(
-        (user + system + hard + soft) * milliseconds,
+        (user + nice + system + hard + soft) * milliseconds,
     ))
 }
 
@@ -80,8 +79,8 @@ mod tests {
 
     #[test]
     fn waiting_and_the_work_of_other_machines_do_not_count() {
-        let stat = "cpu  100 9000 20 9000 9000 3 4 9000 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n";
-        assert_eq!(busy_in(stat), Some(Duration::from_millis(1_270)));
+        let stat = "cpu  100 10 20 9000 9000 3 4 9000 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n";
+        assert_eq!(busy_in(stat), Some(Duration::from_millis(1_370)));
         assert_eq!(busy_in("cpu  1 2\n"), None);
     }
 }
