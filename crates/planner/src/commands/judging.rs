@@ -30,11 +30,6 @@ pub enum Command {
         /// Which.
         pod: PodIndex,
     },
-    /// The same, even if only executors see the quorum.
-    ForceRestartPod {
-        /// Which.
-        pod: PodIndex,
-    },
     /// Replace a pod's member by a new one.
     ReplacePod {
         /// Which.
@@ -135,6 +130,11 @@ pub enum Command {
         id: TargetId,
         /// What is wanted from now on.
         target: Box<Target>,
+    },
+    /// Restart a pod, even if only executors see the quorum.
+    ForceRestartPod {
+        /// Which.
+        pod: PodIndex,
     },
 }
 
