@@ -1,5 +1,5 @@
 //! What the two commands of the README take in a fresh clone of the last commit, and of the previous release.
-//! Crates, Go's modules and Debian's packages stay as the machine has them; all else is fetched and built anew.
+//! Crates, Go's modules and Debian's packages stay as the machine has them; all else is fetched and built from scratch.
 
 use std::path::PathBuf;
 use std::process::Stdio;
