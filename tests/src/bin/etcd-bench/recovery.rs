@@ -108,35 +108,34 @@ async fn measure(
             "no limits"
         }
     );
-    // The published figures: a backup's ratio and CPU, and the same for a recovery.
+    // The published figures: a backup's time and CPU, and the same for a recovery, each divided by the time by hand.
     let [backup, backup_cpu, recovery, recovery_cpu] = if is_limited {
-        [1.7, 17.0, 1.4, 11.0]
+        [1.7, 1.1, 1.4, 0.37]
     } else {
-        [1.2, 13.0, 1.3, 13.0]
+        [1.2, 1.2, 1.3, 0.4]
     };
-    let cpu_row = |what: &str, cpu: Duration, published: f64| {
+    let by_hand = median(by_hand);
+    let cpu_row = |what: &str, cpu: Duration, by_hand: Duration, published: f64| {
+        let ratio = cpu.div_duration_f64(by_hand);
         let per_gigabyte = cpu.as_secs_f64() / gigabytes;
         Row {
             figure: format!("scheduler's CPU for that {what}"),
-            measured: format!("{per_gigabyte:.1} s per GB"),
-            goal: Some(Goal::near(published, per_gigabyte)),
+            measured: format!(
+                "{per_gigabyte:.1} s per GB: {ratio:.2} of the time by hand"
+            ),
+            goal: Some(Goal::near(published, ratio)),
         }
     };
     Ok(vec![
-        Row::ratio(
-            format!("backup, {case}"),
-            median(ours),
-            median(by_hand),
-            backup,
-        ),
-        cpu_row("backup", median(cpu), backup_cpu),
+        Row::ratio(format!("backup, {case}"), median(ours), by_hand, backup),
+        cpu_row("backup", median(cpu), by_hand, backup_cpu),
         Row::ratio(
             format!("all members lost, until the first write, {case}"),
             lost,
             lost_by_hand,
             recovery,
         ),
-        cpu_row("restore", lost_cpu, recovery_cpu),
+        cpu_row("restore", lost_cpu, lost_by_hand, recovery_cpu),
     ])
 }
 
