@@ -21,7 +21,7 @@ use crate::{Goal, Row, median, shown};
 const ROUNDS: usize = 10;
 
 /// A median may be this much longer than by hand.
-pub(crate) const ALLOWED: Duration = Duration::from_millis(50);
+const ALLOWED: Duration = Duration::from_millis(50);
 
 /// No run may be longer.
 pub(crate) const AT_MOST: Duration = Duration::from_secs(1);
