@@ -101,7 +101,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
             shown(times),
             throughput(times)
         ),
-        goal: Some(Goal::near(1.0, throughput(times).recip())),
+        goal: Some(Goal::near(1.1, throughput(times).recip())),
     };
     Ok(vec![
         speed("a snapshot", &read),
@@ -112,7 +112,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
                 "{}: {slowdown:.2} times as long as a plain one",
                 shown(&encrypted)
             ),
-            goal: Some(Goal::near(1.4, slowdown)),
+            goal: Some(Goal::near(1.1, slowdown)),
         },
         Row {
             figure: "scheduler's memory meanwhile, above rest".to_owned(),

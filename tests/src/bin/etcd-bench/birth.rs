@@ -104,7 +104,7 @@ pub(crate) async fn rows(builds: &[Build]) -> Result<Vec<Row>> {
             rows.push(Row {
                 figure: format!("the same: {} against {}", ours.name, bare.name),
                 measured: format!("{ratio:.2} times"),
-                goal: Some(Goal::near(8.0, ratio)),
+                goal: Some(Goal::near(6.7, ratio)),
             });
         }
     }

@@ -31,8 +31,8 @@ pub(crate) async fn memory_at_rest(build: &Build) -> Result<Vec<Row>> {
         })
     };
     Ok(vec![
-        row("scheduler", scheduler, 28.0)?,
-        row("executor", executor, 9.4)?,
+        row("scheduler", scheduler, 30.0)?,
+        row("executor", executor, 9.2)?,
     ])
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn row(
         format!("migration of 1 GB until the new cluster serves, {values:?}"),
         ours,
         by_hand,
-        2.3,
+        2.1,
     );
     row.measured += &format!(
         ". With the comparison and a safety backup of 1 GB: {:.1?}",

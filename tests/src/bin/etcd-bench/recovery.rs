@@ -110,9 +110,9 @@ async fn measure(
     );
     // The published figures: a backup's time and CPU, and the same for a recovery, each divided by the time by hand.
     let [backup, backup_cpu, recovery, recovery_cpu] = if is_limited {
-        [1.7, 1.1, 1.4, 0.37]
+        [1.7, 1.2, 1.2, 0.35]
     } else {
-        [1.2, 1.2, 1.3, 0.4]
+        [1.2, 1.2, 1.7, 0.48]
     };
     let by_hand = median(by_hand);
     let cpu_row = |what: &str, cpu: Duration, by_hand: Duration, published: f64| {

@@ -49,13 +49,13 @@ async fn restore(
             format!("longest time without a write during a restore of 1 GB, {values:?}"),
             gap,
             by_hand,
-            0.26,
+            0.24,
         ),
         Row::ratio(
             format!("the whole restore with its safety backup, {values:?}"),
             total,
             by_hand,
-            4.3,
+            4.0,
         ),
     ])
 }

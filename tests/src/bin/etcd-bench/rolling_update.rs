@@ -110,7 +110,7 @@ fn rows_of(ours: &Updates, by_hand: &Updates) -> Vec<Row> {
         row(
             "ours against by hand",
             format!("{times:.2} times"),
-            Some(Goal::near(1.4, times)),
+            Some(Goal::near(1.5, times)),
         ),
         row(
             "longest gap between two writes: rolling update",

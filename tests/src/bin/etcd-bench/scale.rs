@@ -9,9 +9,9 @@ use crate::{Build, Goal, Row, footprint, offers};
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     Ok(vec![
-        offers::row(build, 50, 3.8).await?,
-        offers::row(build, 5_000, 170.0).await?,
-        at_rest(build, 3, 0.65).await?,
+        offers::row(build, 50, 3.9).await?,
+        offers::row(build, 5_000, 180.0).await?,
+        at_rest(build, 3, 0.62).await?,
         at_rest(build, 9, 1.6).await?,
     ])
 }
