@@ -329,34 +329,6 @@ impl EventLoop {
         Ok(())
     }
 
-    /// One log line whenever the reason changes for which the service or a pod waits.
-    fn log_changes_of_waiting(&self, decision: &Decision) {
-        let before = self.wiring.published.borrow();
-        if let Some(reason) = &decision.service_waiting
-            && before.service_waiting.as_ref().map(WaitingReason::code)
-                != Some(reason.code())
-        {
-            info!(%reason, "the service is waiting");
-        }
-        let waiting = &decision.waiting;
-        for (pod, reason) in waiting {
-            let known = before
-                .waiting
-                .get(pod)
-                .is_some_and(|old| old.code() == reason.code());
-            if !known {
-                info!(%pod, reason = %reason, "the pod is waiting");
-            }
-        }
-        for pod in before
-            .waiting
-            .keys()
-            .filter(|pod| !waiting.contains_key(pod))
-        {
-            info!(%pod, "the pod is ready");
-        }
-    }
-
     /// Effects on etcd run in their own tasks, so that the event loop never waits.
     fn issue_elsewhere(&mut self, id: EffectId, effect: Effect) {
         let results = self.wiring.results_sender.clone();
@@ -485,7 +457,6 @@ impl Shell for EventLoop {
         let now = clock::now();
         let pause = decision.wake_at.map(|moment| moment.since(now));
         self.wake_at = Instant::now() + pause.unwrap_or(Duration::from_secs(1));
-        self.log_changes_of_waiting(decision);
         self.wiring.offer_history.note(&decision.judged, now);
         self.waiting = (decision.waiting.clone(), decision.service_waiting.clone());
         Ok(())

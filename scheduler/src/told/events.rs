@@ -11,6 +11,7 @@
 //! changes twice within milliseconds, the second change is told.
 
 pub(crate) mod faults;
+mod logging;
 pub(crate) mod narrator;
 #[cfg(test)]
 mod narrator_tests;
@@ -160,7 +161,7 @@ impl EventLog {
                 continue;
             }
             let event = told.into_event(kept.next, at);
-            tracing::debug!(event.sequence, text = event.text, "event");
+            logging::log_event(&event);
             kept.next += 1;
             while kept.events.len() >= EVENTS_KEPT {
                 kept.events.pop_front();
@@ -372,6 +373,7 @@ impl Journal {
         let mut told = self.narrator.tell(before, after);
         self.requests.assign(&mut told, after);
         self.log.add(told, after.at);
+        logging::log_paused_plans(&before.conditions, &after.conditions);
     }
 
     /// Takes in that somebody asked for something, and what was answered. Returns the sequence of

@@ -26,6 +26,11 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
             names.lines().count() >= count
         })
     };
+    let log = service.scheduler_log();
+    let wait_for_log = |pattern: &str| {
+        let grep = format!("grep '{pattern}' '{}'", log.display());
+        shell.wait_for(&grep, |lines| !lines.is_empty())
+    };
     shell.run("mkdir store; etcd-scheduler secret >ca.key");
     service.set_option("node", "count", json!(1));
     service.set_option("etcd", "tls_enabled", json!(true));
@@ -46,6 +51,7 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
     wait_for_copies(2);
     shell.run("dcos-etcd plan start rotate-ca");
     wait_for_status("clients_renew");
+    wait_for_log("plan rotate-ca is waiting.*plan resume rotate-ca");
     wait_for_copies(4);
     let (tasks, cas) = (
         task_ids(&shell.healthy(1)),
@@ -56,10 +62,8 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
     shell.run("mv ca.key kept.key; etcd-scheduler secret >ca.key");
     lose_state(&mut service);
     wait_for_status("opens none of the copies");
-    shell.run(&format!(
-        "grep 'the service is waiting.*opens none of the copies' '{}'",
-        service.scheduler_log().display()
-    ));
+    wait_for_log("the service is waiting.*opens none of the copies");
+    wait_for_log("WARN.*the service has a fault");
     shell.run("cp kept.key ca.key");
     assert!(!wait_for_status("To review and restore").contains("does not decrypt"));
     let preview = shell.run("dcos-etcd state restore --dry-run");
@@ -81,6 +85,7 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
         (tasks, cas.clone())
     );
     wait_for_status("clients_renew");
+    wait_for_log("the fault of the service has ended");
     shell.run("dcos-etcd describe | grep 4321; dcos-etcd plan resume rotate-ca; dcos-etcd plan watch rotate-ca");
     let count = wait_for_copies(7).lines().count();
 

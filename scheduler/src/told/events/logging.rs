@@ -1,0 +1,30 @@
+//! The log lines for faults and waits. Other events are logged where they happen.
+
+use etcd_api::events::{Event, What};
+use etcd_conditions::{Condition, Subject};
+use tracing::{debug, info, warn};
+
+pub(super) fn log_event(event: &Event) {
+    let (text, why) = (&event.text, event.why.as_deref());
+    match event.what {
+        What::FaultBegan { .. } => warn!(why, "{text}"),
+        What::FaultEnded { .. } | What::WaitingChanged { .. } => info!(why, "{text}"),
+        _ => debug!(event.sequence, text, "event"),
+    }
+}
+
+/// A plan that begins to wait for an operator has no event.
+pub(super) fn log_paused_plans(before: &[Condition], after: &[Condition]) {
+    for condition in after {
+        let is_same = |known: &Condition| {
+            known.code == condition.code && known.subject == condition.subject
+        };
+        if let Subject::Plan(plan) = &condition.subject
+            && condition.needs_operator()
+            && !before.iter().any(is_same)
+        {
+            let why = condition.to_string();
+            info!(why, "plan {plan} is waiting ({})", condition.code);
+        }
+    }
+}
