@@ -115,9 +115,10 @@ fn silent_master(model: &Model) -> Option<Condition> {
 /// A lost subscription or agent has a condition of its own.
 fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
     let Some(session) = model.session() else {
+        let cause = "serves, but its executor cannot report without a Mesos master";
         return links::report(model, pod)
             .is_none()
-            .then(|| not_checked_yet(pod));
+            .then(|| Condition::new(Code::MemberChanging, pod, cause));
     };
     let task = model.task(pod);
     let missing = match task {

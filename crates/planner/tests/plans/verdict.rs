@@ -58,6 +58,20 @@ fn a_silent_master_is_named_instead_of_the_executors() {
 }
 
 #[test]
+fn without_a_master_each_member_says_why_it_is_unconfirmed() {
+    let mut service = Service::healthy(3);
+    service.is_master_silent = true;
+    let why = "connection refused".to_owned();
+    service.apply(Event::Disconnected { why });
+    service.pass(45, |_, _| {});
+    assert_eq!(service.faults(), [Code::NotConnected]);
+    let unconfirmed = service.conditions.iter().filter(|condition| {
+        condition.pod().is_some() && condition.cause.ends_with("without a Mesos master")
+    });
+    assert_eq!(unconfirmed.count(), 3, "{:?}", service.conditions);
+}
+
+#[test]
 fn a_failed_client_check_affects_the_verdict_and_not_the_guard() {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(10_000);
