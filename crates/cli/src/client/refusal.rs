@@ -186,9 +186,14 @@ pub(crate) fn nothing_to_do(request: &Request, plan: &PlanInfo, is_idle: bool) -
             (Some(phase), None) => ("phase", &phase.status, &phase.waiting),
             (None, None) => ("plan", &plan.status, &plan.waiting),
         };
+    let is_resume = request.path.last().is_some_and(|verb| verb == "continue");
     let why = match waiting.as_deref().map(one_line) {
         _ if status == COMPLETE => format!("The {part} has completed"),
         Some(why) if is_idle => format!("The {part} was {why}"),
+        why if is_resume => format!(
+            "The {part} is not paused: {}",
+            why.unwrap_or_else(|| format!("it is {status}"))
+        ),
         Some(why) => format!("Command has already been issued: {why}"),
         None => format!("Command has already been issued: the {part} is {status}"),
     };
@@ -357,6 +362,11 @@ mod tests {
             whole,
             &plan("WAITING", Some("not started. Start it")),
             "The plan was not started. Start it",
+        );
+        let resume = Request::post(&["v1", "plans", "x", "continue"]);
+        assert_eq!(
+            nothing_to_do(&resume, &plan("STARTING", None), false),
+            "Cannot execute command. The plan is not paused: it is STARTING"
         );
     }
 
