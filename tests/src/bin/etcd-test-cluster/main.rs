@@ -17,6 +17,9 @@ use serde_json::Value;
 use cli::Cli;
 use keys::{Keys, PREFIX};
 
+const CLEANUP_HINT: &str =
+    "To clean up after an interrupted test, see docs/getting-started/test-cluster.md";
+
 struct Run {
     keys: Keys,
     members: usize,
@@ -48,7 +51,7 @@ fn main() -> Result<()> {
     );
 
     eprintln!(
-        "To clean up after Ctrl-C, see docs/getting-started/test-cluster.md. Now node.count is {} and etcd.heartbeat_interval is {}.",
+        "{CLEANUP_HINT}. Now node.count is {} and etcd.heartbeat_interval is {}.",
         run.members, run.heartbeat_ms
     );
     let versions = String::from_utf8(Cli.output("version")?.stdout)?;
@@ -104,7 +107,7 @@ impl Run {
         let count = keys.count_all()?;
         ensure!(
             count == 0,
-            "the service has keys ({count}). Use an empty one"
+            "the service has keys ({count}). Use an empty one. {CLEANUP_HINT}"
         );
         ensure!(
             options["backup"]["continuous"] != true,
@@ -112,7 +115,7 @@ impl Run {
         );
         ensure!(
             backups()?.is_empty(),
-            "the service has backups: see `dcos-etcd backup list`. Use a store without any"
+            "the service has backups: see `dcos-etcd backup list`. Use a store without any. {CLEANUP_HINT}"
         );
         let agents: Vec<Agent> = Cli.json("agent list")?;
         ensure!(
