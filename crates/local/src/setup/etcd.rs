@@ -3,6 +3,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_launch::EtcdVersion;
+use sha2::{Digest, Sha256};
 
 use crate::cache::{fresh_directory, make_once};
 use crate::commands::run;
@@ -150,10 +152,22 @@ fn ensure_with(
 /// Returns etcd's programs as a release archive, and makes it first if `cache` has none.
 pub fn archive(etcd: &EtcdBinaries, cache: &Path) -> Result<PathBuf> {
     let name = format!("etcd-v{}-linux-amd64", etcd.version);
-    let archive = cache.join(format!("{name}.tar.gz"));
+    // Two directories can have different binaries of one version.
+    let mut digest = Sha256::new();
+    for binary in [etcd.etcd(), etcd.etcdctl()]
+        .into_iter()
+        .chain(etcd.etcdutl())
+    {
+        let mut file = fs::File::open(&binary).or_cannot("read", &binary)?;
+        io::copy(&mut file, &mut digest).or_cannot("read", &binary)?;
+    }
+    let directory =
+        cache.join(format!("packed-{}", hex::encode(&digest.finalize()[..8])));
+    let archive = directory.join(format!("{name}.tar.gz"));
     if archive.is_file() {
         return Ok(archive);
     }
+    fs::create_dir_all(&directory).or_cannot("create", &directory)?;
     let partial = cache.join(format!("{name}.{}.partial", std::process::id()));
     let mut command = Command::new("tar");
     command

@@ -25,6 +25,27 @@ fn ensure_scripts(cache: &Path, builds: &AtomicUsize) -> Result<EtcdBinaries> {
 }
 
 #[test]
+fn other_binaries_of_the_same_version_get_an_archive_of_their_own() {
+    let [cache, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    programs(directory.path(), "3.5.30");
+    let etcd = EtcdBinaries {
+        dir: directory.path().to_owned(),
+        version: "3.5.30".to_owned(),
+    };
+    let packed_client = || {
+        let output = Command::new("tar")
+            .arg("-xOzf")
+            .arg(archive(&etcd, cache.path()).unwrap())
+            .arg("etcd-v3.5.30-linux-amd64/etcdctl")
+            .output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    assert_eq!(packed_client(), "#!/bin/sh\n");
+    script(&etcd.etcdctl(), "#!/bin/sh\necho patched\n");
+    assert_eq!(packed_client(), "#!/bin/sh\necho patched\n");
+}
+
+#[test]
 fn versions_are_read_from_what_etcd_prints() {
     #[track_caller]
     fn check(output: &str, expected: Option<&str>) {
