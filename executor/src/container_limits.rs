@@ -54,7 +54,12 @@ impl ContainerLimits {
     /// Those of the container in which this process is.
     pub fn read() -> Self {
         let of_task = OF_TASK.get().copied().unwrap_or_default();
-        ContainerLimits::of(&own_groups(), Path::new(CONTROL_GROUPS), of_task)
+        ContainerLimits::of(
+            &own_groups(),
+            Path::new(CONTROL_GROUPS),
+            of_task,
+            has_image(),
+        )
     }
 
     /// The same with the task's resources also where the agent enforces no limit.
@@ -67,7 +72,7 @@ impl ContainerLimits {
     }
 
     /// `groups` is the content of `/proc/self/cgroup`.
-    fn of(groups: &str, mounted: &Path, of_task: Self) -> Self {
+    fn of(groups: &str, mounted: &Path, of_task: Self, has_image: bool) -> Self {
         let read = |controller, v1: &[&str], v2| match Cgroup::find(
             groups, mounted, controller,
         )? {
@@ -75,11 +80,13 @@ impl ContainerLimits {
                 .iter()
                 .map(|file| fs::read_to_string(own.join(file)).ok())
                 .collect(),
-            Cgroup::V2(own) => fs::read_to_string(own.join(v2)).ok(),
             // The limit is on a parent that cannot be seen.
-            Cgroup::V2Leaf(own) => fs::read_to_string(own.join(v2))
+            Cgroup::V2Root(own) if has_image => fs::read_to_string(own.join(v2))
                 .ok()
                 .filter(|it| !it.starts_with("max")),
+            Cgroup::V2(own) | Cgroup::V2Root(own) => {
+                fs::read_to_string(own.join(v2)).ok()
+            }
         };
         let memory = read("memory", &["memory.limit_in_bytes"], "memory.max");
         let cpu = read("cpu", &["cpu.cfs_quota_us", "cpu.cfs_period_us"], "cpu.max");
@@ -117,12 +124,18 @@ pub fn memory_in_use() -> Option<u64> {
 fn memory_used_by(groups: &str, mounted: &Path) -> Option<u64> {
     let (own, field) = match Cgroup::find(groups, mounted, "memory")? {
         Cgroup::V1(own) => (own, "total_rss "),
-        Cgroup::V2(own) | Cgroup::V2Leaf(own) => (own, "anon "),
+        Cgroup::V2(own) | Cgroup::V2Root(own) => (own, "anon "),
     };
     let numbers = fs::read_to_string(own.join("memory.stat")).ok()?;
     numbers
         .lines()
         .find_map(|line| line.strip_prefix(field)?.parse().ok())
+}
+
+/// Mesos mounts the sandbox at another path only in a container with an image.
+fn has_image() -> bool {
+    let [sandbox, on_host] = ["MESOS_SANDBOX", "MESOS_DIRECTORY"].map(std::env::var_os);
+    sandbox.is_some() && sandbox != on_host
 }
 
 fn own_groups() -> String {
@@ -134,8 +147,9 @@ enum Cgroup {
     V1(PathBuf),
     /// Mesos sets limits here, and runs the processes in the child `leaf`.
     V2(PathBuf),
-    /// A container with an image sees only that child.
-    V2Leaf(PathBuf),
+    /// The top of a cgroup namespace. For a task with an image it is that child. Otherwise it is the Docker or
+    /// Podman container of the whole agent, whose usage says nothing about the task's share.
+    V2Root(PathBuf),
 }
 
 impl Cgroup {
@@ -164,7 +178,7 @@ impl Cgroup {
             None => mounted
                 .join("memory.max")
                 .exists()
-                .then(|| Cgroup::V2Leaf(mounted.to_owned())),
+                .then(|| Cgroup::V2Root(mounted.to_owned())),
         }
     }
 }
@@ -182,13 +196,23 @@ mod tests {
     /// `expected` has the memory limit, the CPU limit and the memory in use. 0 stands for none.
     #[track_caller]
     fn check(groups: &str, files: &[(String, &str)], expected: [u64; 3]) {
+        check_task(false, groups, files, expected);
+    }
+
+    #[track_caller]
+    fn check_task(
+        has_image: bool,
+        groups: &str,
+        files: &[(String, &str)],
+        expected: [u64; 3],
+    ) {
         let mounted = tempfile::tempdir().unwrap();
         for (name, content) in files {
             let path = mounted.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{content}\n")).unwrap();
         }
-        let limits = ContainerLimits::of(groups, mounted.path(), OF_TASK);
+        let limits = ContainerLimits::of(groups, mounted.path(), OF_TASK, has_image);
         let found = [
             limits.memory,
             limits.processors,
@@ -244,8 +268,15 @@ mod tests {
         check("0::/mesos/a/leaf\n", &agent, [1000, 2, 70]);
         check("0::/system.slice\n", &agent, [0, 0, 70]);
         for in_image in ["0::/\n", "0::/../../mesos/a/leaf\n"] {
-            check(in_image, &unlimited("."), [500, 5, 70]);
+            check_task(true, in_image, &unlimited("."), [500, 5, 70]);
         }
+        // The agent is in a Docker container, with and without limits.
+        check("0::/\n", &unlimited("."), [0, 0, 70]);
+        check(
+            "0::/\n",
+            &group(".", "9000", "300000 100000"),
+            [9000, 3, 70],
+        );
         check("0::/\n", &[("memory.stat".into(), "anon 70")], [500, 5, 0]);
     }
 

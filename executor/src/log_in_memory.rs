@@ -10,6 +10,7 @@
 //!
 //! `docs/development/design/memory.md` says what these numbers cannot prevent.
 
+use std::collections::VecDeque;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -42,6 +43,12 @@ const RUNS_OUT_AT_PERCENT: u64 = 90;
 
 /// Clients can fill the rest within a second or two.
 const LOOK_AT_MEMORY_EVERY: Duration = Duration::from_millis(100);
+
+/// The growth of the memory is measured over so many looks.
+const GROWTH_SAMPLES: usize = 10;
+
+/// A member stops out of turn if so many times that growth would reach the limit. It needs a second to stop.
+const GROWTH_MARGIN: u64 = 4;
 
 /// Members take turns of this length in starting etcd again.
 const TURN: Duration = Duration::from_secs(4);
@@ -81,6 +88,41 @@ pub async fn fills_the_memory(data: &Path) {
             Pressure::RunsOut => return,
         }
     }
+}
+
+/// Waits until the kernel would kill the container within seconds, so that the member cannot wait for its turn.
+pub(crate) async fn no_time_is_left(data: &Path) {
+    let Some(memory) = ContainerLimits::read().memory else {
+        return std::future::pending().await;
+    };
+    let at_first = wal::bytes_ever_written(data);
+    let mut samples = VecDeque::new();
+    loop {
+        let used = memory_in_use().unwrap_or_default();
+        if samples.len() == GROWTH_SAMPLES {
+            samples.pop_front();
+        }
+        samples.push_back(used);
+        let lowest = samples.iter().copied().min().unwrap_or(used);
+        if is_kill_imminent(memory, lowest, used) {
+            let written = wal::bytes_ever_written(data).saturating_sub(at_first);
+            if Pressure::of(memory, used, written) == Pressure::RunsOut {
+                return;
+            }
+        }
+        let is_high = used >= memory / 2;
+        tokio::time::sleep(if is_high {
+            LOOK_AT_MEMORY_EVERY
+        } else {
+            LOOK_EVERY
+        })
+        .await;
+    }
+}
+
+/// Usage above the limit shows that the kernel does not enforce it.
+fn is_kill_imminent(memory: u64, earlier: u64, used: u64) -> bool {
+    used <= memory && used + GROWTH_MARGIN * (used - earlier) >= memory
 }
 
 /// How near the log has brought the container to its limit.
@@ -222,6 +264,15 @@ mod tests {
         };
         let kept = KeptEntries::choose(Some(4096 << 20), 1024, None, &tuning);
         assert_eq!(kept.until_snapshot, 128);
+    }
+
+    #[test]
+    fn only_growing_memory_leaves_no_time_for_turns() {
+        assert!(is_kill_imminent(1000, 850, 900));
+        assert!(is_kill_imminent(1000, 988, 991));
+        assert!(!is_kill_imminent(1000, 890, 900));
+        assert!(!is_kill_imminent(1000, 990, 990));
+        assert!(!is_kill_imminent(1000, 1500, 2000));
     }
 
     #[test]

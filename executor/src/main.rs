@@ -138,7 +138,7 @@ async fn run_member(spec: PathBuf) -> anyhow::Result<()> {
         pod: spec.pod,
         generation: spec.generation,
     };
-    member::run(&spec, &sandbox, &reporter, stop).await;
+    Box::pin(member::run(&spec, &sandbox, &reporter, stop)).await;
     Ok(())
 }
 

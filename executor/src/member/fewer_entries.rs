@@ -6,7 +6,7 @@ use etcd_admin::EtcdError;
 use etcd_admin::member::{Member as Listed, MemberClient};
 
 use super::{LIMITS, Member};
-use crate::log_in_memory::{KeptEntries, fills_the_memory, turn_of};
+use crate::log_in_memory::{KeptEntries, fills_the_memory, no_time_is_left, turn_of};
 use crate::reporter::Reporter;
 
 /// Enough to hand over the leadership. Entries keep coming while etcd stops.
@@ -23,11 +23,18 @@ impl<R: Reporter> Member<'_, R> {
         client: &MemberClient,
     ) -> Duration {
         let in_turn = async {
-            kept.are_too_many(&self.data, self.version, &self.spec.tuning)
-                .await;
+            let why = tokio::select! {
+                () = kept.are_too_many(&self.data, self.version, &self.spec.tuning) => {
+                    "clients write large values; starting etcd again with fewer entries in memory"
+                }
+                () = fills_the_memory(&self.data) => {
+                    "the raft log fills the memory; starting etcd again while the others serve"
+                }
+            };
             while !self.may_stop_in_its_turn(client).await {
                 self.reporter.end_drain();
             }
+            why
         };
         let announce = |why| {
             tracing::warn!("{why}");
@@ -35,11 +42,11 @@ impl<R: Reporter> Member<'_, R> {
             self.reporter.end_drain();
         };
         tokio::select! {
-            () = in_turn => {
-                announce("clients write large values; starting etcd again with fewer entries in memory");
+            why = in_turn => {
+                announce(why);
                 self.default_grace()
             }
-            () = fills_the_memory(&self.data) => {
+            () = no_time_is_left(&self.data) => {
                 announce("the raft log fills the memory; starting etcd again before the kernel kills it");
                 GRACE_WITHOUT_MEMORY
             }
