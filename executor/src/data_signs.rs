@@ -29,7 +29,7 @@ pub enum DataSign {
 ///
 /// `failed to open WAL` and `failed to open database` alone are not in the list. etcd
 /// also uses them for missing permissions or a full disk.
-const DAMAGED: [&str; 35] = [
+const DAMAGED: [&str; 21] = [
     // wal: every error about the content of a file.
     "wal: crc mismatch",
     "walpb: crc mismatch",
@@ -52,6 +52,15 @@ const DAMAGED: [&str; 35] = [
     "failed to recover v3 backend from snapshot",
     "failed to find database snapshot file",
     "snap: crc mismatch",
+    // A truncated file or a bad disk under the database, which etcd maps.
+    "fatal error: fault",
+    "failed to recover store from backend",
+    // etcdserver, before it serves: other members have other hashes.
+    DIFFERS,
+];
+
+/// Those that prove that the content of the database is wrong, wherever it is read.
+const WRONG_DATABASE: [&str; 14] = [
     // bbolt, when it opens the file and when it walks its pages.
     "invalid database",
     "checksum error",
@@ -66,14 +75,27 @@ const DAMAGED: [&str; 35] = [
     "detected duplicated free",
     "pgids not sorted",
     "freepages: failed to get all reachable pages",
-    // A truncated file or a bad disk under the database, which etcd maps.
-    "fatal error: fault",
     // mvcc: the index names a revision that the database lacks.
-    "failed to recover store from backend",
     "range failed to find revision pair",
-    // etcdserver, before it serves: other members have other hashes.
-    DIFFERS,
 ];
+
+/// Go's texts for errors of the host. etcd wraps them in the messages above.
+const HOST_ERRORS: [&str; 5] = [
+    "too many open files",
+    "cannot allocate memory",
+    "no space left on device",
+    "disk quota exceeded",
+    "permission denied",
+];
+
+/// Whether a message of etcd or `etcdutl` proves that the content of a database is wrong.
+pub(crate) fn shows_wrong_database(message: &str) -> bool {
+    mentions(message, &WRONG_DATABASE) && !mentions(message, &HOST_ERRORS)
+}
+
+fn mentions(message: &str, phrases: &[&str]) -> bool {
+    phrases.iter().any(|phrase| message.contains(phrase))
+}
 
 /// The end of the message if the check at the start found other data at the same revision
 /// on another member. etcd cannot tell which member is wrong.
@@ -91,7 +113,8 @@ pub fn read(last_log_lines: &[String]) -> Option<DataSign> {
     let reasons = last_log_lines.iter().filter(|line| is_reason(line));
     reasons.clone().find_map(|line| behind(line)).or_else(|| {
         reasons
-            .filter(|line| DAMAGED.iter().any(|words| line.contains(words)))
+            .filter(|line| mentions(line, &DAMAGED) || mentions(line, &WRONG_DATABASE))
+            .filter(|line| !mentions(line, &HOST_ERRORS))
             .map(|line| DataSign::Damaged {
                 words: words_of(line),
             })
@@ -202,6 +225,12 @@ mod tests {
             &[
                 r#"{"level":"fatal","msg":"failed to open WAL","error":"open /d/member/wal: permission denied"}"#,
                 r#"{"level":"panic","msg":"failed to open database","error":"open /d/db: permission denied"}"#,
+            ],
+            "nothing",
+        );
+        check(
+            &[
+                r#"{"level":"panic","msg":"failed to recover v3 backend from snapshot","error":"open /d/snap: too many open files"}"#,
             ],
             "nothing",
         );

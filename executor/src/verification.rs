@@ -10,6 +10,7 @@ use mesos_v1::{ExecutorEvent, ExecutorHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
+use crate::data_signs::shows_wrong_database;
 use crate::download::{download, key_label};
 use crate::lone_etcd::LoneEtcd;
 use crate::program_check::check_program;
@@ -19,16 +20,6 @@ use crate::restoring;
 const DIRECTORY: &str = "verification";
 /// Only the member itself knows it. `etcdutl` and etcd have to agree.
 const PEER_URL: &str = "http://127.0.0.1:2380";
-/// Where one of these is in the last words of etcd or its tool, nothing is known of the backup.
-const OF_THE_AGENT: [&str; 7] = [
-    "unknown command",
-    "no space left",
-    "quota exceeded",
-    "cannot allocate memory",
-    "input/output error",
-    "killed by signal",
-    "not ready within",
-];
 
 /// Verifies it, and reports the result as the end of the task.
 ///
@@ -144,10 +135,42 @@ async fn verify(request: &VerifyBackup, sandbox: &Path) -> Result<Verified, Stri
     }))
 }
 
-/// The backup is damaged, unless the agent was in the way.
+/// Only a proof condemns a backup. A wrong checksum may be the agent's fault, so the scheduler compares that
+/// itself after any other failure.
 fn damaged(why: String) -> Result<Verified, String> {
-    match OF_THE_AGENT.iter().any(|sign| why.contains(sign)) {
-        true => Err(why),
-        false => Ok(Verified::Damaged { why }),
+    if shows_wrong_database(&why) {
+        Ok(Verified::Damaged { why })
+    } else {
+        Err(why)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wrong_content_is_damage() {
+        for (message, is_damage) in [
+            ("Error: invalid database", true),
+            (
+                "panic: freepages: failed to get all reachable pages (page 7: out of bounds: 5)",
+                true,
+            ),
+            (
+                "Error: open member/snap/db: too many open files in system",
+                false,
+            ),
+            ("Error: expected sha256 [1 2], got [3 4]", false),
+            ("runtime: failed to create new OS thread", false),
+            (
+                "etcd exited with 1: listen tcp 127.0.0.1:4711: bind: address already in use",
+                false,
+            ),
+            ("fatal error: fault", false),
+            ("etcdutl failed without output", false),
+        ] {
+            assert_eq!(damaged(message.to_owned()).is_ok(), is_damage, "{message}");
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_api::backup_id::{LATEST, Point};
 use etcd_api::backups::{Backup, VerifiedMoment};
+use etcd_backoff::Backoff;
 use etcd_backup::Manifest;
 use etcd_backup::catalog::View;
 use etcd_keys::Wanted;
@@ -17,7 +18,8 @@ use etcd_planner::observed::Verification;
 use etcd_planner::offer::{Megabytes, TaskId};
 use mesos_v1::v1;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 use uuid::Uuid;
 
@@ -34,6 +36,9 @@ use crate::state::clock;
 const BEGUN_WITHIN: Duration = Duration::from_secs(600);
 /// An agent downloads the archive, and etcd reads all of it.
 const ENDED_WITHIN: Duration = Duration::from_secs(3600);
+
+/// After a verification without a result. Each attempt downloads the whole backup.
+const RETRY: Backoff = Backoff::from_secs(30, 3600);
 
 /// What the task found out, or why nothing is known.
 type Found = Result<Verified, String>;
@@ -66,6 +71,15 @@ pub(crate) struct Verifier {
 struct State {
     verification: Option<Running>,
     comparison: Option<(String, VerifiedMoment)>,
+    /// Only one, or a broken agent would have every kept backup downloaded once an hour.
+    retry: Option<Retry>,
+}
+
+/// The backup whose verification was the last to end without a result.
+struct Retry {
+    backup: String,
+    failures: u32,
+    _timer: AbortOnDropHandle<()>,
 }
 
 impl Verifier {
@@ -110,18 +124,28 @@ impl Verifier {
     /// Verifies this backup in the background.
     pub(crate) fn verify(self: &Arc<Self>, manifest: &Manifest) -> Result<(), NoBackup> {
         let (asked, told) = self.enter_verification(manifest)?;
+        let retry = self
+            .state()
+            .retry
+            .take_if(|retry| retry.backup == manifest.id);
+        let failures = retry.map_or(0, |retry| retry.failures);
         let (this, manifest) = (Arc::clone(self), manifest.clone());
         let started_ms = clock::now().0;
         tokio::spawn(async move {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let followed = async {
-                this.follow(manifest.clone(), asked, told).await;
-                this.repository.reread_damaged_segments().await;
-                this.verify_moment(&manifest).await;
-                Ok(())
+                let outcome = this.follow(manifest.clone(), asked, told).await;
+                // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
+                if outcome.is_ok() || failures == 0 {
+                    this.repository.reread_damaged_segments().await;
+                    this.verify_moment(&manifest).await;
+                }
+                Ok(outcome)
             };
-            if let Err(why) = caught(followed).await {
-                this.repository.note_unverified(&id, &why.to_string());
+            let outcome = caught(followed).await;
+            if let Err(why) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
+                this.repository.note_unverified(&id, &why);
+                this.retry_later(id, failures + 1);
             }
             this.repository.notify();
             this.context.persist().await;
@@ -143,6 +167,28 @@ impl Verifier {
             }
         });
         Ok(())
+    }
+
+    fn retry_later(self: &Arc<Self>, backup: String, failures: u32) {
+        let (verifier, id) = (Arc::clone(self), backup.clone());
+        let timer = tokio::spawn(async move {
+            loop {
+                sleep(RETRY.delay(failures)).await;
+                let catalog = verifier.repository.catalog();
+                // It cannot begin while another backup is being verified.
+                if catalog
+                    .get(&id)
+                    .is_none_or(|entry| verifier.verify(&entry.manifest).is_ok())
+                {
+                    return;
+                }
+            }
+        });
+        self.state().retry = Some(Retry {
+            backup,
+            failures,
+            _timer: AbortOnDropHandle::new(timer),
+        });
     }
 
     /// Verifies a backup that a scheduler before this one did not get to.
@@ -195,26 +241,26 @@ impl Verifier {
         (asked.from == path).then(|| asked.backup.clone())
     }
 
-    /// Waits for the result, and writes it down.
+    /// Waits for the result, and writes it down. The error says why there is none.
     async fn follow(
         &self,
         manifest: Manifest,
         asked: Verification,
         mut told: watch::Receiver<Told>,
-    ) {
-        let id = manifest.id.clone();
+    ) -> Result<(), String> {
         let found = self.look_into(asked, &mut told).await;
         let has_run = matches!(*told.borrow(), Told::HasEnded(_));
         let error = match found {
             Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
             Ok(Verified::Damaged { why }) => Some(why),
             // Of a damaged archive, the agent sees only that the data breaks off.
-            Err(_) if has_run && self.repository.is_damaged(&manifest).await => return,
-            Err(why) => {
-                return self.repository.note_unverified(&id, &why);
+            Err(_) if has_run && self.repository.is_damaged(&manifest).await => {
+                return Ok(());
             }
+            Err(why) => return Err(why),
         };
         self.repository.note_verified(manifest, error).await;
+        Ok(())
     }
 
     async fn look_into(

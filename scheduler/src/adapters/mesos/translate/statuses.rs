@@ -10,11 +10,13 @@ use mesos_v1::v1;
 pub fn status(status: &v1::TaskStatus) -> Option<TaskStatus> {
     let state = v1::TaskState::try_from(status.state).ok()?;
     let of_memory = v1::task_status::Reason::ContainerLimitationMemory as i32;
+    let is_at_own_limit = status.reason == Some(of_memory)
+        && !MemoryUse::parse(status.message()).is_some_and(MemoryUse::is_far_below_limit);
     Some(TaskStatus {
         task_id: TaskId(status.task_id.value.clone()),
         agent_id: status.agent_id.as_ref().map(|id| AgentId(id.value.clone())),
         verdict: match verdict(state) {
-            TaskVerdict::Over(_) if status.reason == Some(of_memory) => {
+            TaskVerdict::Over(_) if is_at_own_limit => {
                 TaskVerdict::Over(TaskEnd::OutOfMemory)
             }
             TaskVerdict::Alive(TaskState::Running) if is_not_ready(status) => {
@@ -98,12 +100,48 @@ fn words(status: &v1::TaskStatus, state: v1::TaskState) -> String {
     words
 }
 
-/// Mesos writes a page of statistics after `Memory limit exceeded: Requested: 288MB Maximum Used: ...`.
 fn beyond_memory(message: &str) -> String {
-    let limit = message.split_once("Requested: ");
-    let limit = limit.and_then(|(_, rest)| rest.split_once("MB"));
-    let of = limit.map_or(String::new(), |(limit, _)| format!(" of {limit} MB"));
-    format!("killed at its memory limit{of}; raise node.mem")
+    match MemoryUse::parse(message) {
+        Some(used) if used.is_far_below_limit() => format!(
+            "killed because its host ran out of memory; it had used at most {} MB of its {} MB",
+            used.peak_mb, used.limit_mb
+        ),
+        Some(used) => format!(
+            "killed at its memory limit of {} MB; raise node.mem",
+            used.limit_mb
+        ),
+        None => "killed at its memory limit; raise node.mem".to_owned(),
+    }
+}
+
+/// Mesos gives the same reason for a kill at the limit of the task, of a cgroup above it, and of the machine.
+#[derive(Clone, Copy)]
+struct MemoryUse {
+    limit_mb: u64,
+    /// With cached files, so it is close to the limit if the task has reached that.
+    peak_mb: u64,
+}
+
+impl MemoryUse {
+    /// Reads `Memory limit exceeded: Requested: 288MB Maximum Used: 294980KB`, which a page of statistics follows.
+    fn parse(message: &str) -> Option<Self> {
+        let megabytes_after = |label: &str| {
+            let amount = message.split_once(label)?.1.split_whitespace().next()?;
+            let (number, unit) = amount.split_at(amount.find(char::is_alphabetic)?);
+            let power = ["B", "KB", "MB", "GB", "TB"]
+                .iter()
+                .position(|known| *known == unit)?;
+            Some(number.parse::<u64>().ok()?.checked_mul(1 << (10 * power))? >> 20)
+        };
+        Some(MemoryUse {
+            limit_mb: megabytes_after("Requested: ")?,
+            peak_mb: megabytes_after("Maximum Used: ")?,
+        })
+    }
+
+    fn is_far_below_limit(self) -> bool {
+        self.peak_mb < self.limit_mb / 4 * 3
+    }
 }
 
 /// The executor's report. One of a later format is not guessed at.
@@ -140,6 +178,27 @@ mod tests {
             let told = super::status(&status).unwrap();
             assert_eq!(told.words, expected);
             assert_eq!(told.verdict, TaskVerdict::Over(TaskEnd::OutOfMemory));
+        }
+    }
+
+    #[test]
+    fn a_kill_far_below_the_limit_is_the_hosts_fault() {
+        for (amounts, expected) in [
+            ("1056MB Maximum Used: 27144KB", "26 MB of its 1056 MB"),
+            ("2GB Maximum Used: 7602177B", "7 MB of its 2048 MB"),
+        ] {
+            let killed = v1::TaskStatus {
+                state: v1::TaskState::TaskFailed as i32,
+                message: Some(format!(
+                    "Memory limit exceeded: Requested: {amounts}\n\nMEMORY STATISTICS:"
+                )),
+                reason: Some(v1::task_status::Reason::ContainerLimitationMemory as i32),
+                ..Default::default()
+            };
+            let translated = status(&killed).unwrap();
+            assert_eq!(translated.verdict, TaskVerdict::Over(TaskEnd::Failed));
+            assert!(translated.words.contains("its host ran out of memory"));
+            assert!(translated.words.ends_with(expected), "{}", translated.words);
         }
     }
 
