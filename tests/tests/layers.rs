@@ -126,6 +126,45 @@ fn connections_use_our_resolver() {
     }
 }
 
+/// The client applies the lock check, the breaker, the version rules and the check of the cluster ID.
+#[test]
+fn only_the_client_connects_to_members() {
+    const WAYS_TO_A_MEMBER: [&str; 6] = [
+        "MemberClient",
+        "etcd_client::",
+        "external::",
+        "trust::client_config",
+        "etcd_resolver::connect",
+        "tonic::",
+    ];
+    // None of these calls a member.
+    const OTHER_HTTP_CLIENTS: [&str; 4] = [
+        "adapters/secrets.rs",
+        "adapters/service_account.rs",
+        "controllers/backups/full/importing.rs",
+        "start/plan_update.rs",
+    ];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scheduler/src");
+    for file in sources(root.clone()) {
+        let path = file.strip_prefix(&root).unwrap().to_str().unwrap();
+        if path.starts_with("adapters/members/client/")
+            || path == "adapters/members/client.rs"
+            || path.contains("tests")
+        {
+            continue;
+        }
+        let text = fs::read_to_string(&file).unwrap();
+        let code = text.split("mod tests {").next().unwrap();
+        let http = (!OTHER_HTTP_CLIENTS.contains(&path)).then_some("http_client()");
+        for way in WAYS_TO_A_MEMBER.into_iter().chain(http) {
+            assert!(
+                !code.contains(way),
+                "{path}: replace {way} by adapters/members/client.rs"
+            );
+        }
+    }
+}
+
 /// Code reads conditions, and never takes their sentences or commands apart.
 #[test]
 fn no_message_is_split() {

@@ -1,9 +1,11 @@
-//! The table of all codes, the most urgent first.
+//! The table of all codes. Those of 1.4.0 are in the order of urgency. Later ones follow them, so that no released
+//! variant changes its number, and name the code before which they rank.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use self::Category::{Health, Notice, Setup, Waiting};
 use self::Progress::{Exceptional, Pending, Queued, Working};
@@ -82,28 +84,31 @@ const _: () = {
 };
 
 macro_rules! codes {
-    ($($code:ident = $name:literal, $severity:expr, $impact:expr, $category:expr $(=> $deadline:expr)?, $meaning:literal;)+) => {
+    ($($code:ident $(before $next:ident)? = $name:literal, $severity:expr, $impact:expr, $category:expr $(=> $deadline:expr)?, $meaning:literal;)+) => {
         /// What a condition is about. The order is that of urgency.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
         #[non_exhaustive]
         #[schemars(with = "String")]
         pub enum Code {
             $(#[doc = $meaning] #[serde(rename = $name)] $code,)+
-            /// A code of another release.
-            #[serde(other, rename = "unknown")]
-            Unknown,
         }
 
         impl Code {
-            /// Every code of this release.
-            pub const ALL: &[Code] = &[$(Code::$code),+];
+            const ROWS: &[Code] = &[$(Code::$code),+];
+
+            /// Lower is more urgent.
+            const fn rank(self) -> u32 {
+                match self {
+                    $($(Code::$code => (Code::$next as u32) << 16 | self as u32,)?)+
+                    _ => (self as u32) << 16 | 0xffff,
+                }
+            }
 
             /// Its row of the table.
             #[must_use]
             pub const fn declaration(self) -> Declaration {
                 let (name, severity, impact, category, meaning) = match self {
                     $(Code::$code => ($name, $severity, $impact, $category, $meaning),)+
-                    Code::Unknown => ("unknown", None, Healthy, Waiting(Exceptional), ""),
                 };
                 let deadline = match self {
                     $($(Code::$code => Some($deadline),)?)+
@@ -125,6 +130,27 @@ macro_rules! codes {
 }
 
 impl Code {
+    /// Every code of this release, the most urgent first.
+    pub const ALL: &[Code] = &{
+        let mut all = [Code::Unknown; Code::ROWS.len() - 1];
+        let (mut row, mut length) = (0, 0);
+        while row < Code::ROWS.len() {
+            let code = Code::ROWS[row];
+            row += 1;
+            if matches!(code, Code::Unknown) {
+                continue;
+            }
+            let mut index = length;
+            while index > 0 && all[index - 1].rank() > code.rank() {
+                all[index] = all[index - 1];
+                index -= 1;
+            }
+            all[index] = code;
+            length += 1;
+        }
+        all
+    };
+
     /// The faults that fail a health check although all pods are healthy, since release 1.2.0.
     pub const RISKS: [Code; 3] =
         [Code::UnmanagedMember, Code::PeerLinkDown, Code::DataDeleted];
@@ -155,6 +181,25 @@ impl Code {
     pub fn is_fault(self) -> bool {
         matches!(self.category(), Waiting(_) | Health)
             && self.declaration().severity != Some(Info)
+    }
+}
+
+impl Ord for Code {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.rank().cmp(&other.rank())
+    }
+}
+
+impl PartialOrd for Code {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// serde's own fallback has to be the last variant.
+impl<'de> Deserialize<'de> for Code {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(|name| Code::named(&name))
     }
 }
 
@@ -330,4 +375,24 @@ codes! {
     OpenState = "open_state", Some(Serious), Healthy, Setup, "Anyone can change the state in ZooKeeper";
     SharedState = "shared_state", Some(Warning), Healthy, Setup, "Other ZooKeeper users have rights on the scheduler's state";
     DebugRequests = "debug_requests", Some(Serious), Healthy, Setup, "At the log level `debug`, etcd serves recent values without authentication";
+    Unknown = "unknown", None, Healthy, Waiting(Exceptional), "A code of another release";
+    // Since 1.5.0.
+    MemberListDisputed before UnmanagedMember = "member_list_disputed", Some(Warning), Attention, Health, "A member list lacks most voters and no second source confirms that, so the scheduler ignores it";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_code_ranks_by_urgency_and_renumbers_no_released_one() {
+        let position = |code| Code::ALL.iter().position(|other| *other == code);
+        assert_eq!(
+            position(Code::MemberListDisputed).map(|index| index + 1),
+            position(Code::UnmanagedMember)
+        );
+        assert!(Code::ALL.is_sorted());
+        assert!(Code::MemberListDisputed as u32 > Code::Unknown as u32);
+        assert_eq!(position(Code::Unknown), None);
+    }
 }

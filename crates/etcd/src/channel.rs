@@ -1,19 +1,47 @@
 //! gRPC channels whose host names go through [`etcd_resolver`].
 
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// A channel that connects at its first call, and again after the connection broke.
-pub(crate) fn connect_lazily(endpoint: &Endpoint) -> Channel {
-    endpoint.connect_with_connector_lazy(tower::service_fn(|uri: Uri| async move {
-        let default_port = if uri.scheme_str() == Some("https") {
-            443
-        } else {
-            80
-        };
-        let port = uri.port_u16().unwrap_or(default_port);
-        etcd_resolver::connect(uri.host().unwrap_or_default(), port)
-            .await
-            .map(TokioIo::new)
+/// Whether a channel may open another connection, which could lead to another process.
+#[derive(Debug, Default)]
+pub(crate) struct Pinning {
+    is_pinned: AtomicBool,
+    has_connected: AtomicBool,
+}
+
+impl Pinning {
+    pub(crate) fn pin(&self) {
+        self.is_pinned.store(true, Ordering::SeqCst);
+    }
+
+    fn forbids_connecting(&self) -> bool {
+        self.is_pinned.load(Ordering::SeqCst) && self.has_connected.load(Ordering::SeqCst)
+    }
+}
+
+/// A channel that connects at its first call, and again after the connection broke, unless it is pinned.
+pub(crate) fn connect_lazily(endpoint: &Endpoint, pinning: Arc<Pinning>) -> Channel {
+    endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
+        let pinning = Arc::clone(&pinning);
+        async move {
+            if pinning.forbids_connecting() {
+                return Err(io::Error::other("the connection was closed"));
+            }
+            let default_port = if uri.scheme_str() == Some("https") {
+                443
+            } else {
+                80
+            };
+            let port = uri.port_u16().unwrap_or(default_port);
+            let stream =
+                etcd_resolver::connect(uri.host().unwrap_or_default(), port).await?;
+            pinning.has_connected.store(true, Ordering::SeqCst);
+            Ok(TokioIo::new(stream))
+        }
     }))
 }

@@ -19,6 +19,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 impl MemberClient {
     /// The newest revision up to `wanted` at which a compaction keeps all current values.
     ///
+    /// **etcd loads all changes since `wanted` into its memory for this.** [`etcd_keys::compaction`] finds the
+    /// revision in a snapshot instead.
+    ///
     /// # Errors
     ///
     /// [`EtcdError::Compacted`] if nothing is left to compact. [`EtcdError::Other`] if no revision near

@@ -169,6 +169,26 @@ pub enum EtcdError {
         /// etcd's message.
         message: String,
     },
+
+    /// The answer came from another cluster than the client is [bound to](crate::MemberClient::bound_to).
+    #[error(
+        "member {member_id:x} of another cluster ({cluster_id:x}) answers at {endpoint}"
+    )]
+    OtherCluster {
+        /// The client URL that was called.
+        endpoint: String,
+        /// The cluster that has answered.
+        cluster_id: u64,
+        /// The member that has answered.
+        member_id: u64,
+    },
+
+    /// A safeguard of the caller has kept the request back.
+    #[error("{reason}")]
+    NotSent {
+        /// Why.
+        reason: String,
+    },
 }
 
 impl EtcdError {

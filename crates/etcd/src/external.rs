@@ -94,6 +94,7 @@ impl Access {
         Box::pin(opened)
             .await
             .map_err(|_| self.error("the login got no answer"))?
+            .map(|client| client.bound_to(None))
     }
 
     /// The same TLS settings for HTTP requests. `None` without TLS.

@@ -5,7 +5,7 @@
 //! and the named issues. Not listed: bugs of versions before 3.4, bugs that only stop or
 //! slow etcd, and bugs that no version is free of yet (etcd#21178 and etcd#21610: a member
 //! that joins anew at an old address can stop or remove itself; etcd#22376: a compaction can
-//! drop keys, which `compaction.rs` avoids).
+//! drop keys, which `etcd_keys::compaction` avoids).
 
 use std::fmt;
 
@@ -79,6 +79,10 @@ pub fn not_to_be_chosen(
         .filter_map(|bug| Some((bug, bug.fixed_in(version)?)))
         .collect();
     let fixed_in = bugs.iter().map(|(_, fixed_in)| *fixed_in).max()?;
+    // The first patch without them must not bring a new one.
+    let fixed_in = triggered_by_entries_without_writes(fixed_in)
+        .and_then(|bug| bug.fixed_in(fixed_in))
+        .unwrap_or(fixed_in);
     bugs.first().map(|(bug, _)| (*bug, fixed_in))
 }
 
@@ -102,6 +106,18 @@ pub fn triggered_by_defragmentation(version: EtcdVersion) -> Option<&'static Dat
     known_data_bugs(version)
         .into_iter()
         .find(|bug| TRIGGERED_BY_DEFRAGMENTATION.contains(&bug.id))
+}
+
+const BY_ENTRIES_WITHOUT_WRITES: &str = "etcd#14382";
+
+/// A bug of `version` that Raft entries trigger whose application does not touch the database: those of
+/// `AlarmList` and `AuthStatus`. They leave the consistent index behind that of the next Raft snapshot.
+pub fn triggered_by_entries_without_writes(
+    version: EtcdVersion,
+) -> Option<&'static DataBug> {
+    known_data_bugs(version)
+        .into_iter()
+        .find(|bug| bug.id == BY_ENTRIES_WITHOUT_WRITES)
 }
 
 /// The versions from `3.minor.first` up to, but without, `3.minor.fixed_in`.
@@ -130,6 +146,12 @@ pub const DATA_BUGS: &[DataBug] = &[
         id: "etcd#14370",
         text: "a cluster of one member can lose acknowledged writes in a crash",
         affected: &[line(4, 0, 21), line(5, 0, 5)],
+    },
+    DataBug {
+        id: BY_ENTRIES_WITHOUT_WRITES,
+        text: "after requests such as `alarm list`, a member that crashes can be \
+               unable to open its data",
+        affected: &[line(5, 3, 5)],
     },
     DataBug {
         id: "etcd#20653",
@@ -350,7 +372,7 @@ mod tests {
                 .map(|(id, fixed_in)| (*id, fixed_in.as_str()));
             assert_eq!(found, expected, "{version}");
         }
-        check("3.5.0", 3, Some(("etcd#13766", "3.5.3")));
+        check("3.5.0", 3, Some(("etcd#13766", "3.5.5")));
         check("3.5.1", 1, Some(("etcd#13766", "3.5.5")));
         check("3.5.3", 3, None);
         check("3.5.4", 1, Some(("etcd#14370", "3.5.5")));

@@ -17,6 +17,7 @@
 //! This crate makes no decisions. Ids are etcd's plain 64-bit numbers.
 
 mod channel;
+mod cluster_check;
 mod compaction;
 pub mod counters;
 pub mod data_dir;

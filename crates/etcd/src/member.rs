@@ -16,6 +16,8 @@ use rustls::client::danger::ServerCertVerifier;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use crate::EtcdError;
+use crate::channel::{Pinning, connect_lazily};
+use crate::cluster_check::{ClusterCheck, HasSender};
 use crate::trust;
 use crate::trust::Verification;
 
@@ -158,7 +160,11 @@ pub struct MemberClient {
     pub(crate) limits: CallLimits,
     pub(crate) client: Client,
     /// For calls that the library lacks.
+    pub(crate) channel: tonic::transport::Channel,
+    /// For a watch, which has a connection of its own.
     pub(crate) transport: Box<Endpoint>,
+    pub(crate) pinning: Arc<Pinning>,
+    pub(crate) cluster_check: ClusterCheck,
 }
 
 impl std::fmt::Debug for MemberClient {
@@ -306,14 +312,19 @@ impl MemberClient {
                 .tls_config_with_verifier(config, known)
                 .map_err(|error| bad_endpoint(error.to_string()))?;
         }
-        let channel = Channel::Tonic(crate::channel::connect_lazily(&transport));
-        let client = Client::from_channel(channel, Some(options)).await;
+        let pinning = Arc::<Pinning>::default();
+        let channel = connect_lazily(&transport, Arc::clone(&pinning));
+        let client =
+            Client::from_channel(Channel::Tonic(channel.clone()), Some(options)).await;
         let client = client.map_err(|error| bad_endpoint(error.to_string()))?;
         Ok(MemberClient {
             endpoint: client_url.to_owned(),
             limits,
             client,
+            channel,
             transport: Box::new(transport),
+            pinning,
+            cluster_check: ClusterCheck::default(),
         })
     }
 
@@ -535,7 +546,7 @@ impl MemberClient {
     }
 
     /// Runs a call that changes something, which needs a quorum.
-    pub(crate) async fn change<Answer>(
+    pub(crate) async fn change<Answer: HasSender>(
         &self,
         call: &'static str,
         answer: impl Future<Output = Result<Answer, etcd_client::Error>>,
@@ -544,8 +555,8 @@ impl MemberClient {
         answer.map(drop)
     }
 
-    /// Runs one call with a time limit, and converts its error.
-    pub(crate) async fn bounded<Answer>(
+    /// Runs one call with a time limit, checks who has answered, and converts its error.
+    pub(crate) async fn bounded<Answer: HasSender>(
         &self,
         call: &'static str,
         limit: Duration,
@@ -554,7 +565,10 @@ impl MemberClient {
         // The futures of generated code are large. In a box they do not enlarge the
         // callers' futures.
         match tokio::time::timeout(limit, Box::pin(answer)).await {
-            Ok(Ok(answer)) => Ok(answer),
+            Ok(Ok(answer)) => self
+                .cluster_check
+                .validate(&self.endpoint, &answer)
+                .map(|()| answer),
             Ok(Err(error)) => Err(EtcdError::from_client(&self.endpoint, call, error)),
             Err(_) => {
                 let endpoint = self.endpoint.clone();

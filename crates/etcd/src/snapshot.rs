@@ -10,6 +10,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use etcd_client::SnapshotStreaming;
 
 use crate::EtcdError;
+use crate::cluster_check::ClusterCheck;
 use crate::member::MemberClient;
 
 /// Length of the checksum after the database, in bytes.
@@ -95,6 +96,7 @@ impl SnapshotSum {
 #[derive(Debug)]
 pub struct SnapshotStream {
     endpoint: String,
+    cluster_check: ClusterCheck,
     pieces: SnapshotStreaming,
     /// `None` after the end of the snapshot.
     sum: Option<SnapshotSum>,
@@ -117,6 +119,7 @@ impl MemberClient {
             .await?;
         Ok(SnapshotStream {
             endpoint: self.endpoint().to_owned(),
+            cluster_check: self.cluster_check.clone(),
             pieces,
             sum: Some(SnapshotSum::default()),
             left: 0,
@@ -154,6 +157,7 @@ impl SnapshotStream {
         let message = message
             .map_err(|error| EtcdError::from_client(&self.endpoint, "snapshot", error))?;
         if let Some(message) = message {
+            self.cluster_check.validate(&self.endpoint, &message)?;
             sum.feed(message.blob());
             self.left = message.remaining_bytes();
             return Ok(Some(message.blob().to_vec()));

@@ -95,25 +95,22 @@ impl MemberClient {
     /// Any refusal of etcd.
     pub async fn users(&self) -> Result<Vec<(String, bool)>, EtcdError> {
         let mut auth = self.client.auth_client();
-        let all = async {
-            let mut users = Vec::new();
-            for name in auth
-                .user_list()
-                .await?
-                .users()
-                .iter()
-                .filter(|it| *it != ROOT)
-            {
-                let mut has_access = false;
-                for role in auth.user_get(name).await?.roles() {
-                    has_access |= role == ROOT
-                        || !auth.role_get(role).await?.permissions().is_empty();
-                }
-                users.push((name.clone(), has_access));
+        let limit = self.limits.quorum;
+        let mut users = Vec::new();
+        let list = self.bounded("user list", limit, auth.user_list()).await?;
+        for name in list.users().iter().filter(|name| *name != ROOT) {
+            let mut has_access = false;
+            let user = self.bounded("user get", limit, auth.user_get(name)).await?;
+            for role in user.roles() {
+                has_access |= role == ROOT || {
+                    let role =
+                        self.bounded("role get", limit, auth.role_get(role)).await?;
+                    !role.permissions().is_empty()
+                };
             }
-            Ok(users)
-        };
-        self.bounded("user list", self.limits.quorum, all).await
+            users.push((name.clone(), has_access));
+        }
+        Ok(users)
     }
 
     /// Logs in as `root`, which changes nothing.

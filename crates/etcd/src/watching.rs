@@ -1,6 +1,7 @@
 //! What a continuous backup asks of a member. `etcd-client` neither marks the fragments of a watch
 //! response nor has `AuthStatus`, so these two calls have their own messages (etcd: `rpc.proto`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::GetOptions;
@@ -13,6 +14,8 @@ use tonic::{Code, Request, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::EtcdError;
+use crate::channel::connect_lazily;
+use crate::cluster_check::{HasSender, Sender};
 use crate::member::MemberClient;
 
 /// A larger response is asked for again in fragments.
@@ -39,6 +42,8 @@ struct CreateWatch {
 
 #[derive(Message)]
 struct WatchResponse {
+    #[prost(message, tag = 1)]
+    header: Option<Sender>,
     #[prost(bool, tag = 4)]
     canceled: bool,
     #[prost(int64, tag = 5)]
@@ -56,6 +61,34 @@ struct WatchResponse {
 struct Event {
     #[prost(bytes, tag = 2)]
     record: Vec<u8>,
+}
+
+#[derive(Message)]
+struct AuthStatusResponse {
+    #[prost(message, tag = 1)]
+    header: Option<Sender>,
+    #[prost(bool, tag = 2)]
+    is_enabled: bool,
+    #[prost(uint64, tag = 3)]
+    revision: u64,
+}
+
+impl HasSender for WatchResponse {
+    fn sender(&self) -> Option<Sender> {
+        self.header
+    }
+}
+
+impl HasSender for AuthStatusResponse {
+    fn sender(&self) -> Option<Sender> {
+        self.header
+    }
+}
+
+async fn grpc(channel: Channel) -> Result<Grpc<Channel>, etcd_client::Error> {
+    let mut grpc = Grpc::new(channel);
+    grpc.ready().await?;
+    Ok(grpc)
 }
 
 /// The state of users and roles.
@@ -89,12 +122,6 @@ pub struct Watch {
 }
 
 impl MemberClient {
-    async fn grpc(&self) -> Result<Grpc<Channel>, etcd_client::Error> {
-        let mut grpc = Grpc::new(crate::channel::connect_lazily(&self.transport));
-        grpc.ready().await?;
-        Ok(grpc)
-    }
-
     /// Watches all keys, from a revision on. Up to `fragments_until`, responses come in fragments.
     #[must_use]
     pub fn watch_all(&self, start_revision: i64, fragments_until: i64) -> Watch {
@@ -150,12 +177,15 @@ impl MemberClient {
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
         let limit = if fragment { usize::MAX } else { max_bytes };
         let open = async {
-            let mut grpc = self.grpc().await?.max_decoding_message_size(limit);
+            let channel = connect_lazily(&self.transport, Arc::default());
+            let mut grpc = grpc(channel).await?.max_decoding_message_size(limit);
             let codec = ProstCodec::default();
-            Ok(grpc.streaming(Request::new(requests), path, codec).await?)
+            Ok(grpc
+                .streaming(Request::new(requests), path, codec)
+                .await?
+                .into_inner())
         };
-        let responses = self.bounded("watch", self.limits.local, open).await?;
-        Ok(responses.into_inner())
+        self.bounded("watch", self.limits.local, open).await
     }
 
     /// The state of users and roles. The call commits a Raft entry.
@@ -166,11 +196,22 @@ impl MemberClient {
     pub async fn auth_status(&self) -> Result<AuthStatus, EtcdError> {
         let path = PathAndQuery::from_static("/etcdserverpb.Auth/AuthStatus");
         let ask = async {
-            let (mut grpc, codec) = (self.grpc().await?, ProstCodec::default());
-            Ok(grpc.unary(Request::new(()), path, codec).await?)
+            let (mut grpc, codec) =
+                (grpc(self.channel.clone()).await?, ProstCodec::default());
+            Ok(grpc
+                .unary(Request::new(()), path, codec)
+                .await?
+                .into_inner())
         };
-        let answer = self.bounded("auth status", self.limits.quorum, ask).await?;
-        Ok(answer.into_inner())
+        let AuthStatusResponse {
+            is_enabled,
+            revision,
+            ..
+        } = self.bounded("auth status", self.limits.quorum, ask).await?;
+        Ok(AuthStatus {
+            is_enabled,
+            revision,
+        })
     }
 
     /// For how many seconds a lease was granted. `None` if it has expired or was revoked.
@@ -249,6 +290,9 @@ impl Watch {
             message: message.to_owned(),
         };
         let response = response.ok_or_else(|| ended("the member closed the stream"))?;
+        self.client
+            .cluster_check
+            .validate(self.client.endpoint(), &response)?;
         if response.compact_revision > 0 {
             return Err(EtcdError::Compacted);
         }

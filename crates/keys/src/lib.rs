@@ -12,11 +12,13 @@
 //! | what does the restore of a prefix do with each key? | `restoring.rs` |
 //! | how is a changed copy of a database written? | `rewriting.rs`, `pages/bulk.rs` |
 //! | what does a continuous backup record? | `changes.rs`, and from a snapshot `history.rs` |
+//! | at which revision does a compaction lose no key? | `compaction.rs` |
 //! | how are keys and values written as text? | `text.rs` |
 //!
 //! This crate knows no network. It is small, so that it can be optimised in every profile.
 
 pub mod changes;
+pub mod compaction;
 mod database;
 mod growth;
 pub mod history;

@@ -10,7 +10,7 @@ use crate::changes::{
 };
 use crate::commands::client_impact;
 use crate::commands::plan_commands;
-use crate::health::{member_status, quorum, tracking};
+use crate::health::{answers, member_status, quorum, tracking};
 use crate::members::{adoption, reached};
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
@@ -26,7 +26,6 @@ use crate::places::{amounts, giving_back};
 use crate::procedure::trial;
 use crate::turn::decision::Decision;
 
-mod clock_step;
 mod deadlines;
 mod retries;
 mod tasks;
@@ -35,8 +34,11 @@ impl Model {
     /// Applies one event. It may change the record. The event loop stores the record
     /// before it acknowledges the event or acts on it.
     pub fn apply(&mut self, event: Event, now: Timestamp) {
-        self.set_clock(now);
-        self.started.get_or_insert(now);
+        self.clock = now;
+        if self.started.is_none() {
+            self.started = Some(now);
+            self.record.clamp_times(now);
+        }
         match event {
             // What Mesos says.
             Event::Subscribed {
@@ -250,7 +252,7 @@ impl Model {
         self.see(pod, |seen| seen.health = Some((now, report)));
     }
 
-    fn note_probe(&mut self, index: PodIndex, probe: Probe) {
+    fn note_probe(&mut self, index: PodIndex, mut probe: Probe) {
         if !self.runs(index) {
             // A late answer: the member has a successor by now, or has left.
             return;
@@ -263,6 +265,7 @@ impl Model {
             // The answer has shown that another seat has this name.
             return;
         }
+        answers::validate(self, index, &mut probe);
         self.observed.without_quorum_since.get_or_insert(probe.at);
         if let Ok(answer) = &probe.answer {
             if answer.linearizable && answer.leader.is_some() {

@@ -68,6 +68,7 @@ pub fn all(
     if is_managed {
         conditions.extend(of_cluster(model));
         conditions.extend(clocks::conditions(model));
+        conditions.extend(evidence::disputed_member_list(model));
         conditions.extend(settings::conditions(model));
         conditions.extend(risks::conditions(model));
         conditions.extend(kept_volumes::conditions(&model.record));

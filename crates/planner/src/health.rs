@@ -1,6 +1,7 @@
 //! What was observed of the cluster: quorum, members, alarms.
 
 pub mod alarms;
+pub(crate) mod answers;
 pub(crate) mod certificates;
 pub(crate) mod clocks;
 pub(crate) mod defragmenting;

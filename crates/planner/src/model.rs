@@ -33,6 +33,7 @@ macro_rules! named {
 pub mod address;
 pub mod adoption;
 pub mod alarm;
+mod calendar;
 pub mod effect;
 pub mod event;
 pub mod evidence;
@@ -80,6 +81,8 @@ pub struct Model {
     pub(crate) next_effect: EffectId,
     /// When the first event came.
     pub(crate) started: Option<Timestamp>,
+    /// How far the calendar has stepped since then.
+    calendar_offset_ms: i64,
     /// What was wanted when the first offer since the last REVIVE was declined.
     pub(crate) declined_for: Option<(TargetId, record::Seats)>,
     /// When the first pod last reported that it has lost its link to the member.
@@ -104,6 +107,7 @@ impl Model {
             next_due: |_, _, _| None,
             next_effect: EffectId(1),
             started: None,
+            calendar_offset_ms: 0,
             declined_for: None,
             links_lost: BTreeMap::new(),
             restore_candidate: None,

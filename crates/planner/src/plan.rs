@@ -12,7 +12,7 @@ use crate::floor::stopping;
 use crate::health::{alarms, member_status};
 use crate::members::{
     birth, by_hand, ended_launches, joining, launching, newest_data, own_places, recipe,
-    reconciling,
+    reconciling, reinstatement,
 };
 use crate::model::Model;
 use crate::model::observed::MesosLink;
@@ -79,6 +79,7 @@ fn report_without_master(draft: &mut Draft<'_>, why: &str) {
 
 /// First, so that every later phase sees what has happened to the pods.
 fn update_record(draft: &mut Draft<'_>) {
+    reinstatement::reinstate_members(draft);
     newest_data::choose(draft);
     recipe::adopt_recipes(draft);
     recipe::forget_failures(draft);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::response::Response;
-use etcd_admin::{CallLimits, Member, MemberClient, MemberStatus};
+use etcd_admin::{CallLimits, Member, MemberStatus};
 use etcd_api::backups::Staging;
 use etcd_api::diagnostic::{
     Diagnostic, DiskLatency, EndpointHash, EndpointHealth, EndpointStatus, Header,
@@ -15,9 +15,8 @@ use etcd_planner::observed::DiskRoom;
 use futures_util::future::join_all;
 
 use super::{ApiState, answer, certificates, status};
-use crate::adapters::members::metrics_page;
+use crate::adapters::members::client::{self, Client};
 use crate::adapters::members::probing::running_members;
-use crate::adapters::members::tls::for_url;
 use crate::controllers::workers::LATEST;
 use crate::state::clock;
 use crate::state::published::Published;
@@ -48,7 +47,7 @@ pub(crate) fn staging(published: &Published) -> Staging {
 pub(crate) async fn show(State(state): State<ApiState>) -> Response {
     let published = state.published();
     let members = running_members(&published).into_iter();
-    let asked = join_all(members.map(|(pod, url)| ask(pod, url)));
+    let asked = join_all(members.map(|(pod, url)| ask(&state.readers.client, pod, url)));
     let (answers, newest_backup) = tokio::join!(asked, state.backups.show(LATEST));
     let newest = answers.iter().filter(|it| !it.members.is_empty());
     let newest = newest.max_by_key(|it| it.status.as_ref().map(|it| it.raft_index));
@@ -98,10 +97,9 @@ pub(crate) async fn show(State(state): State<ApiState>) -> Response {
     })
 }
 
-async fn ask(pod: PodIndex, url: String) -> Answers {
-    let tls = for_url(&url);
-    let connect = MemberClient::connect_with(&url, tls, LIMITS);
-    let (client, metrics) = tokio::join!(connect, metrics_page::read(&url, LIMITS.local));
+async fn ask(client: &Client, pod: PodIndex, url: String) -> Answers {
+    let connect = client.connect_with(&url, LIMITS);
+    let (client, metrics) = tokio::join!(connect, client::metrics(&url, LIMITS.local));
     let metrics = metrics.unwrap_or_default();
     let disk = DiskLatency {
         pod: pod.to_string(),

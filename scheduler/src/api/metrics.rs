@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::pods::known_pod;
 use super::refusal::{Answer, Refused};
 use super::{ApiState, answer, conditions};
-use crate::adapters::members::metrics_page;
+use crate::adapters::members::client;
 use crate::adapters::members::probing::running_members;
 use crate::told::metrics::{SchedulerGauges, is_suppressed, plan_status_number};
 
@@ -30,7 +30,7 @@ pub(crate) async fn of_member(
     let pod = known_pod(&published, &pod)?;
     let mut members = running_members(&published).into_iter();
     let page = match members.find(|(index, _)| *index == pod) {
-        Some((_, url)) => metrics_page::read(&url, MEMBER_ANSWERS_WITHIN).await,
+        Some((_, url)) => client::metrics(&url, MEMBER_ANSWERS_WITHIN).await,
         None => None,
     };
     let silent = || {

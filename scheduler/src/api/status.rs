@@ -191,10 +191,11 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
             retry_at_ms: pod.failures.retry_at.map(|at| at.0),
         },
         down_since_ms: pod.down_since.map(|since| since.0),
-        replaced_from_ms: pod
-            .down_since
-            .zip(published.target.replace_after_ms)
-            .map(|(since, after)| since.0.saturating_add(after)),
+        replaced_from_ms: published
+            .members
+            .get(&index)
+            .and_then(|member| member.replaced_at)
+            .map(|at| at.0),
         member: published.members.get(&index).map(member_health),
     }
 }
@@ -207,7 +208,7 @@ fn member_health(member: &PublishedMember) -> MemberHealth {
         MemberStatus::Failing { .. } => MemberState::Failing,
         MemberStatus::Unobserved { .. } => MemberState::Unobserved,
     };
-    health.since_ms = member.status.fault_since().map(|since| since.0);
+    health.since_ms = member.fault_since.map(|since| since.0);
     health.restarts = member.restarts.count;
     health.last_restart_ms = member.restarts.last_at.map(|at| at.0);
     health.lag_entries = member.lag;

@@ -14,6 +14,7 @@ use etcd_planner::alarms::megabytes;
 use etcd_planner::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
@@ -69,6 +70,10 @@ impl Context {
             },
             disk_limit: Some(options.scheduler.disk.0 << 20).filter(|bytes| *bytes > 0),
         }
+    }
+
+    pub(crate) fn members(&self) -> &Client {
+        &self.readers.client
     }
 
     /// The id of the cluster. Empty before there is one.

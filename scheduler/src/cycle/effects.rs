@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_admin::EtcdError;
-use etcd_admin::member::MemberClient;
+use etcd_admin::{CallLimits, EtcdError};
 use etcd_launch::PodIndex;
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::effect::{Operation, Outcome};
@@ -19,14 +18,14 @@ use tracing::{info, warn};
 
 pub use crate::adapters::artifacts::source::{FileSource, NoCall};
 use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
-use crate::adapters::members::maintenance;
+use crate::adapters::members::client::Connection;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::members::trials;
+use crate::adapters::members::{maintenance, snapshots};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 use crate::adapters::secrets;
-use crate::controllers::certificates;
 use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
 use crate::told::metrics::Metrics;
@@ -377,13 +376,17 @@ pub async fn ask_etcd(
     let limit = match &effect {
         // It says itself when its own limit is over.
         Effect::Defragment { limit, .. } => 2 * *limit + MEMBERSHIP_LIMIT,
-        Effect::Compact { .. } => COMPACTION_LIMIT + MEMBERSHIP_LIMIT,
+        Effect::Compact { .. } => {
+            snapshots::ENDED_WITHIN + COMPACTION_LIMIT + MEMBERSHIP_LIMIT
+        }
         _ => MEMBERSHIP_LIMIT,
     };
-    let result =
-        tokio::time::timeout(limit, ask_members(&effect, &client_urls, &readers))
-            .await
-            .unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
+    let result = tokio::time::timeout(
+        limit,
+        Box::pin(ask_members(&effect, &client_urls, &readers)),
+    )
+    .await
+    .unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
     failpoint::hit(Stage::After, name);
     match &result {
         Ok(()) => info!(%effect, "etcd confirmed"),
@@ -451,7 +454,7 @@ pub async fn ask_backups(
 }
 
 /// Asks for a vote until etcd finds that the learner has nearly all, for a while.
-async fn promote(client: &MemberClient, member_id: u64) -> Result<(), EtcdError> {
+async fn promote(client: &Connection, member_id: u64) -> Result<(), EtcdError> {
     let started = Instant::now();
     loop {
         match client.promote(member_id).await {
@@ -477,8 +480,12 @@ async fn ask_members(
     // A refusal says more than a member that is down.
     let (mut refused, mut away) = (None, "no member is running".to_owned());
     for url in client_urls {
-        let client = match MemberClient::connect(url, certificates::for_url(url)).await {
-            Ok(client) => client,
+        let client = match readers
+            .client
+            .connect_with(url, CallLimits::default())
+            .await
+        {
+            Ok(client) => Arc::new(client),
             Err(error) => {
                 away = error.to_string();
                 continue;
@@ -496,7 +503,7 @@ async fn ask_members(
 
 /// Asks one member. The outer error holds for all members.
 async fn ask(
-    client: &MemberClient,
+    client: &Arc<Connection>,
     effect: &Effect,
 ) -> Result<Result<(), EtcdError>, String> {
     Ok(match effect {
@@ -535,7 +542,7 @@ async fn ask(
             member_id, limit, ..
         } => Ok(maintenance::defragment(client, *member_id, *limit).await?),
         Effect::Compact { keep_revisions, .. } => {
-            maintenance::compact(client, *keep_revisions, COMPACTION_LIMIT).await
+            maintenance::compact(client, *keep_revisions, COMPACTION_LIMIT).await?
         }
         Effect::Disarm { alarm } => {
             client.disarm(alarm.member_id.0, alarm.kind.as_str()).await

@@ -228,8 +228,15 @@ impl EventLoop {
         }
     }
 
+    /// The planner's time. Also tells the model what the calendar shows meanwhile.
+    fn read_clocks(&mut self) -> Timestamp {
+        let now = clock::monotonic();
+        self.model.set_calendar(now, clock::now());
+        now
+    }
+
     fn apply(&mut self, event: Event) {
-        let now = clock::now();
+        let now = self.read_clocks();
         match &event {
             Event::OfferRescinded(id) => {
                 self.early_offers.retain(|offer| offer.id != *id);
@@ -306,7 +313,7 @@ impl EventLoop {
 
     async fn turn(&mut self) -> Result<(), LoopError> {
         let started = Instant::now();
-        let now = clock::now();
+        let now = self.read_clocks();
         if self.wiring.leaves_nothing && is_removed(&self.model) {
             return self.leave();
         }
@@ -362,19 +369,10 @@ impl EventLoop {
         let urls = self.client_urls(&effect);
         let delay = self.drain_before(&effect).unwrap_or_default();
         let backups = Arc::clone(&self.wiring.backups);
-        let fence = self.store.fence();
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             if matches!(effect, Effect::Compact { .. }) {
                 backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
-            }
-            if let Err(error) = fence.check() {
-                let outcome = Outcome::Failed {
-                    why: error.to_string(),
-                };
-                // Fails only when the event loop is gone.
-                let _ = results.send(Event::EffectDone { id, outcome }).await;
-                return;
             }
             Box::pin(effects::ask_etcd(
                 id, effect, urls, readers, results, metrics,
@@ -415,7 +413,7 @@ impl EventLoop {
     }
 
     /// Client URLs of the members that an effect may be asked of: the leader's first,
-    /// then healthy ones.
+    /// then healthy ones. A compaction needs a snapshot, and spares the leader that.
     fn client_urls(&self, effect: &Effect) -> Vec<String> {
         let leader = quorum::leader(&self.model);
         let published = self.wiring.published.borrow();
@@ -427,7 +425,11 @@ impl EventLoop {
             let answer = quorum::fresh_answer(&self.model, *pod);
             let leads = answer.is_some_and(|answer| Some(answer.member_id) == leader);
             let healthy = member_status::of(&self.model, *pod).is_serving();
-            (!leads, !healthy, *pod)
+            if matches!(effect, Effect::Compact { .. }) {
+                (!healthy, leads, *pod)
+            } else {
+                (!leads, !healthy, *pod)
+            }
         });
         members.into_iter().map(|(_, url)| url).collect()
     }
@@ -454,10 +456,13 @@ impl Shell for EventLoop {
     async fn store(&mut self, decision: &Decision) -> Result<(), LoopError> {
         let effects: Vec<_> = decision.effects.iter().map(Effect::name).collect();
         self.persist(&decision.record, &effects).await?;
-        let now = clock::now();
-        let pause = decision.wake_at.map(|moment| moment.since(now));
+        let pause = decision
+            .wake_at
+            .map(|moment| moment.since(clock::monotonic()));
         self.wake_at = Instant::now() + pause.unwrap_or(Duration::from_secs(1));
-        self.wiring.offer_history.note(&decision.judged, now);
+        self.wiring
+            .offer_history
+            .note(&decision.judged, clock::now());
         self.waiting = (decision.waiting.clone(), decision.service_waiting.clone());
         Ok(())
     }

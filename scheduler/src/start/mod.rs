@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::members::breaker::Breaker;
+use crate::adapters::members::client::Client;
 use crate::adapters::members::hashing;
 use crate::adapters::members::probing;
 use crate::adapters::members::reading::Readers;
@@ -223,7 +224,12 @@ async fn prepare(
     let options = &beginning.options;
     let certificates = certificates(&store, options, marathon, &mut beginning.model)?;
     let now = clock::now();
-    let first = Published::of(&beginning.model, Default::default(), None, now);
+    let first = Published::of(
+        &beginning.model,
+        Default::default(),
+        None,
+        clock::monotonic(),
+    );
     let (pictures, published) = watch::channel(Arc::new(first));
     let past = past.await.unwrap_or_default();
     let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
@@ -235,7 +241,13 @@ async fn prepare(
         );
     }
     let metrics = Arc::new(Metrics::default());
-    let readers = Readers::new(Breaker::open(&store, published.clone())?);
+    let breaker = Breaker::open(&store, published.clone())?;
+    let readers = Readers::new(Client::new(
+        published.clone(),
+        results.clone(),
+        store.fence(),
+        breaker,
+    ));
     let context = Context::new(
         options,
         published.clone(),
@@ -345,15 +357,16 @@ fn certificates(
 /// Asks members, for as long as the event loop runs.
 fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
     let published = &api.published;
-    let breaker = &api.readers.breaker;
-    tokio::spawn(breaker.clone().watch());
-    tokio::spawn(hashing::compare_members_behind(
-        breaker.clone(),
+    let client = &api.readers.client;
+    tokio::spawn(client.breaker.clone().watch());
+    tokio::spawn(hashing::compare_members_with(
+        client.clone(),
         published.clone(),
         results.clone(),
     ));
     tokio::spawn(Arc::clone(&api.backups).compare_large_databases());
-    tokio::spawn(certificates::watch(
+    tokio::spawn(certificates::watch_with(
+        client.clone(),
         Arc::clone(&api.certificates),
         published.clone(),
         results.clone(),
@@ -366,10 +379,15 @@ fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
     };
     tokio::spawn(users::watch_password_unless(
         is_stale,
+        client.clone(),
         published.clone(),
         results.clone(),
     ));
-    tokio::spawn(probing::probe_members(published.clone(), results.clone()));
+    tokio::spawn(probing::probe_members_with(
+        client.clone(),
+        published.clone(),
+        results.clone(),
+    ));
 }
 
 /// Asks for the removal of the service, as DC/OS does by restarting its scheduler. Without a
@@ -379,9 +397,9 @@ fn remove_service(model: &mut Model) {
         by: "DC/OS".to_owned(),
         skip_lost_agents: false,
     };
-    model.apply(asked, clock::now());
+    model.apply(asked, clock::monotonic());
     if model.record.framework_id.is_none() {
-        model.apply(Event::FrameworkRemoved, clock::now());
+        model.apply(Event::FrameworkRemoved, clock::monotonic());
     }
 }
 

@@ -42,7 +42,7 @@ pub(super) fn replace_framework(
         })
         .collect();
     for status in ends {
-        model.apply(Event::TaskStatus(status), clock::now());
+        model.apply(Event::TaskStatus(status), clock::monotonic());
     }
     let record = &mut model.record;
     record.reserved_as = record.reserved_as.take().or(named);

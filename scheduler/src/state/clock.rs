@@ -1,13 +1,34 @@
-//! The wall clock, as the planner's timestamp.
+//! The scheduler's two clocks.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use etcd_planner::Timestamp;
+use rustix::time::{ClockId, clock_gettime};
 
-/// The present moment.
+/// The calendar, for what is stored or shown, and for certificates and backups. It can step either way.
 pub fn now() -> Timestamp {
-    let since_epoch = SystemTime::now()
+    Timestamp::default().plus(since_epoch())
+}
+
+/// The planner's time, which never steps. It equals the calendar at the first call, so that it continues the times
+/// of the persisted state. A standby must therefore not call it.
+pub(crate) fn monotonic() -> Timestamp {
+    static START: LazyLock<(Duration, Duration)> =
+        LazyLock::new(|| (since_boot(), since_epoch()));
+    let (uptime, calendar) = *START;
+    Timestamp::default().plus(calendar + since_boot().saturating_sub(uptime))
+}
+
+fn since_epoch() -> Duration {
+    SystemTime::now()
         .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
+        .unwrap_or_default()
+}
+
+/// Unlike `Instant`, it includes a suspension of the host, after which all observations are outdated.
+fn since_boot() -> Duration {
+    clock_gettime(ClockId::Boottime)
+        .try_into()
+        .unwrap_or_default()
 }

@@ -10,6 +10,7 @@ use std::time::Instant;
 use etcd_conditions::Condition;
 use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, PodIndex};
+use etcd_planner::changes::replace;
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::health::{member_status, planned, tolerance};
@@ -33,7 +34,7 @@ const DAY: u64 = 24 * 3600;
 /// One picture of the service.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// The moment of the turn, as the planner knows it.
+    /// The moment of the turn. Like all times here that are shown, it is by the calendar.
     pub at: Timestamp,
     /// The same on a clock that nobody sets: how old the picture is, and so
     /// whether the loop still turns, is measured from here.
@@ -112,6 +113,9 @@ pub struct PublishedMember {
     pub(crate) restarts: Restarts,
     /// Committed entries that it has not applied, if it answers.
     pub(crate) lag: Option<u64>,
+    pub(crate) fault_since: Option<Timestamp>,
+    /// When `service.replace_after` ends for it.
+    pub(crate) replaced_at: Option<Timestamp>,
 }
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
@@ -144,11 +148,24 @@ impl Published {
         service_waiting: Option<WaitingReason>,
         at: Timestamp,
     ) -> Self {
-        let member = |pod| PublishedMember {
-            status: member_status::of(model, pod),
-            restarts: model.restarts(pod).clone(),
-            lag: member_status::lag(model, pod),
+        let calendar = |time| model.to_calendar(time);
+        let member = |pod| {
+            let status = member_status::of(model, pod);
+            let mut restarts = model.restarts(pod).clone();
+            restarts.last_at = restarts.last_at.map(calendar);
+            PublishedMember {
+                status,
+                restarts,
+                lag: member_status::lag(model, pod),
+                fault_since: status.fault_since().map(calendar),
+                replaced_at: replace::due_at(model, &model.record.seats[pod])
+                    .map(calendar),
+            }
         };
+        let mut mesos = model.observed.mesos.clone();
+        if let MesosLink::Connected(session) = &mut mesos {
+            session.since = calendar(session.since);
+        }
         let members: BTreeMap<_, _> = model
             .record
             .seats
@@ -173,14 +190,24 @@ impl Published {
                 .names()
                 .filter(|pod| planned::is_being_removed(model, *pod))
                 .collect(),
-            at,
+            at: calendar(at),
             taken: Instant::now(),
-            record: model.record.clone(),
+            record: model.in_calendar_time(&model.record).into_owned(),
             target: model.target.clone(),
             target_id: model.target_id.clone(),
-            mesos: model.observed.mesos.clone(),
-            tasks: model.seen_of_all(|seen| seen.task.clone()),
-            probes: model.seen_of_all(|seen| seen.probe.clone()),
+            mesos,
+            tasks: model.seen_of_all(|seen| {
+                seen.task.clone().map(|task| TaskSeen {
+                    at: calendar(task.at),
+                    ..task
+                })
+            }),
+            probes: model.seen_of_all(|seen| {
+                seen.probe.clone().map(|probe| Probe {
+                    at: calendar(probe.at),
+                    ..probe
+                })
+            }),
             disk_room: model.seen_of_all(|seen| seen.disk_room),
             transfers: model.seen_of_all(|seen| {
                 let (_, report) = seen.volume.as_ref()?;

@@ -10,6 +10,7 @@ use etcd_planner::Timestamp;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use crate::adapters::members::client;
 use crate::adapters::members::metrics_page::{self, Total};
 use crate::adapters::members::probing::running_members;
 use crate::state::clock;
@@ -180,7 +181,7 @@ fn rate(requests: &Writes) -> Option<u32> {
 async fn totals(published: &Published) -> (Writes, Writes) {
     let members = running_members(published).into_iter();
     let asked = members.map(|(pod, url)| async move {
-        let metrics = metrics_page::read(&url, ANSWERS_WITHIN).await?;
+        let metrics = client::metrics(&url, ANSWERS_WITHIN).await?;
         let requests = Total {
             sum: metrics_page::requests(&metrics),
             count: clock::now().0 as f64 / 1e3,

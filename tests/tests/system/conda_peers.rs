@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::shell::Shell;
 use crate::stores::Server;
 
-fn binaries(package: &str, version: &str) -> PathBuf {
+pub(crate) fn binaries(package: &str, version: &str) -> PathBuf {
     let cache = etcd_local::cache_directory().unwrap();
     etcd_local::setup::conda::ensure(&cache, package, version, &|step| {
         eprintln!("{step}")

@@ -48,6 +48,7 @@ mod moved_hosts;
 mod neighbours;
 mod new_hosts;
 mod older_data;
+mod oldest_versions;
 mod on_the_wire;
 mod one_machine;
 mod page;
@@ -92,6 +93,7 @@ mod update_wait;
 mod v2_api;
 mod vip;
 mod virtual_network;
+mod wrong_evidence;
 mod zookeeper;
 
 use a_while::etcd_versions;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use etcd_api::ServiceStatus;
-use etcd_client::{Txn, TxnOp};
+use etcd_client::{DeleteOptions, GetOptions, Txn, TxnOp};
 use etcd_local::cluster::{ClusterOptions, Isolation};
 use etcd_tests::scheduler::memory_kb;
 use etcd_tests::service::{PATIENCE, is_healthy, task_ids};
@@ -196,6 +196,45 @@ async fn small_members_outlive_large_values() {
     service.wait_until_healthy().await.unwrap();
     let last = etcd::get(&before, "filling/399").await.unwrap();
     assert_eq!(last.map(|value| value.len()), Some(load.value));
+}
+
+/// A watch from the compaction's revision would make a member load all the history that is kept.
+#[tokio::test]
+async fn more_kept_history_than_memory_kills_no_member() {
+    let mut service = service_with(256).await;
+    service.start_scheduler(None).unwrap();
+    let status = service.wait_until_healthy().await.unwrap();
+    // 3,500 revisions of 100 kB.
+    fill(&service, &status, 3_500, 420 << 20).await;
+    let before = service.wait_until_healthy().await.unwrap();
+    let mut client = etcd::client(&before).await.unwrap();
+    // The last revision deletes a key and puts it again (etcd#22376).
+    client.put("rewritten", "old", None).await.unwrap();
+    let from_key = Some(DeleteOptions::new().with_from_key());
+    let rewrite = [
+        TxnOp::delete("rewritten", from_key),
+        TxnOp::put("rewritten", "new", None),
+    ];
+    let written = client.txn(Txn::new().and_then(rewrite)).await.unwrap();
+    let revisions = written.header().unwrap().revision();
+
+    let shell = Shell::for_service(&service, "");
+    for keep in [revisions - 10, 0] {
+        shell.run(&format!(
+            "dcos-etcd defragment --free-space --keep-revisions {keep} && dcos-etcd plan watch maintenance"
+        ));
+        let after = service.wait_until_healthy().await.unwrap();
+        assert_eq!(task_ids(&after), task_ids(&before));
+        assert_eq!(
+            etcd::get(&after, "rewritten").await.unwrap().as_deref(),
+            Some("new")
+        );
+    }
+    let first = Some(GetOptions::new().with_revision(revisions - 2));
+    assert!(
+        client.get("rewritten", first).await.is_err(),
+        "nothing was compacted"
+    );
 }
 
 /// The kernel stops such a member many times a second. By hand it can be another share: `ETCD_CPUS=1`.

@@ -1,7 +1,9 @@
 //! A compaction keeps all current values, whatever the last transactions were.
 
-use etcd_admin::EtcdError;
+use etcd_admin::{EtcdError, MemberClient};
 use etcd_client::{Client, DeleteOptions, GetOptions, Txn, TxnOp};
+
+use etcd_keys::compaction::{CompactionError, SafeRevisionSearch};
 
 use crate::keys::{revision, start};
 use crate::servers::START_LIMIT;
@@ -34,6 +36,18 @@ async fn all_keys(client: &mut Client) -> Vec<Vec<u8>> {
     keys.map(|pair| pair.key().to_vec()).collect()
 }
 
+async fn search_snapshot(
+    member: &MemberClient,
+    wanted: i64,
+) -> Result<i64, CompactionError> {
+    let mut search = SafeRevisionSearch::new(wanted);
+    let mut snapshot = member.snapshot().await.unwrap();
+    while let Some(piece) = snapshot.next().await.unwrap() {
+        search.feed(&piece);
+    }
+    search.finish()
+}
+
 #[tokio::test]
 async fn a_revision_that_deletes_and_puts_a_key_is_not_compacted_at() {
     use Write::{Delete, Put, ReplaceAll};
@@ -58,6 +72,11 @@ async fn a_revision_that_deletes_and_puts_a_key_is_not_compacted_at() {
         let safe = member.safe_compaction_revision(wanted, START_LIMIT).await;
         let safe = safe.unwrap();
         assert_eq!(safe, wanted - skipped, "{writes:?}");
+        assert_eq!(
+            search_snapshot(&member, wanted).await,
+            Ok(safe),
+            "{writes:?}"
+        );
         member.compact_and_clear(safe, START_LIMIT).await.unwrap();
         assert_eq!(all_keys(&mut client).await, before, "{writes:?}");
         let again = member.safe_compaction_revision(safe, START_LIMIT).await;
@@ -70,4 +89,8 @@ async fn a_revision_that_deletes_and_puts_a_key_is_not_compacted_at() {
     let newest = revision(&mut client).await;
     let refusal = member.safe_compaction_revision(newest, START_LIMIT).await;
     assert!(refusal.unwrap_err().to_string().contains("etcd#22376"));
+    assert_eq!(
+        search_snapshot(&member, newest).await,
+        Err(CompactionError::NoSafeRevision(newest))
+    );
 }

@@ -40,7 +40,7 @@ pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
         };
         if !agent.is_drained && agent.unavailable_from.is_none() {
             come_back(draft, index);
-        } else if agent.is_to_be_empty(draft.now())
+        } else if agent.is_to_be_empty(draft.calendar())
             && may_leave(draft, index)
             && leave(draft, index, agent)
         {
@@ -72,8 +72,9 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
         let is_moving = agents::leaves_agent(seat.name(), seat) && !seat.duty.stays();
         let was_resumed = seat.notes().left_for == agent.unavailable_from
             && seat.duty.given_up().is_none();
-        let is_ahead = agent.is_to_be_empty(model.clock)
-            || agent.unavailable_from > Some(model.clock);
+        let calendar = model.to_calendar(model.clock);
+        let is_ahead =
+            agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
         let will_leave = is_ahead
             && !was_resumed
             && agents::judge_drain(model, &agent.hostname).is_ok();
@@ -112,7 +113,7 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
     }
     // An operator has resumed it.
     let is_wanted_back = has_tried && draft.seat(index).duty.given_up().is_none();
-    let is_due = !agent.is_drained && now.plus(STOPS_BEFORE) >= begins;
+    let is_due = !agent.is_drained && draft.calendar().plus(STOPS_BEFORE) >= begins;
     if is_wanted_back || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }

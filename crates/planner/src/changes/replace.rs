@@ -18,6 +18,7 @@ mod way;
 pub(crate) use hand_over::hand_over;
 pub(crate) use judging::cancel;
 pub use judging::{CancelRefusal, ReplaceRefusal, judge, judge_cancel};
+pub use policy::due_at;
 pub(crate) use policy::replace_what_is_down_for_long;
 
 use std::time::Duration;

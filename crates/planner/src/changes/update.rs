@@ -308,15 +308,16 @@ pub(crate) fn watch(draft: &mut Draft<'_>) {
             draft.wake_at(time);
         }
         // A scheduler that was away has not seen the member fail.
+        let deadline = draft.model.measured_since(updating.since).plus(limit);
         let session = draft.model.session().map(|it| it.since);
         let has_looked = session.is_some_and(|it| draft.now().since(it) >= LOOKS_FOR);
-        let is_late = draft.now().since(updating.since) >= limit && has_looked;
+        let is_late = draft.now() >= deadline && has_looked;
         let why = recipe::failing(draft, index).or_else(|| {
             let seconds = limit.as_secs();
             is_late.then(|| cause!("the member was not healthy within {seconds} s"))
         });
         let soon = draft.now().plus(Duration::from_secs(1));
-        draft.wake_at(updating.since.plus(limit).max(soon));
+        draft.wake_at(deadline.max(soon));
         if let (true, Some(why)) = (is_new, why) {
             give_up(draft, index, updating, why.into());
         }

@@ -55,8 +55,11 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
         return why.map(|why| WaitingReason::BeforeAnotherEtcd { why });
     }
     // Without quorum no snapshot is possible, and the missing patch may be why the others
-    // are down.
-    if needs_a_patch(draft, next) && !has_quorum(draft) {
+    // are down. So may an entry that a newer member wrote in an earlier attempt, which
+    // has left its snapshot.
+    let was_attempted = way == Way::Members && draft.record.snapshot.is_some();
+    let needs_to_finish = was_attempted && recipe::failing(draft, next).is_some();
+    if (needs_a_patch(draft, next) || needs_to_finish) && !has_quorum(draft) {
         return None;
     }
     let why = not_ready(draft, next)

@@ -10,7 +10,7 @@ use etcd_conditions::{
 use etcd_launch::PodIndex;
 
 use crate::changes::rotate_ca;
-use crate::health::links;
+use crate::health::{answers, links, quorum_loss};
 use crate::model::Model;
 use crate::model::evidence::ClientCheckError;
 use crate::model::time::Timestamp;
@@ -48,8 +48,26 @@ pub(super) fn conditions(model: &Model, serving: &[PodIndex]) -> Vec<Condition> 
 }
 
 fn is_within(model: &Model, at: Timestamp, duration: Duration) -> bool {
-    // An observation from the future is from before the clock was set back.
-    Duration::from_millis(model.clock.0.abs_diff(at.0)) <= duration
+    model.clock.since(at) <= duration
+}
+
+pub(super) fn disputed_member_list(model: &Model) -> Option<Condition> {
+    let (source, disputed) = answers::disputed_majority(model)?;
+    let names: Vec<String> = disputed.iter().map(PodIndex::to_string).collect();
+    let cause = format!(
+        "the member list of {source} lacks most voters, but {} may still serve. No member is stopped on its word",
+        names.join(", ")
+    );
+    let compare = Remedy::manual(format!(
+        "Compare `etcdctl member list` on each member, and check that nothing else answers at the address of {source}"
+    ));
+    let hosts = disputed
+        .iter()
+        .filter_map(|pod| quorum_loss::if_host_is_lost(model, *pod));
+    Some(
+        Condition::of_service(Code::MemberListDisputed, cause)
+            .with([compare].into_iter().chain(hosts)),
+    )
 }
 
 /// The first observation is not due yet.

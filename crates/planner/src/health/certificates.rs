@@ -13,7 +13,7 @@ pub(crate) fn has_expired(model: &Model, pod: PodIndex) -> bool {
     let certificate = seen.and_then(|seen| seen.clients.as_ref());
     // An answer shows that it has been renewed since it was seen.
     certificate.is_some_and(|certificate| {
-        certificate.expires < model.clock
+        certificate.expires < model.to_calendar(model.clock)
             && !clocks::is_in_future_there(model, pod, certificate.expires)
     }) && model.record.seats.get(pod).is_some_and(|seat| seat.runs())
         && quorum::fresh_answer(model, pod).is_none()

@@ -12,7 +12,10 @@ use crate::model::time::Timestamp;
 /// The clock of a pod's host at its executor's last report, and the scheduler's when that came.
 fn readings(model: &Model, pod: PodIndex) -> Option<(Timestamp, Timestamp)> {
     let (received, report) = model.seen(pod).health.as_ref()?;
-    Some((Timestamp(report.diagnostics.clock_ms?), *received))
+    Some((
+        Timestamp(report.diagnostics.clock_ms?),
+        model.to_calendar(*received),
+    ))
 }
 
 /// Whether the clock of a pod's host says that this moment is still far off.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use crate::health::{alarms, defragmenting, quorum};
+use crate::health::{alarms, answers, defragmenting, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
 use crate::model::effect::Effect;
@@ -26,7 +26,9 @@ pub(crate) const IN_SYNC_WITHIN: u64 = 5_000;
 #[derive(Clone, Copy)]
 pub(crate) struct MemberList<'m> {
     pub(crate) members: &'m [MemberSeen],
-    /// The list is newer than the scheduler's last change. So a difference from the
+    /// A second answer has the same list. Without that, nobody is taken to have left.
+    pub(crate) is_repeated: bool,
+    /// The list is repeated, and newer than the scheduler's last change. So a difference from the
     /// record was made by somebody else.
     pub(crate) shows_last_change: bool,
 }
@@ -36,23 +38,21 @@ pub(crate) fn member_list(model: &Model) -> Option<MemberList<'_>> {
     let asked = model.observed.membership_asked;
     let answers = model.record.seats.names().filter_map(|index| {
         let at = model.seen(index).probe.as_ref()?.at;
-        Some((at, quorum::fresh_answer(model, index)?))
+        Some((index, at, quorum::fresh_answer(model, index)?))
     });
-    answers
-        .filter(|(_, answer)| {
-            let ours = model
-                .record
-                .cluster
-                .incarnation()
-                .is_some_and(|incarnation| incarnation.cluster_id == answer.cluster_id);
-            ours && answer.linearizable && !answer.members.is_empty()
+    let (index, at, answer) = answers
+        .filter(|(_, _, answer)| {
+            answer.linearizable && answers::has_credible_list(model, answer)
         })
-        .max_by_key(|(_, answer)| (answer.raft_applied_index, answer.member_id))
-        .map(|(at, answer)| MemberList {
-            members: &answer.members,
-            shows_last_change: asked.is_none_or(|asked| at > asked)
-                && !change_in_flight(model),
-        })
+        .max_by_key(|(_, _, answer)| (answer.raft_applied_index, answer.member_id))?;
+    let is_repeated = answers::is_repeated(model, index, answer);
+    Some(MemberList {
+        members: &answer.members,
+        is_repeated,
+        shows_last_change: is_repeated
+            && asked.is_none_or(|asked| at > asked)
+            && !change_in_flight(model),
+    })
 }
 
 /// The members, from a list that is newer than the scheduler's last change.
@@ -63,11 +63,10 @@ pub(crate) fn members_now(model: &Model) -> Option<&[MemberSeen]> {
 
 /// The newest member list that any member has. Members know it without a quorum, too.
 pub(crate) fn unconfirmed<'m>(draft: &Draft<'m>) -> Option<&'m [MemberSeen]> {
-    let cluster_id = draft.record.cluster.incarnation()?.cluster_id;
     let seats = draft.model.record.seats.names();
     let answers = seats.filter_map(|index| quorum::fresh_answer(draft.model, index));
     let answers =
-        answers.filter(|it| it.cluster_id == cluster_id && !it.members.is_empty());
+        answers.filter(|answer| answers::has_credible_list(draft.model, answer));
     let newest = answers.max_by_key(|it| it.raft_applied_index)?;
     Some(&newest.members)
 }

@@ -178,6 +178,9 @@ fn unplanned(
         Some(symptom) => return Finding::Symptom(symptom),
         None => {}
     }
+    if evidence.other_cluster_answers && seen.probe.is_some() {
+        return Finding::Symptom(Symptom::WrongIdentity);
+    }
     if matches!(phase, Some(Phase::Crashed { .. } | Phase::Refused(_))) {
         return Finding::Symptom(Symptom::Crashed);
     }

@@ -120,7 +120,7 @@ pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
         || target.restore_from.is_some();
     // Authentication needs client certificates.
     let may_have_tokens = is_restored && target.tuning.client_cert_auth;
-    may_have_tokens.then_some(draft.now().0 * RAFT_ENTRIES_PER_MS)
+    may_have_tokens.then_some(draft.calendar().0 * RAFT_ENTRIES_PER_MS)
 }
 
 /// Who founds the cluster: all members at once, or the first one, and the others join as

@@ -31,7 +31,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
     };
     let members = list.members;
     for index in draft.seat_names() {
-        take_note_of_member_list(draft, index, members);
+        take_note_of_member_list(draft, index, list);
         if list.shows_last_change {
             by_hand::take_note(draft, index, members);
         }
@@ -53,7 +53,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         }
         return;
     }
-    if !member_list::last_change_has_shown(draft.model) {
+    if !member_list::last_change_has_shown(draft.model) || !list.is_repeated {
         let why = Cause::ChangeNotShown;
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
@@ -210,8 +210,9 @@ fn is_held(draft: &Draft<'_>, index: PodIndex) -> bool {
 fn take_note_of_member_list(
     draft: &mut Draft<'_>,
     index: PodIndex,
-    members: &[MemberSeen],
+    list: member_list::MemberList<'_>,
 ) {
+    let members = list.members;
     match draft.seat(index).membership.clone() {
         Membership::Adding { peer_url } => {
             if let Some(membership) = after_adding(draft, index, members, peer_url) {
@@ -233,7 +234,8 @@ fn take_note_of_member_list(
             }
         }
         Membership::Lost { member_id, .. } => {
-            let removed = members.iter().all(|member| member.member_id != member_id);
+            let removed = list.is_repeated
+                && members.iter().all(|member| member.member_id != member_id);
             let identity = draft.record.ids_of(index);
             let is_adopted = draft.record.adopted.is_some();
             if let Some(identity) = identity.filter(|_| removed) {

@@ -81,6 +81,10 @@ pub(crate) struct MemberEvidence {
     /// Of the newest check.
     pub(crate) client_check_error: Option<ClientCheckError>,
     pub(crate) restarts: Restarts,
+    /// Whether the newest probe has reached another cluster.
+    pub(crate) other_cluster_answers: bool,
+    /// Whether the member list in its newest answer differs from that in the one before.
+    pub(crate) has_new_list: bool,
 }
 
 /// The unplanned restarts of a member that this scheduler has seen.

@@ -32,6 +32,7 @@ mod replaced;
 mod restore;
 mod seat;
 mod seats;
+mod times;
 mod volume_fault;
 mod wish;
 
@@ -333,6 +334,15 @@ pub enum Cluster {
 impl Cluster {
     /// The token and cluster id of the present attempt or cluster, if there is one.
     pub fn incarnation(&self) -> Option<&Incarnation> {
+        match self {
+            Cluster::Unborn => None,
+            Cluster::Forming(incarnation)
+            | Cluster::Abandoning { incarnation, .. }
+            | Cluster::Formed(incarnation) => Some(incarnation),
+        }
+    }
+
+    fn incarnation_mut(&mut self) -> Option<&mut Incarnation> {
         match self {
             Cluster::Unborn => None,
             Cluster::Forming(incarnation)

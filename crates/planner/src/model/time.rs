@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A moment, in milliseconds since the Unix epoch. This is wall time, since it is stored
-/// and must have the same meaning after a restart of the scheduler.
+/// A moment, in milliseconds since the Unix epoch. The planner is given times that never step, and converts them
+/// [to the calendar](crate::Model::to_calendar) where they are stored or shown.
 #[derive(
     Clone,
     Copy,

@@ -329,7 +329,9 @@ fn take(
         agent_id: offer.agent_id.clone(),
         hostname: offer.hostname.clone(),
         address: draft.model.target.address_of(index, &offer.address),
-        reservation_id: ReservationId(draft.names.next_at(draft.turn.now)),
+        reservation_id: ReservationId(
+            draft.names.next_at(draft.model.to_calendar(draft.turn.now)),
+        ),
         volume_id: VolumeId(draft.names.next()),
         needs,
         disk,

@@ -168,11 +168,13 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
         return None;
     }
     let mut seats = draft.record.seats.iter();
-    // A move waits for a member that fails, which may need the new options to recover.
+    // A move, or a member without a leader, waits for a member that fails, which may need
+    // the new options to recover.
     let fails = || recipe::failing(draft, next).is_some();
     let updating = seats.find(|(index, seat)| {
         let is_updating = *index != next && seat.votes() && seat.wish.updating.is_some();
-        is_updating && !(seat.is_to_be_replaced() && fails())
+        let needs_others = seat.is_to_be_replaced() || lacks_only_a_leader(draft, *index);
+        is_updating && !(needs_others && fails())
     });
     if let Some((busy, _)) = updating {
         return Some(cause!(
@@ -205,6 +207,16 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
         }
     }
     member_list::unsettled(draft).or_else(|| member_list::lagging(draft.model))
+}
+
+/// Whether a member runs with its new recipe, and answers, but has no leader.
+fn lacks_only_a_leader(draft: &Draft<'_>, index: PodIndex) -> bool {
+    let seat = draft.seat(index);
+    let launch = seat.launch.as_ref().zip(seat.wish.updating.as_ref());
+    let answer = quorum::fresh_answer(draft.model, index);
+    launch.is_some_and(|(launch, updating)| launch.generation > updating.generation)
+        && answer.is_some_and(|answer| answer.leader.is_none())
+        && quorum::leader(draft.model).is_none()
 }
 
 /// A database that is larger than the target's new, smaller quota. With that quota etcd

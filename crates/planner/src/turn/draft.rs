@@ -77,6 +77,11 @@ impl<'m> Draft<'m> {
         self.turn.now
     }
 
+    /// What the calendar shows now.
+    pub(crate) fn calendar(&self) -> Timestamp {
+        self.model.to_calendar(self.turn.now)
+    }
+
     /// The status of a member at the beginning of this pass.
     pub(crate) fn status(&self, pod: PodIndex) -> MemberStatus {
         self.statuses

@@ -3,7 +3,7 @@
 use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
 use etcd_planner::effect::{Effect, EffectId, InFlight, Outcome};
 use etcd_planner::programs::{EtcdVersion, Programs};
-use etcd_planner::record::SnapshotTaken;
+use etcd_planner::record::{SnapshotTaken, Updating};
 
 use super::changes::{settle, taken_by_all};
 use super::*;
@@ -218,31 +218,73 @@ fn other_changes_need_no_snapshot() {
     check_turn(&model, BEGUN);
 }
 
+fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
+    for index in pods.iter().copied().map(PodIndex) {
+        model.see(index, |it| it.probe = None);
+        let crashed = Phase::Crashed {
+            exit: "exit status 2".into(),
+            last_log_lines: Vec::new(),
+            crashes: 3,
+            restart_in_ms: 2_000,
+        };
+        model
+            .seen_mut(index)
+            .and_then(|it| it.task.as_mut())
+            .unwrap()
+            .report = Some(Report {
+            format: FORMAT,
+            pod: index,
+            generation: PodGeneration::default(),
+            phase: crashed,
+        });
+    }
+}
+
+/// etcd 3.4 panics at every start on an entry that only 3.5 knows.
+#[test]
+fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
+    let mut model = wanting("3.5.36", ["3.5.36", "3.4.23", "3.4.23"]);
+    crash_again_and_again(&mut model, &[1, 2]);
+    let first = model.record.seats.get_mut(PodIndex(0)).unwrap();
+    first.wish.updating = Some(Updating {
+        since: NOW,
+        generation: PodGeneration::default(),
+        from: None,
+        needs: None,
+        moves: false,
+    });
+    first.launch.as_mut().unwrap().generation = PodGeneration(7);
+    let kills = |model: &Model| {
+        let effects = plan(model, &turn_at(NOW)).effects;
+        let is_kill = |effect: &&Effect| matches!(effect, Effect::Kill { .. });
+        effects.iter().filter(is_kill).count()
+    };
+    says(&mut model, PodIndex(0), |answer| answer.leader = None);
+    assert_eq!(kills(&model), 1);
+    // Nothing shows that the new etcd does better than the old one.
+    model.see(PodIndex(0), |seen| seen.probe = None);
+    assert_eq!(kills(&model), 0);
+}
+
+#[test]
+fn an_upgrade_that_was_rolled_back_without_quorum_can_be_finished() {
+    let mut model = wanting("3.5.36", OLD);
+    crash_again_and_again(&mut model, &[0, 1, 2]);
+    check_turn(
+        &model,
+        "etcd-0: before the upgrade: waiting for etcd-0 to be healthy",
+    );
+    snapshot_at(&mut model, Timestamp::default());
+    check_turn(&model, "kill etcd-0\netcd-0: etcd is stopping");
+}
+
 /// A bug of etcd may be what takes the quorum, and another patch what brings it back.
 #[test]
 fn members_that_end_again_and_again_get_a_patch() {
     #[track_caller]
     fn check(wanted: &str, down: &[u16], expected: &str) {
         let mut model = wanting(wanted, ["3.5.35"; 3]);
-        for index in down.iter().copied().map(PodIndex) {
-            model.see(index, |it| it.probe = None);
-            let crashed = Phase::Crashed {
-                exit: "exit status 2".into(),
-                last_log_lines: Vec::new(),
-                crashes: 3,
-                restart_in_ms: 2_000,
-            };
-            model
-                .seen_mut(index)
-                .and_then(|it| it.task.as_mut())
-                .unwrap()
-                .report = Some(Report {
-                format: FORMAT,
-                pod: index,
-                generation: PodGeneration::default(),
-                phase: crashed,
-            });
-        }
+        crash_again_and_again(&mut model, down);
         check_turn(&model, expected);
     }
     check("3.5.36", &[1, 2], "kill etcd-1\netcd-1: etcd is stopping");
@@ -283,6 +325,8 @@ fn going_back_takes_a_program() {
             let why = "no copy".to_owned();
             model.observed.not_at_hand.push((etcd("3.4.23"), why));
         }
+        // This scheduler has only just started to measure.
+        model.target.update_timeout_ms = 0;
         let recipe = Some(model.target.recipe(model.target.tls));
         let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
         let from = std::mem::replace(&mut pod.wish.recipe, recipe);

@@ -110,6 +110,10 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
                 .members
                 .retain(|member| !has_changed || member.member_id != member_id(1));
         }
+        if has_changed {
+            // etcd exits when its member is removed.
+            run.model.see(PodIndex(1), |seen| seen.probe = None);
+        }
         let launch = run.model.record.seats[TWO].launch.clone().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id,

@@ -6,6 +6,7 @@
 mod adopting;
 mod another_etcd;
 mod changes;
+mod clock_steps;
 mod conditions;
 mod corruption;
 mod counting;
@@ -43,6 +44,7 @@ mod unfinished_updates;
 mod uninstalling;
 mod verdict;
 mod verifying;
+mod wrong_answers;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

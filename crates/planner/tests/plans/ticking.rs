@@ -26,6 +26,8 @@ pub(crate) struct Sources {
 pub(crate) struct Service {
     pub(crate) model: Model,
     pub(crate) now: Timestamp,
+    /// How far the scheduler's calendar has stepped.
+    pub(crate) clock_step_ms: i64,
     pub(crate) is_master_silent: bool,
     /// etcd's answer to each membership change.
     pub(crate) membership_outcome: Outcome,
@@ -40,6 +42,7 @@ impl Service {
         let mut service = Service {
             model,
             now: NOW,
+            clock_step_ms: 0,
             is_master_silent: false,
             membership_outcome: Outcome::Done,
             conditions: Vec::new(),
@@ -53,6 +56,8 @@ impl Service {
     }
 
     pub(crate) fn apply(&mut self, event: Event) {
+        let calendar = Timestamp(self.now.0.saturating_add_signed(self.clock_step_ms));
+        self.model.set_calendar(self.now, calendar);
         self.model.apply(event, self.now);
     }
 

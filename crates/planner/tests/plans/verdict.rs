@@ -1,14 +1,11 @@
 //! `healthy` needs proof. Each test lets one source or member fail, second by second.
 
-use std::time::Duration;
-
 use etcd_conditions::{Code, Verdict};
 use etcd_launch::Phase;
 use etcd_launch::health::{Diagnostics, ProcessState};
 use etcd_planner::health::member_status;
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::member_status::{MemberStatus, Operation, Symptom};
-use etcd_planner::record::AvoidedAgent;
 use etcd_planner::{Effect, quorum};
 
 use super::ticking::*;
@@ -428,43 +425,4 @@ fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
     assert_eq!(writes_in(300, Some(7)), 0);
     assert_eq!(writes_in(300, Some(8)), 2);
     assert_eq!(writes_in(60, None), 6);
-}
-
-#[test]
-fn observations_expire_after_the_clock_was_set_back() {
-    let mut service = Service::healthy(3);
-    service.now = service.now.plus(Duration::from_secs(86_400));
-    assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
-    service.model.observed.membership_asked = Some(service.now);
-    service.now = service.now.minus(Duration::from_secs(86_400));
-    assert_eq!(
-        service.pass(45, only(ONE, |sources| sources.answer = None)),
-        Verdict::Degraded
-    );
-    assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
-    service.apply(Event::RestartAsked { pod: ONE });
-    service.pass(10, |_, _| {});
-    assert!(
-        service
-            .effects
-            .iter()
-            .any(|effect| matches!(effect, Effect::Kill { .. }))
-    );
-}
-
-#[test]
-fn no_agent_stays_avoided_after_the_clock_was_set_back() {
-    let mut service = Service::healthy(3);
-    service.now = service.now.plus(Duration::from_secs(86_400));
-    service.pass(1, |_, _| {});
-    let agent = AgentId("spare".into());
-    let failed = AvoidedAgent {
-        failures: 1,
-        until: service.now.plus(Duration::from_secs(60)),
-        why: "its learner did not start".into(),
-    };
-    service.model.record.avoided.insert(agent.clone(), failed);
-    service.now = service.now.minus(Duration::from_secs(86_400));
-    service.pass(1, |_, _| {});
-    assert!(service.model.record.avoided[&agent].until <= service.now);
 }

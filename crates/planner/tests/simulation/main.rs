@@ -9,7 +9,7 @@ mod world;
 
 use etcd_config::DeployStrategy;
 use etcd_config::DeployStrategy::Serial;
-use world::{Faults, HiddenFault, Service, World};
+use world::{Faults, HiddenFault, Lie, Service, World};
 
 /// Each turn copies the record. With glibc, that takes a third of the time.
 #[global_allocator]
@@ -553,6 +553,30 @@ fn permanent_faults_end_with_the_remedies() {
             })
         },
     );
+}
+
+/// One answer of a probe is wrong, or the clock steps, while a healthy cluster rests or is operated on.
+#[test]
+fn lies_cost_no_quorum_member_or_volume() {
+    check_seeds("lies_cost_no_quorum_member_or_volume", seeds(300), |seed| {
+        let new_world = || {
+            let service = Service {
+                replace_after_ms: Some(3_600_000),
+                ..service(by_seed(seed / 12, &[3, 3, 1, 5]), 6)
+            };
+            let mut world = World::new(seed, service, Faults::NONE);
+            world.model.target.reseed_after_ms = Some(3_600_000);
+            world
+        };
+        explained(seed, new_world(), |world| {
+            let undisturbed = new_world().operate(seed, &Default::default())?;
+            let lie = by_seed(seed / 2, &Lie::ALL);
+            let cost = world.operate(seed, &World::lies(seed, lie, undisturbed.ticks));
+            cost.and_then(|cost| cost.validate(&undisturbed))
+                .map(|()| Ending::Well)
+                .map_err(|error| format!("{lie:?}: {error}"))
+        })
+    });
 }
 
 /// In a deployment, in replacements and resizes, and in an uninstallation. Afterwards, the work goes on.

@@ -44,6 +44,7 @@ mod executors;
 mod faults;
 mod hidden_faults;
 mod injected;
+mod lies;
 mod lost_record;
 mod mesos;
 mod new_images;
@@ -65,6 +66,7 @@ use crate::chance::Chance;
 use crate::etcd::{Disk, Etcd, Tls, Wal};
 
 pub(crate) use hidden_faults::HiddenFault;
+pub(crate) use lies::Lie;
 
 /// What members have at first.
 const FIRST_ETCD: EtcdVersion = EtcdVersion::new(3, 5, 30);
@@ -299,6 +301,7 @@ pub(crate) struct World {
     standstill: deadlines::Standstill,
     sources: sources::Sources,
     symptoms: symptoms::Symptoms,
+    liar: lies::Liar,
     /// Those of the present pass, if each pass is checked.
     reasons: Option<status::Reasons>,
     /// The codes of all passes, if they are collected.
@@ -430,9 +433,10 @@ impl Shell for World {
         let command = self.taken_command.take();
         self.check_paused(&decision.record, command.as_ref())?;
         self.may_crash()?;
-        if self.stored != decision.record {
-            self.note_replaced(&decision.record);
-            self.stored = decision.record.clone();
+        let record = self.model.in_calendar_time(&decision.record);
+        if self.stored != *record {
+            self.note_replaced(&record);
+            self.stored = record.into_owned();
         }
         self.check_stored()?;
         if let Some(command) = command {
@@ -553,6 +557,7 @@ impl World {
             standstill: deadlines::Standstill::default(),
             sources: sources::Sources::default(),
             symptoms: symptoms::Symptoms::default(),
+            liar: lies::Liar::default(),
             reasons: None,
             codes: None,
             obeys,

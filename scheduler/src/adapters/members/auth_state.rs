@@ -1,10 +1,28 @@
 //! Reads back whether etcd's authentication is enabled, and whether `root` has the configured password.
 
-use etcd_admin::{EtcdError, MemberClient};
+use etcd_admin::EtcdError;
+use etcd_admin::watching::AuthStatus;
 use etcd_planner::model::evidence::AuthState;
 
-use super::{connect, probing};
+use super::client::{Client, Connection};
+use super::probing;
 use crate::state::published::Published;
+
+impl Connection {
+    /// The state of users and roles. Where `AuthStatus` is unsafe, a login tells whether authentication is enabled,
+    /// and the revision is 0.
+    pub(crate) async fn authentication(&self) -> Result<AuthStatus, EtcdError> {
+        match self.auth_status().await {
+            Err(EtcdError::NotSupported { .. } | EtcdError::NotSent { .. }) => {
+                Ok(AuthStatus {
+                    is_enabled: self.requires_login().await?,
+                    revision: 0,
+                })
+            }
+            status => status,
+        }
+    }
+}
 
 /// Remembers the last login, since each one costs etcd a bcrypt hash and a token.
 #[derive(Default)]
@@ -23,15 +41,13 @@ impl AuthReader {
     /// `None` if no member can tell. That has conditions of its own.
     pub(super) async fn read(
         &mut self,
+        client: &Client,
         published: &Published,
         password: Option<&str>,
     ) -> Option<AuthState> {
-        if published.store_failure().is_some() {
-            return None;
-        }
         for (pod, url) in probing::running_members(published) {
             if published.healthy.contains(&pod)
-                && let Ok(client) = connect(&url).await
+                && let Ok(client) = client.connect(&url).await
                 && let Ok(state) = self.read_from(&client, published, password).await
             {
                 return Some(state);
@@ -42,13 +58,15 @@ impl AuthReader {
 
     async fn read_from(
         &mut self,
-        client: &MemberClient,
+        client: &Connection,
         published: &Published,
         password: Option<&str>,
     ) -> Result<AuthState, EtcdError> {
-        let (is_enabled, revision) = match client.auth_status().await {
-            Ok(status) => (status.is_enabled, Some(status.revision)),
-            Err(EtcdError::NotSupported { .. }) => (client.requires_login().await?, None),
+        let (is_enabled, revision) = match client.authentication().await {
+            Ok(status) => (
+                status.is_enabled,
+                Some(status.revision).filter(|known| *known > 0),
+            ),
             Err(EtcdError::Permission { .. }) => return Ok(AuthState::Enabled),
             Err(error) => return Err(error),
         };

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use etcd_admin::counters;
 use etcd_launch::PodIndex;
+use etcd_planner::Timestamp;
 use etcd_planner::offer::TaskId;
 use serde::{Deserialize, Serialize};
 
-use super::{memory_bytes, metrics_page};
+use super::{client, memory_bytes};
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
@@ -58,6 +59,9 @@ struct Sent {
     at_ms: u64,
     #[serde(skip)]
     stage: Stage,
+    /// `at_ms` in monotonic time.
+    #[serde(skip)]
+    since: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -93,7 +97,11 @@ impl Breaker {
         store: &Arc<Store>,
         published: PublishedReceiver,
     ) -> Result<Self, StoreError> {
-        let (entry, sent) = Entry::open(store, KEY)?;
+        let (entry, mut sent) = Entry::<Vec<Sent>>::open(store, KEY)?;
+        for request in &mut sent {
+            let age = Duration::from_millis(clock::now().0.abs_diff(request.at_ms));
+            request.since = clock::monotonic().minus(age);
+        }
         let sent = Mutex::new(sent);
         Ok(Breaker(Some(Arc::new(Shared {
             sent,
@@ -143,6 +151,7 @@ impl Breaker {
             started_ms,
             at_ms: clock::now().0,
             stage: Stage::Running(number),
+            since: clock::monotonic(),
         });
         let permit = Permit(Some(Tracked {
             shared: Arc::clone(shared),
@@ -196,7 +205,7 @@ impl Sent {
     }
 
     fn remaining_ms(&self) -> u64 {
-        SUSPENSION_MS.saturating_sub(clock::now().0.abs_diff(self.at_ms))
+        SUSPENSION_MS.saturating_sub(clock::monotonic().0.saturating_sub(self.since.0))
     }
 }
 
@@ -258,7 +267,7 @@ impl Shared {
 }
 
 async fn started_ms(url: &str) -> Option<u64> {
-    counters::started_ms(&metrics_page::read(url, METRICS_TIMEOUT).await?)
+    counters::started_ms(&client::metrics(url, METRICS_TIMEOUT).await?)
 }
 
 /// Whether the scheduler itself stops this task or removes its member.
@@ -304,7 +313,7 @@ impl Drop for Tracked {
                 return true;
             }
             sent.stage = Stage::Interrupted;
-            sent.at_ms = clock::now().0;
+            (sent.at_ms, sent.since) = (clock::now().0, clock::monotonic());
             !is_planned
         });
     }

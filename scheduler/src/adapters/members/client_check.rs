@@ -3,31 +3,31 @@
 
 use std::time::Duration;
 
-use etcd_admin::{EtcdError, MemberClient, TlsFiles};
+use etcd_admin::{EtcdError, TlsFiles};
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::words::UNKNOWN_ISSUER;
 use x509_parser::prelude::parse_x509_certificate;
 
-use super::{LIMITS, describe, tls};
+use super::client::{Client, Connection};
+use super::{describe, tls};
 
 /// How often a member that serves is checked.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Only the holder of the lock commits anything. Another scheduler reads. Returns the revision, if it may be read.
+/// Reads instead where the commit is not allowed. Returns the revision, if it may be read.
 pub(super) async fn run(
+    client: &Client,
     url: &str,
-    may_commit: bool,
 ) -> Result<Option<i64>, ClientCheckError> {
     let failed = |error: EtcdError| ClientCheckError::Failed(describe(&error));
     let (client, has_expired_ca) = match tls::for_url(url) {
-        Some(files) => connect_strictly(url, files).await?,
-        None => (super::connect(url).await.map_err(failed)?, false),
+        Some(files) => connect_strictly(client, url, files).await?,
+        None => (client.connect(url).await.map_err(failed)?, false),
     };
-    let result = if may_commit {
-        // Listing the alarms commits an entry, and changes no key or revision.
-        client.alarms().await.map(drop)
-    } else {
-        client.serves().await
+    // Listing the alarms commits an entry, and changes no key or revision.
+    let result = match client.alarms().await {
+        Err(EtcdError::NotSent { .. }) => client.serves().await,
+        listed => listed.map(drop),
     };
     match result {
         Err(error) if has_expired_ca && error.to_string().contains(UNKNOWN_ISSUER) => {
@@ -40,9 +40,10 @@ pub(super) async fn run(
 
 /// rustls accepts a CA whatever its dates, while Go and OpenSSL do not. Also returns whether one was left out.
 async fn connect_strictly(
+    client: &Client,
     url: &str,
     files: &TlsFiles,
-) -> Result<(MemberClient, bool), ClientCheckError> {
+) -> Result<(Connection, bool), ClientCheckError> {
     let trusted = tokio::fs::read(&files.ca).await.map_err(|error| {
         ClientCheckError::Failed(format!("cannot read the CAs: {error}"))
     })?;
@@ -51,14 +52,10 @@ async fn connect_strictly(
         return Err(ClientCheckError::CaExpired);
     }
     let valid = pem::encode_many(&valid);
-    let client = MemberClient::connect_trusting(
-        url,
-        valid.as_bytes(),
-        files.identity.as_ref(),
-        LIMITS,
-    )
-    .await
-    .map_err(|error| ClientCheckError::Failed(describe(&error)))?;
+    let client = client
+        .connect_trusting(url, valid.as_bytes(), files.identity.as_ref())
+        .await
+        .map_err(|error| ClientCheckError::Failed(describe(&error)))?;
     Ok((client, !expired.is_empty()))
 }
 

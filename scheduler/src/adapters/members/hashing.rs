@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_admin::EtcdError;
 use etcd_admin::maintenance::is_hashed_quickly;
-use etcd_admin::member::MemberClient;
+use etcd_admin::{CallLimits, EtcdError};
 use etcd_launch::MemberId;
 use etcd_planner::Event;
 use etcd_planner::alarm::{Alarm, AlarmKind};
@@ -17,8 +16,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::breaker::{Breaker, Request};
-use super::{memory_bytes, tls, used_bytes};
+use super::client::Client;
+use super::{memory_bytes, used_bytes};
 use crate::adapters::members::probing;
 use crate::state::clock;
 use crate::state::published::Published;
@@ -41,11 +40,16 @@ pub async fn compare_members(
     published: watch::Receiver<Arc<Published>>,
     results: mpsc::Sender<Event>,
 ) {
-    compare_members_behind(Breaker::default(), published, results).await;
+    compare_members_with(
+        Client::without_store(&published, &results),
+        published,
+        results,
+    )
+    .await;
 }
 
-pub(crate) async fn compare_members_behind(
-    breaker: Breaker,
+pub(crate) async fn compare_members_with(
+    client: Client,
     published: watch::Receiver<Arc<Published>>,
     results: mpsc::Sender<Event>,
 ) {
@@ -56,7 +60,7 @@ pub(crate) async fn compare_members_behind(
         if now.store_failure().is_some() || !schedule.is_due(&now, Instant::now()) {
             continue;
         }
-        if let Some(round) = Box::pin(compare(&now, &breaker)).await
+        if let Some(round) = Box::pin(compare(&now, &client)).await
             && results.send(Event::Hashed(round)).await.is_err()
         {
             return;
@@ -125,11 +129,11 @@ fn is_corrupt(published: &Published) -> bool {
 
 /// Asks every member for its hash at the newest revision that all of them have. None if
 /// no member answers.
-async fn compare(published: &Published, breaker: &Breaker) -> Option<HashRound> {
-    let at = clock::now();
+async fn compare(published: &Published, client: &Client) -> Option<HashRound> {
+    let at = clock::monotonic();
     let mut clients = Vec::new();
     for (pod, url) in probing::running_members(published) {
-        if let Ok(client) = MemberClient::connect(&url, tls::for_url(&url)).await {
+        if let Ok(client) = client.connect_with(&url, CallLimits::default()).await {
             clients.push((pod, client));
         }
     }
@@ -143,13 +147,8 @@ async fn compare(published: &Published, breaker: &Breaker) -> Option<HashRound> 
     let revision = members.iter().map(|(_, _, status)| status.revision).min()?;
     let mut hashes = BTreeMap::new();
     for (pod, client, status) in members {
-        let permit = breaker
-            .admit(Request::Hash, pod, client.endpoint(), status.db_size_in_use)
-            .await
-            .ok()?;
         match client.hash_kv(revision).await {
             Ok(hash) => {
-                permit.succeeded().await;
                 let seen = HashSeen {
                     member_id: MemberId(status.member_id),
                     hash: hash.hash,
@@ -157,6 +156,7 @@ async fn compare(published: &Published, breaker: &Breaker) -> Option<HashRound> 
                 };
                 hashes.insert(pod, seen);
             }
+            Err(EtcdError::NotSent { .. }) => return None,
             // It is still hashing, and a second stalled member would cost the quorum.
             Err(EtcdError::TimedOut { .. }) => break,
             Err(error) => debug!(%pod, %error, "the member gave no hash"),

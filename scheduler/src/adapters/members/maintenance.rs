@@ -1,64 +1,74 @@
 //! What is asked of etcd to look after a database.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_admin::known_bugs::triggered_by_defragmentation;
-use etcd_admin::{EtcdError, MemberClient};
-use etcd_launch::{EtcdVersion, MemberId};
-use etcd_planner::alarm::AlarmKind;
+use etcd_admin::EtcdError;
+use etcd_keys::compaction::{CompactionError, SafeRevisionSearch};
+use etcd_launch::MemberId;
+
+use super::client::Connection;
+use super::snapshots::GuardedStream;
+
+/// The share of the quota at which the snapshot before a compaction ends. A nearly full database is the usual
+/// reason to compact, so it is higher than for a backup.
+const SNAPSHOT_LIMIT_PERCENT: u64 = 99;
 
 /// Defragments a member's database, if the member is the one that is meant.
 pub(crate) async fn defragment(
-    client: &MemberClient,
+    client: &Connection,
     member_id: MemberId,
     limit: Duration,
 ) -> Result<(), String> {
-    let status = client.status().await.map_err(|error| error.to_string())?;
+    let status = client.member().await.map_err(|error| error.to_string())?;
     let found = MemberId(status.member_id);
     if found != member_id {
         return Err(format!("member {found} answers at this address"));
-    }
-    let version = EtcdVersion::parse(&status.version);
-    if let Some(bug) = version.and_then(triggered_by_defragmentation)
-        && !takes_no_writes(client).await
-    {
-        return Err(format!(
-            "defragmentation can damage data with etcd {}: {bug}. Update etcd first",
-            status.version
-        ));
     }
     let defragmented = client.defragment(limit).await;
     defragmented.map_err(|error| error.to_string())
 }
 
-/// Whether the cluster refuses writes. The known bugs need writes during
-/// defragmentation.
-async fn takes_no_writes(client: &MemberClient) -> bool {
-    let alarms = client.alarms().await.unwrap_or_default();
-    let full = AlarmKind::NoSpace.as_str();
-    alarms.iter().any(|(_, alarm)| *alarm == full)
-}
-
 /// Forgets all revisions but the newest ones, and waits until the member that is asked
-/// has cleared them away.
+/// has cleared them away. The outer error holds for all members.
 pub(crate) async fn compact(
-    client: &MemberClient,
+    client: &Arc<Connection>,
     keep_revisions: u64,
     limit: Duration,
-) -> Result<(), EtcdError> {
-    let newest = client.linearizable_read().await?;
-    let keep = i64::try_from(keep_revisions).unwrap_or(i64::MAX);
-    let revision = newest.saturating_sub(keep);
-    if revision <= 0 {
-        return Ok(());
-    }
-    let compacted = async {
-        let revision = client.safe_compaction_revision(revision, limit).await?;
-        client.compact_and_clear(revision, limit).await
-    };
-    match compacted.await {
-        // Another client did it, or this scheduler before its restart.
-        Ok(()) | Err(EtcdError::Compacted) => Ok(()),
+) -> Result<Result<(), EtcdError>, String> {
+    let compacted = match safe_revision(client, keep_revisions).await {
+        Ok(None) => Ok(()),
+        Ok(Some(found)) => {
+            let revision = found.map_err(|error| error.to_string())?;
+            client.compact_and_clear(revision, limit).await
+        }
         Err(error) => Err(error),
+    };
+    Ok(match compacted {
+        // Another client did it, or this scheduler before its restart.
+        Err(EtcdError::Compacted) => Ok(()),
+        compacted => compacted,
+    })
+}
+
+/// `None` if there are no more revisions than are to be kept.
+async fn safe_revision(
+    client: &Arc<Connection>,
+    keep_revisions: u64,
+) -> Result<Option<Result<i64, CompactionError>>, EtcdError> {
+    let newest = client.linearizable_read().await?;
+    let wanted = newest.saturating_sub_unsigned(keep_revisions);
+    // Revision 1 is the empty store.
+    if wanted <= 1 {
+        return Ok(None);
     }
+    client.check_retained(wanted - 1).await?;
+    let (mut snapshot, first, _) =
+        GuardedStream::open(Arc::clone(client), SNAPSHOT_LIMIT_PERCENT).await?;
+    let mut search = SafeRevisionSearch::new(wanted);
+    search.feed(&first);
+    while let Some(piece) = snapshot.next().await? {
+        search.feed(&piece);
+    }
+    Ok(Some(search.finish()))
 }

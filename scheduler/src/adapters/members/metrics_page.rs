@@ -1,33 +1,5 @@
 //! What members' etcd measures of itself.
 
-use std::time::Duration;
-
-use etcd_admin::trust;
-
-use crate::adapters::members::tls::for_url;
-
-/// The metrics of a member, where it shows them.
-pub(crate) async fn read(url: &str, within: Duration) -> Option<String> {
-    let request = http_client(url, within)
-        .await?
-        .get(format!("{url}/metrics"));
-    let answer = request.send().await.ok()?.error_for_status().ok()?;
-    answer.text().await.ok()
-}
-
-/// For HTTP requests to a member. `None` if the scheduler's certificate cannot be used.
-pub(crate) async fn http_client(url: &str, within: Duration) -> Option<reqwest::Client> {
-    let client = etcd_resolver::http_client().no_proxy().timeout(within);
-    let client = match for_url(url) {
-        Some(files) => {
-            client.tls_backend_preconfigured(trust::client_config(files).await?)
-        }
-        // Reading the authorities of the host would cost more than all else.
-        None => client.tls_certs_only([]),
-    };
-    client.build().ok()
-}
-
 /// All values of a histogram since the start of etcd.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Total {

@@ -2,6 +2,7 @@
 
 mod auth_state;
 pub(crate) mod breaker;
+pub(crate) mod client;
 mod client_check;
 mod growth;
 pub mod hashing;
@@ -15,24 +16,9 @@ pub(crate) mod tls;
 pub mod trials;
 pub mod users;
 
-use std::time::Duration;
-
-use etcd_admin::{CallLimits, EtcdError, MemberClient};
+use etcd_admin::EtcdError;
 
 use crate::state::published::Published;
-
-/// A member that does not answer within these is as good as down for the planner; the next
-/// round asks again.
-const LIMITS: CallLimits = CallLimits {
-    connect: Duration::from_secs(1),
-    local: Duration::from_secs(2),
-    quorum: Duration::from_secs(3),
-    hash: Duration::from_secs(3),
-};
-
-pub(crate) async fn connect(url: &str) -> Result<MemberClient, EtcdError> {
-    MemberClient::connect_with(url, tls::for_url(url), LIMITS).await
-}
 
 /// The error without the member's URL. Members that fail alike then have the same text.
 fn describe(error: &EtcdError) -> String {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_admin::{EtcdError, MemberClient};
+use etcd_admin::EtcdError;
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::Event;
 use etcd_planner::model::evidence::ClientCheckError;
@@ -15,8 +15,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::client::{self, Client, answer_of_other_cluster};
 use super::next_entry::NextEntry;
-use super::{client_check, connect, describe};
+use super::{client_check, describe};
 use crate::state::clock;
 use crate::state::published::Published;
 
@@ -44,6 +45,19 @@ const WAITS_FOR_OTHERS: Duration = Duration::from_millis(20);
 
 /// Probes until the loop is gone.
 pub async fn probe_members(
+    published: watch::Receiver<Arc<Published>>,
+    results: mpsc::Sender<Event>,
+) {
+    probe_members_with(
+        Client::without_store(&published, &results),
+        published,
+        results,
+    )
+    .await;
+}
+
+pub(crate) async fn probe_members_with(
+    client: Client,
     mut published: watch::Receiver<Arc<Published>>,
     results: mpsc::Sender<Event>,
 ) {
@@ -55,14 +69,15 @@ pub async fn probe_members(
     loop {
         let now = published.borrow_and_update().clone();
         let running = running_members(&now);
-        let may_commit = now.store_failure().is_none();
-        let needs_entry = may_commit && next_entry.is_due(&running);
+        let needs_entry = next_entry.is_due(&running);
         for (pod, url) in running {
             if !asked.insert(pod) {
                 continue;
             }
             let is_usable = |known: &Connection| {
-                known.client.endpoint() == url && known.since.elapsed() < CONNECTION_LASTS
+                known.client.url() == url
+                    && known.client.is_current()
+                    && known.since.elapsed() < CONNECTION_LASTS
             };
             let known = clients.remove(&pod).filter(is_usable);
             // The check commits an entry. A member that has just come back has none that counts.
@@ -71,7 +86,7 @@ pub async fn probe_members(
                 || checked
                     .get(&pod)
                     .is_none_or(|at| at.elapsed() >= client_check::INTERVAL);
-            rounds.spawn(ask(pod, url, known, is_check_due.then_some(may_commit)));
+            rounds.spawn(ask(client.clone(), pod, url, known, is_check_due));
         }
         let mut answers = now.probes.values().flat_map(|probe| &probe.answer);
         let is_in_transition =
@@ -163,7 +178,7 @@ pub fn running_members(published: &Published) -> Vec<(PodIndex, String)> {
 
 /// A connection to a member.
 struct Connection {
-    client: MemberClient,
+    client: client::Connection,
     since: Instant,
 }
 
@@ -176,37 +191,37 @@ struct Round {
     check: Option<(Instant, Result<Option<i64>, ClientCheckError>)>,
 }
 
-/// `check_may_commit` is `None` if no client check is due.
 async fn ask(
+    client: Client,
     pod: PodIndex,
     url: String,
     known: Option<Connection>,
-    check_may_commit: Option<bool>,
+    is_check_due: bool,
 ) -> Round {
     // What it says was so at this moment or later.
-    let at = clock::now();
+    let at = clock::monotonic();
     let since = Instant::now();
     let connection = match known {
         Some(connection) => Ok(connection),
-        None => connect(&url)
+        None => client
+            .connect(&url)
             .await
             .map(|client| Connection { client, since }),
     };
     let (connection, answer) = match connection {
         Ok(connection) => match settled_answer(&connection.client).await {
-            Ok(answer) => (Some(connection), Ok(answer)),
+            // One that has led to another cluster would keep doing so.
+            Ok(answer) => (answer.leader.and(Some(connection)), Ok(answer)),
             // A new connection next time: this one may be what is broken.
             Err(error) => (None, Err(error)),
         },
         Err(error) => (None, Err(error.to_string().into())),
     };
     let is_confirmed = answer.as_ref().is_ok_and(|it| it.linearizable);
-    let check = match check_may_commit.filter(|_| is_confirmed) {
-        Some(may_commit) => {
-            Some((since, Box::pin(client_check::run(&url, may_commit)).await))
-        }
-        None => None,
-    };
+    let mut check = None;
+    if is_check_due && is_confirmed {
+        check = Some((since, Box::pin(client_check::run(&client, &url)).await));
+    }
     Round {
         pod,
         connection,
@@ -217,11 +232,13 @@ async fn ask(
 
 /// Asks a member that no record knows. `None` if it does not answer.
 pub(crate) async fn ask_once(url: &str) -> Option<MemberAnswer> {
-    settled_answer(&connect(url).await.ok()?).await.ok()
+    settled_answer(&Client::default().connect(url).await.ok()?)
+        .await
+        .ok()
 }
 
 /// Asks again after an election: without it, the move of a leader would look like a lost quorum.
-async fn settled_answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer> {
+async fn settled_answer(client: &client::Connection) -> Result<MemberAnswer, NoAnswer> {
     let started = Instant::now();
     let first = answer(client).await?;
     if first.linearizable || first.is_learner || started.elapsed() >= ELECTION {
@@ -231,20 +248,34 @@ async fn settled_answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer>
     answer(client).await
 }
 
-async fn answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer> {
-    let status = match client.status().await {
-        Ok(status) => status,
-        Err(error) => {
-            let is_refused = matches!(error, EtcdError::Permission { .. });
-            return Err(NoAnswer {
-                why: describe(&error),
-                wants_user: is_refused && client.serves().await.is_ok(),
-            });
-        }
+async fn answer(client: &client::Connection) -> Result<MemberAnswer, NoAnswer> {
+    let error = match read_answer(client).await {
+        Ok(answer) => return Ok(answer),
+        Err(error) => error,
     };
+    if let Some(answer) = answer_of_other_cluster(&error) {
+        return Ok(answer);
+    }
+    let is_refused = matches!(error, EtcdError::Permission { .. });
+    Err(NoAnswer {
+        why: describe(&error),
+        wants_user: is_refused && client.serves().await.is_ok(),
+    })
+}
+
+/// A part of an answer that may be missing. One from another cluster spoils the whole answer.
+fn optional<T>(part: Result<T, EtcdError>) -> Result<Option<T>, EtcdError> {
+    match part {
+        Err(error @ EtcdError::OtherCluster { .. }) => Err(error),
+        part => Ok(part.ok()),
+    }
+}
+
+async fn read_answer(client: &client::Connection) -> Result<MemberAnswer, EtcdError> {
+    let status = client.status().await?;
     // A learner serves no linearizable read; its answer is still worth having.
     let confirmed = if status.leader.is_some() && !status.is_learner {
-        client.members().await.ok()
+        optional(client.members().await)?
     } else {
         None
     };
@@ -252,7 +283,7 @@ async fn answer(client: &MemberClient) -> Result<MemberAnswer, NoAnswer> {
     let members = match confirmed {
         Some(members) => members,
         // Learners tell nobody.
-        None => client.members_as_this_one_knows().await.unwrap_or_default(),
+        None => optional(client.members_as_this_one_knows().await)?.unwrap_or_default(),
     };
     Ok(MemberAnswer {
         cluster_id: ClusterId(status.cluster_id),

@@ -9,13 +9,14 @@ use etcd_launch::PodIndex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::breaker::Breaker;
+use super::client::Client;
 
 /// Counts readers by pod. Clones count together.
 #[derive(Clone, Debug, Default)]
 pub struct Readers {
     counts: Arc<watch::Sender<BTreeMap<PodIndex, usize>>>,
-    pub(crate) breaker: Breaker,
+    /// The released types that are given `Readers` have no field for it.
+    pub(crate) client: Client,
 }
 
 /// Somebody reads, until this is dropped.
@@ -26,10 +27,10 @@ pub struct Reading {
 }
 
 impl Readers {
-    pub(crate) fn new(breaker: Breaker) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Readers {
             counts: Arc::default(),
-            breaker,
+            client,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Snapshots of all data: which member gives one, and how it is begun.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_admin::EtcdError;
@@ -9,8 +10,9 @@ use etcd_planner::WaitingReason;
 use etcd_planner::record::{Cluster, Membership};
 use tokio::sync::mpsc;
 
-use super::breaker::{Permit, Request};
-use super::{connect, growth, used_bytes};
+use super::breaker::Permit;
+use super::client::{Client, Connection};
+use super::growth;
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::reading::{Readers, Reading};
 use crate::state::published::Published;
@@ -124,53 +126,68 @@ fn is_maintained(published: &Published, pod: PodIndex) -> bool {
 /// database reaches its quota, even while the consumer is stuck.
 pub(crate) struct GuardedStream {
     pieces: mpsc::Receiver<Result<Option<Vec<u8>>, EtcdError>>,
-    pod: PodIndex,
+    url: String,
 }
 
-fn cancelled(pod: PodIndex, cause: &str) -> EtcdError {
+fn cancelled(url: &str, cause: &str) -> EtcdError {
     EtcdError::BadSnapshot {
-        endpoint: pod.to_string(),
+        endpoint: url.to_owned(),
         problem: format!("it was cancelled, because {cause}"),
     }
 }
 
 impl GuardedStream {
+    /// Also returns the first piece, and the length of the whole snapshot. It ends at this `percent` of the quota.
+    pub(super) async fn open(
+        member: Arc<Connection>,
+        percent: u64,
+    ) -> Result<(Self, Vec<u8>, u64), EtcdError> {
+        let (mut stream, permit) = member.snapshot().await?;
+        let first = stream.next().await?.unwrap_or_default();
+        let length = stream.length();
+        Ok((
+            GuardedStream::start(stream, member, percent, permit),
+            first,
+            length,
+        ))
+    }
+
     fn start(
         mut stream: SnapshotStream,
-        source: &Source,
-        quota: u64,
+        member: Arc<Connection>,
+        percent: u64,
         permit: Permit,
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
-        let Source { pod, url, .. } = source.clone();
+        let url = member.url().to_owned();
         let length = stream.length();
         tokio::spawn(async move {
-            let sender = &sender;
+            let (sender, url) = (&sender, member.url());
             let forward = async move {
                 while let Some(piece) = stream.next().await? {
                     let sent = sender.send(Ok(Some(piece))).await;
-                    sent.map_err(|_| cancelled(pod, "its reader has gone"))?;
+                    sent.map_err(|_| cancelled(url, "its reader has gone"))?;
                 }
                 permit.succeeded().await;
                 Ok(None)
             };
             let end = tokio::select! {
                 end = forward => end,
-                () = Box::pin(growth::nears_quota(&url, length, quota)) => Err(cancelled(
-                    pod,
+                () = Box::pin(growth::nears_quota(&member, length, percent)) => Err(cancelled(
+                    url,
                     "writes meanwhile grew the database close to the quota. Try again when \
                      clients write less, or raise etcd.quota",
                 )),
             };
             let _ = sender.send(end).await;
         });
-        GuardedStream { pieces, pod }
+        GuardedStream { pieces, url }
     }
 
     /// As [`SnapshotStream::next`].
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, EtcdError> {
         let piece = self.pieces.recv().await;
-        piece.ok_or_else(|| cancelled(self.pod, "its task has ended"))?
+        piece.ok_or_else(|| cancelled(&self.url, "its task has ended"))?
     }
 }
 
@@ -194,24 +211,11 @@ pub(crate) async fn begin_any(
     let is_newest = !are_left(published, donors);
     for source in sources(published, donors) {
         let pod = source.pod;
-        let admitted = readers.breaker.admit(
-            Request::Snapshot,
-            pod,
-            &source.url,
-            used_bytes(published),
-        );
-        let permit = admitted.await.map_err(|suspended| suspended.to_string())?;
         let reading = readers.begin(pod);
-        let quota = published
-            .record
-            .seats
-            .get(pod)
-            .and_then(etcd_planner::alarms::quota);
-        let quota = quota.unwrap_or(published.target.tuning.quota_backend_bytes);
-        match tokio::time::timeout(BEGUN_WITHIN, begin(&source, is_newest, quota, permit))
-            .await
-        {
+        let begun = Box::pin(begin(&readers.client, &source, is_newest));
+        match tokio::time::timeout(BEGUN_WITHIN, begun).await {
             Ok(Ok(begun)) => return Ok((source, begun, reading)),
+            Ok(Err(EtcdError::NotSent { reason })) => return Err(reason),
             Ok(Err(error)) => failures.push(format!("{pod}: {error}")),
             Err(_) => failures.push(format!("{pod}: no answer within {BEGUN_WITHIN:?}")),
         }
@@ -226,13 +230,12 @@ pub(crate) async fn begin_any(
 /// it has applied, and what it has applied is in the snapshot. Without a quorum there is no such
 /// read, and the snapshot has what the member has.
 async fn begin(
+    client: &Client,
     source: &Source,
     is_newest: bool,
-    quota: u64,
-    permit: Permit,
 ) -> Result<Begun, EtcdError> {
-    let client = connect(&source.url).await?;
-    let status = client.status().await?;
+    let client = client.connect(&source.url).await?;
+    let status = client.member().await?.clone();
     let answers = (ClusterId(status.cluster_id), MemberId(status.member_id));
     if answers != (source.cluster_id, source.member_id) {
         return Err(EtcdError::BadEndpoint {
@@ -247,11 +250,11 @@ async fn begin(
         true => client.linearizable_read().await?,
         false => status.revision,
     };
-    let mut stream = client.snapshot().await?;
-    let first = stream.next().await?.unwrap_or_default();
+    let (stream, first, length) =
+        GuardedStream::open(Arc::new(client), growth::LIMIT_PERCENT).await?;
     Ok(Begun {
-        length: stream.length(),
-        stream: GuardedStream::start(stream, source, quota, permit),
+        length,
+        stream,
         first,
         revision,
         version: status.version,

@@ -4,20 +4,35 @@ use etcd_planner::Event;
 use tokio::sync::mpsc;
 
 use super::auth_state::AuthReader;
+use super::client::Client;
+use super::snapshots;
 use crate::adapters::credential_file;
 use crate::adapters::secrets;
 use crate::state::clock;
-use crate::state::published::PublishedReceiver;
+use crate::state::published::{Published, PublishedReceiver};
+
+impl Client {
+    /// All users but `root`, each with whether it may do anything. `None` if no healthy member tells.
+    pub(crate) async fn users(
+        &self,
+        published: &Published,
+    ) -> Option<Vec<(String, bool)>> {
+        let member = snapshots::watchable(published).into_iter().next()?;
+        self.connect(&member.url).await.ok()?.users().await.ok()
+    }
+}
 
 /// Tells the event loop of each new password until the loop ends. Other places than files are
 /// read once: they may count requests. Also reads back what etcd has.
 pub async fn watch_password(published: PublishedReceiver, results: mpsc::Sender<Event>) {
-    watch_password_unless(|| false, published, results).await;
+    let client = Client::without_store(&published, &results);
+    watch_password_unless(|| false, client, published, results).await;
 }
 
 /// The same. While `is_stale`, the password is neither set nor compared.
 pub(crate) async fn watch_password_unless(
     is_stale: impl Fn() -> bool,
+    client: Client,
     published: PublishedReceiver,
     results: mpsc::Sender<Event>,
 ) {
@@ -38,10 +53,14 @@ pub(crate) async fn watch_password_unless(
                 let _ = results.send(Event::RootPasswordRead).await;
             }
         }
-        let at = clock::now();
+        let at = clock::monotonic();
         let password = known.as_ref().filter(|(known, _)| place == Some(known));
         if let Some(state) = reader
-            .read(&now, password.map(|(_, password)| password.as_str()))
+            .read(
+                &client,
+                &now,
+                password.map(|(_, password)| password.as_str()),
+            )
             .await
         {
             let _ = results.send(Event::AuthenticationRead { at, state }).await;

@@ -370,7 +370,7 @@ impl Looker {
         {
             return Err(NotAdopted::NoAuthorities(found.framework_id));
         }
-        adopt(&found, (&now.target_id, &now.target), clock::now()).map(Some)
+        adopt(&found, (&now.target_id, &now.target), clock::monotonic()).map(Some)
     }
 }
 

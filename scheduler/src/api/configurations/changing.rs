@@ -141,9 +141,13 @@ pub(crate) async fn change(
             .await?;
         }
         let mut change = changed(&published, &proposal, dry_run);
-        change.client_impact =
-            client_impact::of(&proposal.changes, change.restarts_members, &published)
-                .await;
+        change.client_impact = client_impact::of(
+            &proposal.changes,
+            change.restarts_members,
+            &state.readers.client,
+            &published,
+        )
+        .await;
         let (options, version) =
             (proposal.options()?, proposal.wanted.target.program.version);
         change.warnings.extend(

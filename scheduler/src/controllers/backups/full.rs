@@ -11,7 +11,6 @@ use etcd_api::What;
 use etcd_api::backups::{Backup, BackupState};
 use etcd_backup::catalog::{BackupKind, Catalog};
 use etcd_backup::{Manifest, order, store};
-use etcd_planner::Timestamp;
 use etcd_planner::record::{SnapshotTaken, TargetId};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -81,7 +80,7 @@ impl FullBackups {
     ///
     /// If another one is under way.
     pub(crate) fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
-        self.context.readers.breaker.reset();
+        self.context.readers.client.breaker.reset();
         self.start(by)
     }
 
@@ -108,7 +107,7 @@ impl FullBackups {
             path,
             revision: manifest.revision,
             bytes: manifest.archive_bytes,
-            at: Timestamp(manifest.ended_at_ms),
+            at: clock::monotonic(),
         })
     }
 

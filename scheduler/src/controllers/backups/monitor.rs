@@ -186,6 +186,7 @@ impl Monitor {
         warnings.extend(
             self.context
                 .readers
+                .client
                 .breaker
                 .suspensions()
                 .iter()

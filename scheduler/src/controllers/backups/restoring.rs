@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use etcd_admin::MemberClient;
+use etcd_admin::CallLimits;
 use etcd_admin::pages::Contents;
 use etcd_api::backup_id::LATEST;
 use etcd_api::backups::RestoreCheck;
@@ -29,7 +29,6 @@ use super::repository::Repository;
 use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
-use crate::controllers::certificates;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
 use crate::controllers::keyspace::aside;
@@ -388,7 +387,10 @@ fn judge(contents: &Contents, target: &Target) -> Result<(), String> {
 async fn current_revision(backups: &RestoreChecker) -> Option<i64> {
     let members = running_members(&backups.context.published.borrow());
     let asked = members.into_iter().map(|(_, url)| async move {
-        let client = MemberClient::connect(&url, certificates::for_url(&url))
+        let client = backups
+            .context
+            .members()
+            .connect_with(&url, CallLimits::default())
             .await
             .ok()?;
         Some(client.status().await.ok()?.revision)

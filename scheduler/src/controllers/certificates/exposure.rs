@@ -11,7 +11,7 @@ use x509_parser::prelude::parse_x509_certificate;
 use super::api_tls::Tls;
 use super::watching::name_of;
 use super::{Certificates, OWN_NAME, reading};
-use crate::adapters::members;
+use crate::adapters::members::client::Client;
 use crate::state::published::Published;
 
 impl Certificates {
@@ -58,7 +58,11 @@ impl Certificates {
     }
 
     /// Asks etcd for its users only if a certificate has a name. Without an answer, the last result stays.
-    pub(crate) async fn check_server_names(&self, published: &Published) {
+    pub(crate) async fn check_server_names(
+        &self,
+        client: &Client,
+        published: &Published,
+    ) {
         let mut names = self.change(|opened| {
             opened
                 .server_names
@@ -69,7 +73,7 @@ impl Certificates {
             names.clear();
         }
         if !names.is_empty() {
-            let Some(users) = list_users(published).await else {
+            let Some(users) = client.users(published).await else {
                 return;
             };
             names.retain(|name| {
@@ -94,11 +98,4 @@ impl Certificates {
         );
         Some(Condition::of_service(Code::MemberNamesUser, cause).with([remedy]))
     }
-}
-
-async fn list_users(published: &Published) -> Option<Vec<(String, bool)>> {
-    let member = members::snapshots::watchable(published)
-        .into_iter()
-        .next()?;
-    members::connect(&member.url).await.ok()?.users().await.ok()
 }

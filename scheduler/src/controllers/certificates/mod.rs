@@ -74,6 +74,7 @@ pub use requests::{NoCertificates, Refusals, Wanted};
 pub(crate) use sealing::validate_key;
 pub(crate) use transfer::provided_keys;
 pub use watching::watch;
+pub(crate) use watching::watch_with;
 
 /// For the scheduler's own calls to etcd: the authorities, its certificate, and its key.
 const OWN_FILES: [&str; 3] = ["etcd-authority.crt", "etcd-client.crt", "etcd-client.key"];

@@ -12,8 +12,9 @@ use pem::Pem;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use super::watching::{Ports, certificate_of, handshake, members};
+use super::watching::{Ports, handshake, members};
 use super::{CertificateError, Certificates, OWN_FILES, are_needed, reading, write};
+use crate::adapters::members::client::certificate_of;
 use crate::state::published::Published;
 
 /// Handshakes with a healthy member before a bundle is refused. All fit into the CLI's timeout.

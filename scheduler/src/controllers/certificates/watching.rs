@@ -24,13 +24,13 @@ use rustls::pki_types::{
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsConnector;
+use tokio::time::Instant;
 use tracing::warn;
 use x509_parser::prelude::parse_x509_certificate;
 
 use super::trying::Tried;
 use super::{Certificates, are_needed, reading};
+use crate::adapters::members::client::{Client, certificate_of};
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
 
@@ -38,7 +38,6 @@ use crate::state::published::{Published, PublishedReceiver};
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// While authorities are exchanged, the next stage waits for this.
 const LOOK_EVERY_IN_ROTATION: Duration = Duration::from_secs(1);
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
 /// Clocks are set by small steps all the time.
 const CLOCK_STEPS_MS: u64 = 60_000;
 
@@ -52,6 +51,16 @@ pub(super) struct Ports {
 
 /// Looks at all members until the event loop ends. Also renews the scheduler's own certificate.
 pub async fn watch(
+    certificates: Arc<Certificates>,
+    published: PublishedReceiver,
+    results: mpsc::Sender<Event>,
+) {
+    let client = Client::without_store(&published, &results);
+    watch_with(client, certificates, published, results).await;
+}
+
+pub(crate) async fn watch_with(
+    client: Client,
     certificates: Arc<Certificates>,
     published: PublishedReceiver,
     results: mpsc::Sender<Event>,
@@ -133,7 +142,7 @@ pub async fn watch(
         }
         if is_time || has_new || has_expired {
             let answered = look(&certificates, &now, &results).await;
-            certificates.check_server_names(&now).await;
+            certificates.check_server_names(&client, &now).await;
             seen = members(&now)
                 .filter(|it| answered.contains(&it.pod))
                 .map(|it| it.executor)
@@ -203,24 +212,6 @@ async fn ask(
         peers: read(peers),
     };
     (ports.pod, seen)
-}
-
-pub(super) async fn certificate_of(
-    config: Arc<ClientConfig>,
-    (host, port): (String, u16),
-) -> Option<CertificateDer<'static>> {
-    let handshake = async {
-        let name = ServerName::try_from(host.clone()).ok()?;
-        let stream = etcd_resolver::connect(&host, port).await.ok()?;
-        let stream = TlsConnector::from(config)
-            .connect(name, stream)
-            .await
-            .ok()?;
-        let (_, connection) = stream.get_ref();
-        let certificate = connection.peer_certificates()?.first()?;
-        Some(certificate.clone().into_owned())
-    };
-    timeout(HANDSHAKE_WITHIN, handshake).await.ok()?
 }
 
 impl Certificates {

@@ -1,23 +1,22 @@
 //! What clients notice when options change, and what they need first.
 
-use etcd_admin::MemberClient;
 use etcd_config::{Change, ChangeClass, Value};
 
-use crate::adapters::members::probing::running_members;
-use crate::adapters::members::tls::for_url;
+use crate::adapters::members::client::Client;
 use crate::state::published::Published;
 
 /// One paragraph for each effect of these changes.
 pub(crate) async fn of(
     changes: &[Change],
     restarts_members: bool,
+    client: &Client,
     published: &Published,
 ) -> Vec<String> {
     let mut impact = Vec::new();
     for change in changes {
         let text = match (change.option, &change.to) {
             ("etcd.auth_enabled", Value::Switch(true)) => {
-                Some(of_authentication(Box::pin(users(published)).await))
+                Some(of_authentication(Box::pin(client.users(published)).await))
             }
             _ => of_change(change, published),
         };
@@ -64,17 +63,6 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
         _ if change.class == ChangeClass::RollingReplace => format!("All addresses may go away: {}. {update_lists}", addresses_from(0)),
         _ => return None,
     })
-}
-
-async fn users(published: &Published) -> Option<Vec<(String, bool)>> {
-    let mut members = running_members(published).into_iter();
-    let (_, url) = members.find(|(pod, _)| published.healthy.contains(pod))?;
-    MemberClient::connect(&url, for_url(&url))
-        .await
-        .ok()?
-        .users()
-        .await
-        .ok()
 }
 
 fn of_authentication(users: Option<Vec<(String, bool)>>) -> String {
@@ -132,9 +120,14 @@ mod tests {
             let new = GivenOptions::parse(change.as_bytes(), &Origin::Request)
                 .unwrap()
                 .applied_to(&old);
-            let impact = of(&etcd_config::changes(&old, &new), false, &published)
-                .await
-                .concat();
+            let impact = of(
+                &etcd_config::changes(&old, &new),
+                false,
+                &Client::default(),
+                &published,
+            )
+            .await
+            .concat();
             assert!(impact.contains(expected), "{impact}");
             assert_eq!(impact.matches(":2379").count(), addresses, "{impact}");
         }

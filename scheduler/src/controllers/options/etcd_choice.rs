@@ -290,7 +290,7 @@ mod tests {
             false,
             "Field: 'etcd.version'; Value: '\"3.5.1\"'; Message: 'etcd 3.5.1 can lose or \
              corrupt data: etcd#13766, a member that crashes under load can come back \
-             with other data than its peers and serve it. Use etcd 3.5.3 or \
+             with other data than its peers and serve it. Use etcd 3.5.5 or \
              later'; Fatal: false",
         );
         check(Some("3.5.4"), 3, false, "taken");
@@ -340,7 +340,7 @@ mod tests {
         let old = ["3.4.23"; 3];
         check(&old, "3.4.23", Some("3.4.23"), "taken");
         check(&old, "3.4.23", Some("3.5.30"), "taken");
-        check(&old, "3.4.23", Some("3.5.1"), "Use etcd 3.5.3 or later");
+        check(&old, "3.4.23", Some("3.5.1"), "Use etcd 3.5.5 or later");
         check(
             &old,
             "3.4.23",

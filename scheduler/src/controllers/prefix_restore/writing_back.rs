@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use etcd_admin::MemberClient;
+use etcd_admin::CallLimits;
 use etcd_api::keys::{PrefixOrder, PrefixPreview, Tally};
 use etcd_keys::Database;
 use etcd_keys::restoring::{BYTES_AT_ONCE, Restore, Write};
@@ -13,7 +13,6 @@ use etcd_planner::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
-use crate::controllers::certificates;
 use crate::controllers::errors::NoKeys;
 use crate::controllers::keyspace::usage::Fill;
 use crate::controllers::keyspace::{Doing, aside};
@@ -120,7 +119,11 @@ impl PrefixRestore {
         let wanted = order.wanted(false);
         let (cluster, source) = self.keys.keys_now(&wanted, &self.doing).await?;
         let url = &source.url;
-        let member = MemberClient::connect(url, certificates::for_url(url)).await?;
+        let member = self
+            .context
+            .members()
+            .connect_with(url, CallLimits::default())
+            .await?;
         let (sender, mut batches) = mpsc::channel(1);
         let (this, own_order, quota) = (Arc::clone(self), order.clone(), self.quota());
         let pass = aside(move || {

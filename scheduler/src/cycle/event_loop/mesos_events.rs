@@ -6,7 +6,7 @@ use etcd_launch::certificates::{CertificateRequest, SchedulerMessage};
 use etcd_launch::status_labels::{RESTART_REASON, SNAPSHOT_KEY};
 use etcd_planner::Event;
 use etcd_planner::event::OperationVerdict;
-use etcd_planner::offer::{AgentId, ExecutorId, FrameworkId, OfferId};
+use etcd_planner::offer::{AgentId, ExecutorId, FrameworkId, Offer, OfferId};
 use mesos_v1::scheduler::{Call, event};
 use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};
 use tracing::{debug, info, warn};
@@ -101,11 +101,14 @@ impl EventLoop {
             event::Type::Offers => {
                 let offers = event.offers.unwrap_or_default().offers;
                 self.wiring.metrics.note_offers(offers.len());
-                let now = clock::now();
+                let (now, received) = (clock::now(), clock::monotonic());
                 let claims = &self.wiring.claims;
                 let offers = offers
                     .iter()
-                    .map(|offer| offers::offer(offer, claims, now))
+                    .map(|offer| Offer {
+                        received,
+                        ..offers::offer(offer, claims, now)
+                    })
                     .collect();
                 self.apply(Event::Offers(offers));
             }

@@ -35,7 +35,7 @@ impl EventLoop {
 
 /// What a pod waits for in the turn after an event.
 fn first_reason(model: &Model, event: Event, pod: PodIndex) -> Option<WaitingReason> {
-    let turn = turn_at(clock::now().max(model.clock));
+    let turn = turn_at(clock::monotonic().max(model.clock));
     let mut model = model.clone();
     model.apply(event, turn.now);
     plan(&model, &turn).waiting.remove(&pod)
@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn a_restart_says_what_comes_first() {
         let mut model = samples::healthy_model();
-        let now = clock::now();
+        let now = clock::monotonic();
         model.observed.probes_mut().for_each(|it| it.at = now);
         model.clock = now;
         let pod = PodIndex(1);

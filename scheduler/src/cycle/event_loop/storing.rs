@@ -33,6 +33,7 @@ impl EventLoop {
         record: &Record,
         effects: &[&'static str],
     ) -> Result<(), LoopError> {
+        let record = &*self.model.in_calendar_time(record);
         if *record == self.stored {
             return Ok(());
         }
@@ -130,8 +131,12 @@ impl EventLoop {
     }
 
     fn show_without_plan(&self, why: WaitingReason) {
-        let shown =
-            Published::of(&self.model, Default::default(), Some(why), clock::now());
+        let shown = Published::of(
+            &self.model,
+            Default::default(),
+            Some(why),
+            clock::monotonic(),
+        );
         self.wiring.published.send_replace(Arc::new(shown));
     }
 

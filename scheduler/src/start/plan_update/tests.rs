@@ -183,7 +183,7 @@ async fn another_etcd_is_told_and_judged() {
     // It does not matter that no option is another one than at the last start.
     check(
         "3.5.1",
-        &["the change would be refused:\n", "Use etcd 3.5.3 or later"],
+        &["the change would be refused:\n", "Use etcd 3.5.5 or later"],
     )
     .await;
 }

@@ -31,7 +31,8 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
     let now = draft.now();
     let looked = *draft.record.maintenance.looked.get_or_insert(now);
     let schedule = draft.model.target.defragment_schedule.as_deref();
-    let missed = now.0.saturating_sub(SKIPPED_AFTER.as_secs() * 1000);
+    let (looked, calendar) = (draft.model.to_calendar(looked), draft.calendar());
+    let missed = calendar.0.saturating_sub(SKIPPED_AFTER.as_secs() * 1000);
     let due = match schedule {
         None => Some(looked.plus(Duration::from_millis(when.every_ms)).0),
         Some(schedule) => (draft.model.next_due)(schedule, looked.0, missed),
@@ -39,8 +40,8 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
     let Some(due) = due.map(Timestamp) else {
         return;
     };
-    if now < due {
-        draft.wake_at(due);
+    if calendar < due {
+        draft.wake_in(due.since(calendar));
         return;
     }
     if draft.record.maintenance.open().is_some() {

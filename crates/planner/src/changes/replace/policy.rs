@@ -8,7 +8,9 @@ use super::{Condition, ask, condition, judge};
 use crate::health::defragmenting;
 use crate::health::planned;
 use crate::health::serving::{self, Serving};
-use crate::model::record::{HowToReplace, ReplaceCause};
+use crate::model::Model;
+use crate::model::record::{HowToReplace, ReplaceCause, Seat};
+use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
 /// Requests the replacement of a member that has been down for longer than the target
@@ -17,10 +19,6 @@ pub(crate) fn replace_what_is_down_for_long(draft: &mut Draft<'_>) {
     for index in draft.seat_names() {
         note_how_long_it_is_down(draft, index);
     }
-    let after = draft.model.target.replace_after_ms;
-    let Some(after) = after.map(Duration::from_millis) else {
-        return;
-    };
     let pods = draft.seat_names();
     if pods
         .iter()
@@ -29,14 +27,11 @@ pub(crate) fn replace_what_is_down_for_long(draft: &mut Draft<'_>) {
         return;
     }
     for index in pods {
-        let Some(since) = draft
-            .seat(index)
-            .down_since
-            .filter(|_| draft.seat(index).deployed)
-        else {
+        let seat = draft.seat(index);
+        let Some(due) = due_at(draft.model, seat).filter(|_| seat.deployed) else {
             continue;
         };
-        let (due, how) = (since.plus(after), HowToReplace::default());
+        let how = HowToReplace::default();
         if draft.now() < due {
             draft.wake_at(due);
         } else if judge(draft.model, index, how).is_ok() {
@@ -44,6 +39,13 @@ pub(crate) fn replace_what_is_down_for_long(draft: &mut Draft<'_>) {
             return;
         }
     }
+}
+
+/// When `service.replace_after` ends for a member that is down. Only downtime that this scheduler has measured counts.
+#[must_use]
+pub fn due_at(model: &Model, seat: &Seat) -> Option<Timestamp> {
+    let after = Duration::from_millis(model.target.replace_after_ms?);
+    Some(model.measured_since(seat.down_since?).plus(after))
 }
 
 fn note_how_long_it_is_down(draft: &mut Draft<'_>, index: PodIndex) {

@@ -40,7 +40,7 @@ pub(crate) fn could_move(
     let own = draft.seat(index).placement.as_ref().map(|it| &it.agent_id);
     let mut refusals = draft.refusals.get(&index).cloned().unwrap_or_default();
     let offers = draft.untaken_offers().into_iter();
-    let now = draft.now();
+    let now = draft.calendar();
     let is_other =
         |offer: &&Offer| Some(&offer.agent_id) != own && !offer.is_to_be_empty(now);
     for offer in offers.filter(is_other) {
@@ -109,7 +109,7 @@ pub(crate) fn may_be_elsewhere(
         let spot = Spot::from(agent);
         let mut rules = constraints.iter();
         !taken.contains(&&agent.id)
-            && !agent.is_to_be_empty(model.clock)
+            && !agent.is_to_be_empty(model.to_calendar(model.clock))
             && is_in_region(model, spot)
             && rules.all(|rule| constraints::judge(rule, spot, &spots).is_ok())
     })

@@ -117,7 +117,7 @@ impl<'a> Rules<'a> {
             let mut rules = constraints.iter();
             is_wanted(spot)
                 && !taken.contains(&&agent.id)
-                && !agent.is_to_be_empty(self.now)
+                && !agent.is_to_be_empty(self.model.to_calendar(self.now))
                 && !self.record.avoided.contains_key(&agent.id)
                 && is_in_region(self.model, spot)
                 && rules.all(|rule| constraints::judge(rule, spot, self.others).is_ok())

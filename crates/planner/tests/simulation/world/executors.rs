@@ -352,9 +352,12 @@ impl World {
                 continue;
             };
             let task = self.tasks.get(&launch.task_id);
-            let answer = task.and_then(|task| self.answer_of(&task.spec.identity));
+            let mut answer = task.and_then(|task| self.answer_of(&task.spec.identity));
             // Without a quorum, etcd does not come to ask for a user.
             let serves = answer.as_ref().is_some_and(|it| it.linearizable);
+            if let Some(answer) = &mut answer {
+                self.liar.distort(pod, answer);
+            }
             let unheard = task.and_then(|task| self.why_unheard(task.agent));
             let answer = match unheard
                 .clone()

@@ -13,9 +13,12 @@ const BEGINS_ONCE_IN: u64 = 5;
 
 impl World {
     pub(super) fn do_planned_work(&mut self) {
-        if !self.is_well() || !self.chance.once_in(BEGINS_ONCE_IN) {
-            return;
+        if self.is_well() && self.chance.once_in(BEGINS_ONCE_IN) {
+            self.begin_planned_work();
         }
+    }
+
+    pub(super) fn begin_planned_work(&mut self) {
         let members = self.model.target.members;
         let pod = PodIndex(u16::try_from(self.pick(members.into())).unwrap());
         let heartbeat = self.model.target.tuning.heartbeat_interval_ms;

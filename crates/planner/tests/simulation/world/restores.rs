@@ -46,6 +46,8 @@ impl World {
                 self.restores.protected.remove(&data.cluster_id);
             }
         }
+        self.model
+            .set_calendar(self.now, self.liar.calendar(self.now));
         self.model.apply(event, self.now);
         if let Some(before) = before {
             self.restores

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use etcd_admin::MemberClient;
+use etcd_admin::CallLimits;
 use etcd_api::backups::Backup;
 use etcd_backup::catalog::{BackupKind, DeletionSearch};
 use etcd_backup::manifest::{Auth, Content, FORMAT};
@@ -14,11 +14,9 @@ use tracing::warn;
 
 use super::FullBackups;
 use crate::adapters::members;
-use crate::adapters::members::breaker::Request;
 use crate::adapters::members::snapshots;
 use crate::adapters::members::snapshots::{Begun, Donors, Source};
 use crate::controllers::backups::recorder::{FLUSHED_WITHIN, auth_of};
-use crate::controllers::certificates;
 use crate::controllers::errors::NoBackup;
 use crate::state::clock;
 use crate::state::published::Published;
@@ -42,7 +40,7 @@ pub(crate) async fn take(
         false => Donors::Healthy,
     };
     // Asked first: a change after it must cause another backup.
-    let auth = auth(&published).await;
+    let auth = auth(backups, &published).await;
     let begun = snapshots::begin_any(&published, &backups.context.readers, donors).await;
     let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
     if let Some(directory) = store.directory()
@@ -104,9 +102,17 @@ pub(crate) async fn take(
     Ok(writing.finish(manifest).await?)
 }
 
-async fn auth(published: &Published) -> Option<Auth> {
+async fn auth(backups: &FullBackups, published: &Published) -> Option<Auth> {
     for source in snapshots::watchable(published) {
-        let asked = async { members::connect(&source.url).await?.auth_status().await };
+        let asked = async {
+            backups
+                .context
+                .members()
+                .connect(&source.url)
+                .await?
+                .authentication()
+                .await
+        };
         if let Ok(status) = Box::pin(asked).await {
             return Some(auth_of(status));
         }
@@ -123,20 +129,12 @@ async fn content(
     revision: i64,
 ) -> Option<Content> {
     let url = &source.url;
-    let permit = backups
-        .context
-        .readers
-        .breaker
-        .admit(
-            Request::Hash,
-            source.pod,
-            url,
-            members::used_bytes(published),
-        )
-        .await
-        .ok()?;
     let found = Box::pin(async {
-        let member = MemberClient::connect(url, certificates::for_url(url)).await?;
+        let member = backups
+            .context
+            .members()
+            .connect_with(url, CallLimits::default())
+            .await?;
         if members::hashing::fit_in_memory(published) {
             member.content(revision).await
         } else {
@@ -144,11 +142,9 @@ async fn content(
         }
     })
     .await;
-    match &found {
-        Ok(_) => permit.succeeded().await,
-        Err(why) => warn!(%why, "the keys of the backup are not counted"),
-    }
-    found.ok()
+    found
+        .inspect_err(|why| warn!(%why, "the keys of the backup are not counted"))
+        .ok()
 }
 
 /// Copies all of a snapshot. The end comes only when the checksum is right.

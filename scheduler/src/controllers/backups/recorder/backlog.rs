@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Recorder;
 use crate::adapters::members;
-use crate::adapters::members::{metrics_page, snapshots};
+use crate::adapters::members::{client, snapshots};
 
 /// Raft entries may take half of a member's memory, and etcd holds up to three copies of a backlog: the
 /// events, their encoding, and the garbage of the previous batch.
@@ -71,7 +71,7 @@ impl Recorder {
     fn read_counters(&self) -> impl Stream<Item = (String, WriteCounters)> + use<> {
         let sources = snapshots::watchable(&self.context.published.borrow());
         let readings = sources.into_iter().map(|source| async move {
-            let page = metrics_page::read(&source.url, METRICS_TIMEOUT).await?;
+            let page = client::metrics(&source.url, METRICS_TIMEOUT).await?;
             Some((source.url, WriteCounters::parse(&page)?))
         });
         FuturesUnordered::from_iter(readings).filter_map(future::ready)

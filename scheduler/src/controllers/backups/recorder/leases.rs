@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use etcd_admin::{EtcdError, MemberClient};
+use etcd_admin::EtcdError;
 use etcd_keys::Database;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Recorder;
-use crate::adapters::members;
+use crate::adapters::members::client::Connection;
 use crate::adapters::members::snapshots;
 
 const CONCURRENCY: usize = 16;
@@ -26,7 +26,7 @@ pub(super) fn unknown(ttls: &Ttls) -> Ttls {
 
 /// Fills in the unknown TTLs. Those that have arrived stay if it fails or is cancelled.
 pub(super) async fn request(
-    client: &MemberClient,
+    client: &Connection,
     ttls: &mut Ttls,
 ) -> Result<(), EtcdError> {
     let requests = stream::iter(unknown(ttls).into_keys())
@@ -49,7 +49,7 @@ impl Recorder {
             }
             let sources = snapshots::watchable(&self.context.published.borrow());
             if let Some(source) = sources.get(attempt % sources.len().max(1))
-                && let Ok(client) = members::connect(&source.url).await
+                && let Ok(client) = self.context.members().connect(&source.url).await
                 && request(&client, ttls).await.is_ok()
             {
                 return;

@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_admin::watching::WatchError;
-use etcd_admin::{EtcdError, MemberClient};
+use etcd_admin::EtcdError;
+use etcd_admin::watching::{Watch, WatchError};
 use etcd_backup::catalog::View;
 use etcd_backup::timeline::Head;
 use etcd_launch::{LogPosition, PodIndex};
@@ -19,9 +19,9 @@ use super::backlog::OverBudget;
 use super::buffer::{Checkpoint, SegmentBuffer, Skipped};
 use super::{Recorder, auth_of};
 use crate::adapters::members;
-use crate::adapters::members::breaker::{Permit, Request, Suspended};
+use crate::adapters::members::breaker::Permit;
+use crate::adapters::members::client::Connection;
 use crate::adapters::members::snapshots;
-use crate::adapters::members::snapshots::Source;
 use crate::controllers::backups::config::Config;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::state::clock;
@@ -47,12 +47,10 @@ enum Ended {
     Overtaken,
     #[error(transparent)]
     TooFarBehind(#[from] OverBudget),
-    #[error(transparent)]
-    Suspended(#[from] Suspended),
+    #[error("{0}")]
+    Suspended(String),
     #[error("the scheduler was paused")]
     Paused,
-    #[error("another cluster answers at the member's address")]
-    OtherCluster,
     #[error(transparent)]
     Member(EtcdError),
     #[error("{}", WatchError::TooLarge)]
@@ -72,6 +70,7 @@ impl From<EtcdError> for Ended {
     fn from(why: EtcdError) -> Self {
         match why {
             EtcdError::Compacted => Ended::Overtaken,
+            EtcdError::NotSent { reason } => Ended::Suspended(reason),
             why => Ended::Member(why),
         }
     }
@@ -82,8 +81,7 @@ pub(super) struct Session<'a> {
     pub(super) recorder: &'a Recorder,
     pub(super) config: Arc<Config>,
     pub(super) cluster_id: String,
-    source: Source,
-    pub(super) client: MemberClient,
+    pub(super) client: Connection,
 }
 
 impl Recorder {
@@ -137,8 +135,7 @@ impl Recorder {
                 recorder: self,
                 config,
                 cluster_id: source.cluster_id.to_string(),
-                client: members::connect(&source.url).await?,
-                source,
+                client: self.context.members().connect(&source.url).await?,
             };
             session.run().await
         }
@@ -159,8 +156,7 @@ impl Session<'_> {
         {
             sleep(RETRY_AFTER).await;
             let first = self.skip_to_present(&ended).await?;
-            Err(ended) =
-                Box::pin(self.resume(start_at(first), first, Permit::default())).await;
+            Err(ended) = Box::pin(self.resume(start_at(first), first, 0)).await;
         }
         Err(ended)
     }
@@ -186,15 +182,7 @@ impl Session<'_> {
         let first = self.checkpoint().await?;
         let head = self.stored_head().unwrap_or_else(|| start_at(first));
         let bytes = self.check_backlog(head.revision, first.revision).await?;
-        let Source { pod, url, .. } = &self.source;
-        let permit = self
-            .recorder
-            .context
-            .readers
-            .breaker
-            .admit(Request::CatchUp, *pod, url, bytes)
-            .await?;
-        Box::pin(self.resume(head, first, permit)).await
+        Box::pin(self.resume(head, first, bytes)).await
     }
 
     async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, Ended> {
@@ -241,8 +229,13 @@ impl Session<'_> {
         &self,
         head: Head,
         first: Checkpoint,
-        permit: Permit,
+        backlog_bytes: u64,
     ) -> Result<Infallible, Ended> {
+        let max_bytes = self.recorder.max_change_bytes();
+        let (watch, permit) = self
+            .client
+            .watch(head.revision + 1, backlog_bytes, max_bytes)
+            .await?;
         let buffer = watch::Sender::new(SegmentBuffer::new(head, first));
         self.recorder.state().is_recording = true;
         let watching = async {
@@ -251,7 +244,7 @@ impl Session<'_> {
                 ended = detect_pause() => ended,
                 ended = self.keep_checking(&buffer) => ended,
                 ended = self.keep_baselines(&buffer) => ended,
-                ended = self.receive(&buffer, first.revision, permit) => ended,
+                ended = self.receive(&buffer, first.revision, watch, permit) => ended,
             };
             buffer.send_modify(|it| it.has_ended = true);
             ended
@@ -265,13 +258,11 @@ impl Session<'_> {
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
         current: i64,
+        mut watch: Watch,
         mut permit: Permit,
     ) -> Result<Infallible, Ended> {
         let mut changes = buffer.subscribe();
         let mut head = buffer.borrow().head.revision;
-        let mut watch = self
-            .client
-            .watch_bounded(head + 1, self.recorder.max_change_bytes());
         loop {
             let revisions = watch.next().await?;
             if head < current {
@@ -327,9 +318,6 @@ impl Session<'_> {
 
     async fn checkpoint(&self) -> Result<Checkpoint, Ended> {
         let status = self.client.status().await?;
-        if status.cluster_id != self.source.cluster_id.0 {
-            return Err(Ended::OtherCluster);
-        }
         let at_ms = clock::now().0;
         Ok(Checkpoint {
             at_ms,
@@ -349,7 +337,7 @@ impl Session<'_> {
         let mut auth_asked: Option<Instant> = None;
         while self.is_configured() {
             if auth_asked.is_none_or(|at| at.elapsed() >= ASK_AUTH_EVERY) {
-                let auth = auth_of(self.client.auth_status().await?);
+                let auth = auth_of(self.client.authentication().await?);
                 self.recorder.state().auth = Some(auth);
                 auth_asked = Some(Instant::now());
             }

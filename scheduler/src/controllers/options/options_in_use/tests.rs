@@ -454,7 +454,7 @@ fn a_first_start_with_what_loses_data_is_none() {
         .err()
         .unwrap();
     assert!(
-        error.to_string().contains("Use etcd 3.5.3 or later"),
+        error.to_string().contains("Use etcd 3.5.5 or later"),
         "{error}"
     );
     assert!(service.store.load().unwrap().is_none());

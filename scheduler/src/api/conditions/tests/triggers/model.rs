@@ -42,6 +42,13 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.advance(16);
         scenario.answer(&PODS, |_| {});
     }),
+    (Code::MemberListDisputed, |scenario| {
+        scenario.answer(&[POD], |answer| {
+            answer
+                .members
+                .retain(|member| member.member_id == samples::member_id(POD.0));
+        });
+    }),
     (Code::CaExpired, |scenario| {
         let result = Err(ClientCheckError::CaExpired);
         scenario.apply(Event::ClientChecked { pod: POD, result });

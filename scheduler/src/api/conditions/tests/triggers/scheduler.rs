@@ -127,10 +127,11 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .follow_key(&[StandbyReport::default()]);
     }),
     (Code::MemberNamesUser, |scheduler| {
-        // An empty gRPC message: etcd has no user but root.
+        // A gRPC message with only an empty header: etcd has no user but root.
         let headers = [("content-type", "application/grpc"), ("grpc-status", "0")];
-        let port =
-            scheduler.serve(Router::new().fallback(async move || (headers, [0_u8; 5])));
+        let port = scheduler.serve(
+            Router::new().fallback(async move || (headers, [0_u8, 0, 0, 0, 2, 0x0a, 0])),
+        );
         let mut published = Published::clone(&scheduler.state.published());
         published.record.authentication = true;
         for seat in published.record.seats.values_mut() {
@@ -145,7 +146,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         certificates.note_server_name(PodIndex(0), certificate.der());
         scheduler
             .runtime
-            .block_on(certificates.check_server_names(&published));
+            .block_on(certificates.check_server_names(&Default::default(), &published));
     }),
     // The workers for backups and keys.
     (Code::MigrationIncomplete, |scheduler| {

@@ -1,0 +1,119 @@
+//! What a probe's answer is believed for. Any one answer may be outdated, or come from another etcd.
+
+use etcd_launch::{MemberId, PodIndex};
+
+use crate::health::serving::{self, Serving};
+use crate::health::{planned, quorum};
+use crate::model::Model;
+use crate::model::observed::{MemberAnswer, Probe};
+
+/// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
+/// leader, alarms, version and size must not count, and the member itself may well serve.
+pub(crate) fn validate(model: &mut Model, pod: PodIndex, probe: &mut Probe) {
+    let cluster = model.record.cluster.incarnation();
+    let expected = cluster.filter(|_| !model.record.is_cluster_unknown());
+    let foreign = probe.answer.as_ref().ok().filter(|answer| {
+        expected.is_some_and(|expected| expected.cluster_id != answer.cluster_id)
+    });
+    let error = foreign.map(|answer| {
+        format!(
+            "member {} of another cluster ({}) answers at its address",
+            answer.member_id, answer.cluster_id
+        )
+    });
+    let before = model
+        .seen(pod)
+        .probe
+        .as_ref()
+        .and_then(|before| before.answer.as_ref().ok());
+    let has_new_list = probe.answer.as_ref().is_ok_and(|answer| {
+        before.is_none_or(|before| !have_same_members(before, answer))
+    });
+    if let Some(evidence) = model.evidence_mut(pod) {
+        evidence.other_cluster_answers = error.is_some();
+        evidence.has_new_list = has_new_list;
+    }
+    if let Some(error) = error {
+        probe.answer = Err(error.into());
+    }
+}
+
+fn have_same_members(one: &MemberAnswer, other: &MemberAnswer) -> bool {
+    // etcd sorts the list by ID.
+    let [one, other] = [one, other].map(|answer| {
+        answer
+            .members
+            .iter()
+            .map(|member| (member.member_id, member.is_learner))
+    });
+    one.eq(other)
+}
+
+fn lists(answer: &MemberAnswer, member_id: MemberId) -> bool {
+    answer
+        .members
+        .iter()
+        .any(|member| member.member_id == member_id)
+}
+
+/// Whether a second answer has the same member list: another member's, or this member's previous one.
+pub(super) fn is_repeated(model: &Model, pod: PodIndex, answer: &MemberAnswer) -> bool {
+    let mut others = model.record.seats.names().filter(|other| *other != pod);
+    !model.evidence_of(pod).has_new_list
+        || others.any(|other| {
+            quorum::fresh_answer(model, other)
+                .is_some_and(|second| have_same_members(answer, second))
+        })
+}
+
+/// The pods whose members a list lacks, although the scheduler is not removing them.
+fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<PodIndex> {
+    let seats = model.record.seats.iter();
+    let missing = seats.filter(|(pod, seat)| {
+        seat.membership
+            .enrolled()
+            .is_some_and(|own| !lists(answer, own.member_id))
+            && !planned::is_being_removed(model, *pod)
+    });
+    missing.map(|(pod, _)| pod).collect()
+}
+
+fn is_majority(model: &Model, pods: &[PodIndex]) -> bool {
+    let voters = pods.iter().filter(|pod| model.record.seats[**pod].votes());
+    voters.count() >= quorum::majority(quorum::voters(&model.record).len())
+}
+
+/// The pods whose removal by hand a list claims, and other sources do not bear out. etcd exits when its member is
+/// removed, so one that serves was not. A majority of the voters has to be seen not to serve.
+fn disputed_pods(model: &Model, answer: &MemberAnswer) -> Vec<PodIndex> {
+    let mut pods = unlisted(model, answer);
+    let needs_proof = !pods.is_empty() && is_majority(model, &pods);
+    pods.retain(|pod| match serving::of_member(model, *pod) {
+        Serving::Seen(_) => true,
+        Serving::NotKnown(_) => needs_proof,
+        Serving::Absent(_) => false,
+    });
+    pods
+}
+
+/// Whether an answer has a member list of this cluster that nothing contradicts.
+pub(super) fn has_credible_list(model: &Model, answer: &MemberAnswer) -> bool {
+    let cluster = model.record.cluster.incarnation();
+    cluster.is_some_and(|cluster| cluster.cluster_id == answer.cluster_id)
+        && lists(answer, answer.member_id)
+        && disputed_pods(model, answer).is_empty()
+}
+
+/// A member whose list lacks most voters, and those of them that may still serve.
+pub(crate) fn disputed_majority(model: &Model) -> Option<(PodIndex, Vec<PodIndex>)> {
+    model.record.seats.names().find_map(|source| {
+        let answer = quorum::fresh_answer(model, source).filter(|answer| {
+            answer.linearizable
+                && !answer.members.is_empty()
+                && !model.record.is_cluster_unknown()
+        })?;
+        let disputed = disputed_pods(model, answer);
+        (!disputed.is_empty() && is_majority(model, &unlisted(model, answer)))
+            .then_some((source, disputed))
+    })
+}

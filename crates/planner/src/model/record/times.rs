@@ -1,0 +1,200 @@
+//! All times in the record that come from the scheduler's clock.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{
+    Duty, Failures, Maintenance, Placement, PlacementStage, Record, ResizeStage, Restore,
+    Seat, Stage, back_off,
+};
+use crate::model::time::Timestamp;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimeKind {
+    /// Something has happened then.
+    Past,
+    /// A backoff ends then.
+    Deadline,
+}
+
+use TimeKind::{Deadline, Past};
+
+type Visitor<'a> = &'a mut dyn FnMut(&mut Timestamp, TimeKind);
+
+impl Record {
+    /// Corrects the times that a clock which was ahead has left. They would never expire. Their order is kept, since
+    /// it tells, for example, which members a rolling restart has reached.
+    pub(crate) fn clamp_times(&mut self, now: Timestamp) {
+        let mut future = BTreeSet::new();
+        self.for_each_time(&mut |time, kind| {
+            if kind == Past && *time > now {
+                future.insert(*time);
+            }
+        });
+        self.for_each_time(&mut |time, kind| match kind {
+            Past if *time > now => {
+                let not_earlier = future.range(*time..).count() as u64;
+                *time = now.minus(Duration::from_millis(not_earlier));
+            }
+            Past => {}
+            Deadline => *time = (*time).min(now.plus(back_off(u32::MAX))),
+        });
+    }
+
+    pub(crate) fn for_each_time(&mut self, visit: Visitor<'_>) {
+        for seat in self.seats.values_mut() {
+            of_seat(seat, visit);
+        }
+        for old in &mut self.abandoned {
+            of_placement(&mut old.placement, visit);
+            past(
+                [
+                    Some(&mut old.since),
+                    old.partial_since.as_mut(),
+                    old.absent_since.as_mut(),
+                ],
+                visit,
+            );
+        }
+        for avoided in self.avoided.values_mut() {
+            visit(&mut avoided.until, Deadline);
+        }
+        for interruption in &mut self.overrides.interruptions {
+            visit(&mut interruption.since, Past);
+        }
+        for replaced in &mut self.replaced {
+            past(
+                [replaced.upload.as_mut().map(|upload| &mut upload.since)],
+                visit,
+            );
+            of_failures(&mut replaced.failures, visit);
+        }
+        of_maintenance(&mut self.maintenance, visit);
+        if let Some(restore) = &mut self.restore {
+            of_restore(restore, visit);
+        }
+        past(
+            [
+                self.cluster
+                    .incarnation_mut()
+                    .map(|cluster| &mut cluster.since),
+                self.rolling_restart
+                    .as_mut()
+                    .map(|restart| &mut restart.since),
+                self.snapshot.as_mut().map(|snapshot| &mut snapshot.at),
+                self.staging.as_mut().map(|staging| &mut staging.since),
+                self.authority
+                    .rotation
+                    .as_mut()
+                    .map(|rotation| &mut rotation.since),
+                self.uninstall
+                    .as_mut()
+                    .map(|uninstall| &mut uninstall.since),
+                self.adopted.as_mut(),
+            ],
+            visit,
+        );
+    }
+}
+
+fn past<const N: usize>(times: [Option<&mut Timestamp>; N], visit: Visitor<'_>) {
+    for time in times.into_iter().flatten() {
+        visit(time, Past);
+    }
+}
+
+fn of_failures(failures: &mut Failures, visit: Visitor<'_>) {
+    if let Some(retry_at) = &mut failures.retry_at {
+        visit(retry_at, Deadline);
+    }
+}
+
+fn of_seat(seat: &mut Seat, visit: Visitor<'_>) {
+    match &mut seat.duty {
+        Duty::Serve | Duty::ServeOn(_) | Duty::Leave(_, None) => {}
+        Duty::Replace(request) | Duty::Leave(_, Some(request)) | Duty::Stay(request) => {
+            visit(&mut request.since, Past)
+        }
+        Duty::HandOver(request, since) => {
+            past([Some(&mut request.since), Some(since)], visit)
+        }
+    }
+    if let Some(launch) = &mut seat.launch {
+        past(
+            [
+                Some(&mut launch.issued),
+                launch.end.as_mut().map(|end| &mut end.at),
+            ],
+            visit,
+        );
+    }
+    if let Some(placement) = &mut seat.placement {
+        of_placement(placement, visit);
+    }
+    of_failures(&mut seat.failures, visit);
+    past(
+        [
+            seat.wish.paused.as_mut().map(|paused| &mut paused.since),
+            seat.wish
+                .updating
+                .as_mut()
+                .map(|updating| &mut updating.since),
+            seat.down_since.as_mut(),
+            seat.reached.as_mut().map(|reached| &mut reached.at),
+        ],
+        visit,
+    );
+}
+
+/// `notes.left_for` is a time of Mesos' maintenance schedule.
+fn of_placement(placement: &mut Placement, visit: Visitor<'_>) {
+    if let PlacementStage::Requested(since) = &mut placement.stage {
+        visit(since, Past);
+    }
+    if let Some(resize) = &mut placement.resize {
+        match &mut resize.stage {
+            ResizeStage::Asked(since) => visit(since, Past),
+            ResizeStage::Refused { until, .. } => visit(until, Deadline),
+            ResizeStage::Reserved | ResizeStage::AtNextLaunch => {}
+        }
+        past([resize.missing_since.as_mut()], visit);
+    }
+    past([placement.over_since.as_mut()], visit);
+}
+
+fn of_maintenance(maintenance: &mut Maintenance, visit: Visitor<'_>) {
+    past([maintenance.looked.as_mut()], visit);
+    let Some(round) = &mut maintenance.round else {
+        return;
+    };
+    past(
+        [
+            Some(&mut round.since),
+            round.end.as_mut().map(|end| &mut end.at),
+        ],
+        visit,
+    );
+    if let Some(space) = &mut round.space {
+        past([space.compacted.as_mut()], visit);
+        of_failures(&mut space.failures, visit);
+    }
+    for step in round.steps.values_mut() {
+        if let Stage::Begun { at, .. } | Stage::Done { at, .. } = &mut step.stage {
+            visit(at, Past);
+        }
+        of_failures(&mut step.failures, visit);
+    }
+}
+
+fn of_restore(restore: &mut Restore, visit: Visitor<'_>) {
+    past(
+        [
+            Some(&mut restore.since),
+            restore.saved_newer_data_at.as_mut(),
+        ],
+        visit,
+    );
+    if let Some(earlier) = &mut restore.otherwise {
+        of_restore(earlier, visit);
+    }
+}

@@ -1,0 +1,110 @@
+//! The clock of the scheduler's host steps, while it runs or while it is down.
+
+use std::time::Duration;
+
+use etcd_conditions::{Code, Verdict};
+use etcd_planner::offer::FrameworkId;
+use etcd_planner::record::{AvoidedAgent, RollingRestart};
+
+use super::ticking::*;
+use super::*;
+
+const DAY: Duration = Duration::from_secs(86_400);
+const DAY_MS: i64 = 86_400_000;
+
+fn down(sources: &mut Sources) {
+    refused(sources);
+    sources.serves_executor = Some(false);
+}
+
+/// etcd-1 has been down for 30 of its 60 s.
+fn half_way_to_a_replacement() -> Service {
+    let mut service = Service::healthy(3);
+    service.model.target.replace_after_ms = Some(60_000);
+    service.pass(30, only(ONE, down));
+    assert!(service.seat(ONE).down_since.is_some());
+    service
+}
+
+/// A new scheduler on the stored record, whose calendar shows `now`.
+fn restart(service: &mut Service, now: Timestamp) {
+    let old = &service.model;
+    let stored = old.in_calendar_time(&old.record).into_owned();
+    service.model = Model::new(old.target_id.clone(), old.target.clone(), stored);
+    (service.now, service.clock_step_ms) = (now, 0);
+    service.apply(Event::Subscribed {
+        epoch: 1,
+        framework_id: FrameworkId("framework".into()),
+        master_region: None,
+    });
+    for pod in (0..3).map(PodIndex) {
+        service.report(pod, answering(pod));
+    }
+}
+
+#[test]
+fn a_step_neither_hastens_nor_delays_a_replacement() {
+    for step in [DAY_MS, -600_000] {
+        let mut service = half_way_to_a_replacement();
+        service.clock_step_ms = step;
+        service.pass(20, only(ONE, down));
+        assert!(!service.seat(ONE).is_to_be_replaced(), "{step}");
+        service.pass(30, only(ONE, down));
+        assert!(service.seat(ONE).is_to_be_replaced(), "{step}");
+    }
+}
+
+#[test]
+fn downtime_that_this_scheduler_has_not_measured_does_not_count() {
+    let mut service = half_way_to_a_replacement();
+    let tomorrow = service.now.plus(DAY);
+    restart(&mut service, tomorrow);
+    service.pass(55, only(ONE, down));
+    assert!(!service.seat(ONE).is_to_be_replaced());
+    service.pass(10, only(ONE, down));
+    assert!(service.seat(ONE).is_to_be_replaced());
+}
+
+#[test]
+fn the_skew_check_and_stored_times_follow_the_calendar() {
+    let mut service = half_way_to_a_replacement();
+    service.clock_step_ms = DAY_MS;
+    service.pass(1, only(ONE, down));
+    assert!(service.faults().contains(&Code::ClockSkew));
+    let model = &service.model;
+    let stored = model.in_calendar_time(&model.record);
+    let (seat, stored) = (&model.record.seats[ONE], &stored.seats[ONE]);
+    assert_eq!(
+        stored.down_since,
+        seat.down_since.map(|since| since.plus(DAY))
+    );
+    // An earlier scheduler has stored it by the calendar.
+    assert_eq!(stored.launch, seat.launch);
+
+    service.clock_step_ms = 0;
+    assert_eq!(service.pass(2, |_, _| {}), Verdict::Healthy);
+}
+
+#[test]
+fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
+    let mut service = Service::healthy(3);
+    let (now, ahead) = (service.now, service.now.plus(DAY));
+    let agent = AgentId("spare".into());
+    let avoided = AvoidedAgent {
+        failures: 1,
+        until: ahead,
+        why: "its learner did not start".into(),
+    };
+    service.model.record.avoided.insert(agent.clone(), avoided);
+    service.seat(ONE).launch.as_mut().unwrap().issued = ahead;
+    service.model.record.rolling_restart = Some(RollingRestart {
+        since: ahead.plus(DAY),
+        by: "alice".into(),
+        is_complete: false,
+    });
+    restart(&mut service, now);
+    let record = &service.model.record;
+    assert!(record.avoided[&agent].until <= now.plus(Duration::from_secs(300)));
+    let asked = record.rolling_restart.as_ref().unwrap().since;
+    assert!(record.seats[ONE].launch.as_ref().unwrap().issued < asked && asked < now);
+}

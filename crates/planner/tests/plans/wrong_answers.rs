@@ -1,0 +1,152 @@
+//! A probe's answer is wrong, once or for a long time.
+
+use etcd_conditions::{Code, Verdict};
+use etcd_launch::SupersededIdentity;
+use etcd_planner::health::member_status;
+use etcd_planner::model::member_status::{MemberStatus, Symptom};
+use etcd_planner::observed::MemberSeen;
+use etcd_planner::quorum;
+
+use super::ticking::*;
+use super::*;
+
+/// Among equally new answers, that of the highest member ID counts.
+const TWO: PodIndex = PodIndex(2);
+
+fn stranger() -> MemberSeen {
+    MemberSeen {
+        member_id: MemberId(0xf00),
+        ..member_seen(9)
+    }
+}
+
+/// A task is stopped as a former member's only if its launch names that member.
+fn healthy() -> Service {
+    let mut service = Service::healthy(3);
+    for seat in service.model.record.seats.values_mut() {
+        seat.launch.as_mut().unwrap().member_id = seat.membership.member_id();
+    }
+    service
+}
+
+fn voters(service: &Service) -> usize {
+    quorum::voter_count(&service.model.record)
+}
+
+#[test]
+fn a_list_that_lacks_members_who_serve_stops_nobody() {
+    for (list, is_reported) in [
+        (vec![stranger()], true),
+        (vec![member_seen(2)], true),
+        (vec![member_seen(0), member_seen(2)], false),
+        (vec![], false),
+    ] {
+        let mut service = healthy();
+        service.pass(
+            30,
+            only(TWO, |sources| answer_of(sources).members.clone_from(&list)),
+        );
+        assert_eq!(
+            (voters(&service), service.count("kill")),
+            (3, 0),
+            "{list:?}"
+        );
+        assert_eq!(
+            service.faults().contains(&Code::MemberListDisputed),
+            is_reported,
+            "{list:?}"
+        );
+        assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
+    }
+}
+
+#[test]
+fn a_majority_is_taken_for_removed_only_when_its_executors_agree() {
+    let mut service = healthy();
+    let removed = |serves_executor| {
+        move |pod, sources: &mut Sources| {
+            if pod == TWO {
+                answer_of(sources).members = vec![member_seen(2)];
+            } else {
+                refused(sources);
+                sources.serves_executor = serves_executor;
+            }
+        }
+    };
+    for serves_executor in [None, Some(true)] {
+        service.pass(30, removed(serves_executor));
+        assert_eq!((voters(&service), service.count("kill")), (3, 0));
+        assert!(service.faults().contains(&Code::MemberListDisputed));
+    }
+    service.pass(1, removed(Some(false)));
+    assert_eq!((voters(&service), service.count("kill")), (1, 2));
+}
+
+#[test]
+fn a_member_that_is_down_is_taken_for_removed_at_the_second_answer() {
+    let mut service = healthy();
+    service.pass(3, only(ONE, refused));
+    let unlisted = |pod, sources: &mut Sources| match pod {
+        ONE => refused(sources),
+        TWO => answer_of(sources).members = vec![member_seen(0), member_seen(2)],
+        _ => {}
+    };
+    service.pass(1, unlisted);
+    assert_eq!(voters(&service), 3);
+    service.pass(1, unlisted);
+    assert_eq!(voters(&service), 2);
+}
+
+#[test]
+fn another_cluster_at_a_members_address_is_reported_and_not_believed() {
+    let mut service = healthy();
+    service.model.target.replace_after_ms = Some(10_000);
+    let leader = quorum::leader(&service.model);
+    service.pass(
+        40,
+        only(ONE, |sources| {
+            sources.serves_executor = Some(true);
+            let answer = answer_of(sources);
+            (answer.cluster_id, answer.member_id) =
+                (ClusterId(0xbad), stranger().member_id);
+            (answer.leader, answer.raft_term, answer.linearizable) =
+                (Some(answer.member_id), 99, false);
+            answer.errors = vec!["memberID:3840 alarm:CORRUPT ".into()];
+        }),
+    );
+    let status = member_status::of(&service.model, ONE);
+    assert!(
+        matches!(
+            status,
+            MemberStatus::Failing {
+                symptom: Symptom::WrongIdentity,
+                ..
+            }
+        ),
+        "{status:?}"
+    );
+    assert_eq!(quorum::leader(&service.model), leader);
+    assert!(!service.faults().contains(&Code::CorruptAlarm));
+    assert!(!service.seat(ONE).is_to_be_replaced());
+}
+
+#[test]
+fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
+    let mut service = healthy();
+    for pod in (0..3).map(PodIndex) {
+        let seat = service.seat(pod);
+        seat.membership = Membership::Absent;
+        seat.superseded.insert(SupersededIdentity {
+            cluster_id: ClusterId(1),
+            member_id: member_id(pod.0),
+        });
+    }
+    service.pass(1, |_, sources| refused(sources));
+    for pod in (0..3).map(PodIndex) {
+        let seat = service.seat(pod);
+        assert!(
+            matches!(&seat.membership, Membership::Voter(own) if own.member_id == member_id(pod.0))
+        );
+        assert!(seat.superseded.is_empty());
+    }
+}

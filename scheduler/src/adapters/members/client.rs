@@ -1,0 +1,265 @@
+//! The only way from the scheduler to a member.
+//!
+//! * Every answer is compared with the cluster ID of the persisted state. Until that has one, the first answer on
+//!   a connection names the cluster. A mismatch is an error, and reaches the planner as a probe.
+//! * A request that changes something, or whose cost grows with the data, is sent only on a connection whose member
+//!   has identified itself, and only if its row in [`requests`] allows it.
+
+mod requests;
+mod versions;
+mod without_grpc;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_admin::member::ClientIdentity;
+use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
+use etcd_launch::{ClusterId, MemberId, PodIndex};
+use etcd_planner::Event;
+use etcd_planner::observed::{MemberAnswer, Probe};
+use tokio::sync::{OnceCell, mpsc};
+
+use self::requests::{Access, Cost, Rule};
+use self::versions::Versions;
+pub(crate) use self::without_grpc::{certificate_of, metrics};
+use super::breaker::{Breaker, Permit};
+use super::probing::running_members;
+use super::{tls, used_bytes};
+use crate::adapters::store::Fence;
+use crate::state::clock;
+use crate::state::published::{Published, PublishedReceiver};
+
+/// A member that does not answer within these is as good as down for the planner; the next round asks again.
+const QUICK: CallLimits = CallLimits {
+    connect: Duration::from_secs(1),
+    local: Duration::from_secs(2),
+    quorum: Duration::from_secs(3),
+    hash: Duration::from_secs(3),
+};
+
+/// Opens connections to members. The default knows no service: no cluster ID, and no versions.
+#[derive(Clone, Default)]
+pub(crate) struct Client {
+    service: Option<(PublishedReceiver, mpsc::Sender<Event>)>,
+    fence: Fence,
+    pub(crate) breaker: Breaker,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.breaker.fmt(formatter)
+    }
+}
+
+impl Client {
+    pub(crate) fn new(
+        published: PublishedReceiver,
+        results: mpsc::Sender<Event>,
+        fence: Fence,
+        breaker: Breaker,
+    ) -> Self {
+        Client {
+            service: Some((published, results)),
+            fence,
+            breaker,
+        }
+    }
+
+    /// For a caller that has no state store, and so no lock to lose and no breaker.
+    pub(crate) fn without_store(
+        published: &PublishedReceiver,
+        results: &mpsc::Sender<Event>,
+    ) -> Self {
+        Client::new(
+            published.clone(),
+            results.clone(),
+            Fence::default(),
+            Breaker::default(),
+        )
+    }
+
+    /// A connection with the short time limits of a probe. It is opened at its first request.
+    pub(crate) async fn connect(&self, url: &str) -> Result<Connection, EtcdError> {
+        self.connect_with(url, QUICK).await
+    }
+
+    pub(crate) async fn connect_with(
+        &self,
+        url: &str,
+        limits: CallLimits,
+    ) -> Result<Connection, EtcdError> {
+        Ok(self.bind(MemberClient::connect_with(url, tls::for_url(url), limits).await?))
+    }
+
+    /// As [`Client::connect`], with other CAs than the scheduler's own file has.
+    pub(super) async fn connect_trusting(
+        &self,
+        url: &str,
+        trusted: &[u8],
+        identity: Option<&ClientIdentity>,
+    ) -> Result<Connection, EtcdError> {
+        Ok(self
+            .bind(MemberClient::connect_trusting(url, trusted, identity, QUICK).await?))
+    }
+
+    fn bind(&self, etcd: MemberClient) -> Connection {
+        let expected = self.expected_cluster();
+        Connection {
+            client: self.clone(),
+            etcd: etcd.bound_to(expected.map(|id| id.0)),
+            expected,
+            member: OnceCell::new(),
+        }
+    }
+
+    fn published(&self) -> Option<Arc<Published>> {
+        self.service
+            .as_ref()
+            .map(|(published, _)| published.borrow().clone())
+    }
+
+    /// A bootstrap, restore, reseed or rollback persists the new ID before it launches a member.
+    fn expected_cluster(&self) -> Option<ClusterId> {
+        let published = self.published()?;
+        let cluster = published.record.cluster.incarnation()?;
+        (!published.record.is_cluster_unknown()).then_some(cluster.cluster_id)
+    }
+}
+
+/// A connection to one member. [`requests`] has its methods.
+pub(crate) struct Connection {
+    client: Client,
+    etcd: MemberClient,
+    expected: Option<ClusterId>,
+    /// Once this is set, the connection is not opened again.
+    member: OnceCell<MemberStatus>,
+}
+
+impl Connection {
+    pub(crate) fn url(&self) -> &str {
+        self.etcd.endpoint()
+    }
+
+    /// Whether the service still has the cluster that this was opened for.
+    pub(super) fn is_current(&self) -> bool {
+        self.expected == self.client.expected_cluster()
+    }
+
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The status with which the member at the other end has identified itself.
+    pub(super) async fn member(&self) -> Result<&MemberStatus, EtcdError> {
+        let status = self.member.get_or_try_init(|| self.etcd.pin()).await;
+        status.inspect_err(|error| self.report_mismatch(error))
+    }
+
+    /// The quota in bytes with which the member runs.
+    pub(super) fn quota(&self) -> Option<u64> {
+        let published = self.client.published()?;
+        let seat = self
+            .pod(&published)
+            .and_then(|pod| published.record.seats.get(pod));
+        let quota = seat.and_then(etcd_planner::alarms::quota);
+        Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
+    }
+
+    fn pod(&self, published: &Published) -> Option<PodIndex> {
+        let mut members = running_members(published).into_iter();
+        members
+            .find(|(_, url)| url == self.url())
+            .map(|(pod, _)| pod)
+    }
+
+    async fn send<T>(
+        &self,
+        rule: Rule,
+        request: impl Future<Output = Result<T, EtcdError>>,
+    ) -> Result<T, EtcdError> {
+        let permit = self.admit(rule, None).await?;
+        let answer = request
+            .await
+            .inspect_err(|error| self.report_mismatch(error))?;
+        permit.succeeded().await;
+        Ok(answer)
+    }
+
+    /// Applies a row of the table. Without `bytes`, a costly request reads the whole database.
+    async fn admit(&self, rule: Rule, bytes: Option<u64>) -> Result<Permit, EtcdError> {
+        if (rule.access, rule.cost) == (Access::Read, Cost::Constant) {
+            return Ok(Permit::default());
+        }
+        let member = Box::pin(self.member()).await?;
+        let published = self.client.published();
+        let versions = published
+            .as_deref()
+            .map_or_else(Versions::unknown, Versions::of);
+        (rule.safety)(member, &versions).map_err(not_sent)?;
+        let mut permit = Permit::default();
+        if let (Cost::Grows(request), Some(published)) = (rule.cost, &published)
+            && let Some(pod) = self.pod(published)
+        {
+            let bytes = bytes.unwrap_or_else(|| used_bytes(published));
+            let admitted = self.client.breaker.admit(request, pod, self.url(), bytes);
+            permit = Box::pin(admitted).await.map_err(not_sent)?;
+        }
+        if rule.access != Access::Read {
+            self.client.fence.check().map_err(not_sent)?;
+        }
+        Ok(permit)
+    }
+
+    fn report_mismatch(&self, error: &EtcdError) {
+        if let Some(answer) = answer_of_other_cluster(error)
+            && let Some((published, results)) = &self.client.service
+            && let Some(pod) = self.pod(&published.borrow())
+        {
+            let probe = Probe {
+                at: clock::monotonic(),
+                answer: Ok(answer),
+            };
+            // If the event loop is behind, the next probe tells it.
+            let _ = results.try_send(Event::Probed { pod, probe });
+        }
+    }
+}
+
+fn not_sent(reason: impl ToString) -> EtcdError {
+    EtcdError::NotSent {
+        reason: reason.to_string(),
+    }
+}
+
+/// Who has answered, and nothing of what it said.
+pub(super) fn answer_of_other_cluster(error: &EtcdError) -> Option<MemberAnswer> {
+    let EtcdError::OtherCluster {
+        cluster_id,
+        member_id,
+        ..
+    } = error
+    else {
+        return None;
+    };
+    Some(MemberAnswer {
+        cluster_id: ClusterId(*cluster_id),
+        member_id: MemberId(*member_id),
+        version: String::new(),
+        storage_version: None,
+        downgrade_to: None,
+        leader: None,
+        raft_term: 0,
+        raft_index: 0,
+        raft_applied_index: 0,
+        db_size_bytes: 0,
+        db_size_in_use_bytes: 0,
+        is_learner: false,
+        errors: Vec::new(),
+        linearizable: false,
+        members: Vec::new(),
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,127 @@
+//! Every request that the scheduler sends to a member, and what it can break.
+
+use std::time::Duration;
+
+use etcd_admin::member::KvHash;
+use etcd_admin::watching::{AuthStatus, Watch};
+use etcd_admin::{EtcdError, Member, MemberStatus, SnapshotStream};
+use etcd_keys::report::KeyRemark;
+use etcd_keys::restoring::Write;
+use etcd_launch::verification::Content;
+
+use self::Access::{Change, Commit, Read};
+use self::Cost::{Constant, Grows, GrowsInPlan};
+use super::Connection;
+use super::versions::{self, Safety, always};
+use crate::adapters::members::breaker::Permit;
+use crate::adapters::members::breaker::Request::{self, CatchUp, Hash, Snapshot};
+
+/// Only the holder of the lock does more than read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    /// It changes the member, and commits no entry of its own.
+    Change,
+    /// It commits a Raft entry, which every member applies, also one that is down now.
+    Commit,
+}
+
+/// What a request costs the member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cost {
+    Constant,
+    /// It grows with the data, so the breaker suspends it after a member has died under it.
+    Grows(Request),
+    /// It grows with the data, and is a step of a plan that ends with the member that fails.
+    GrowsInPlan,
+}
+
+/// A row of the table.
+#[derive(Clone, Copy)]
+pub(super) struct Rule {
+    pub(super) access: Access,
+    pub(super) safety: Safety,
+    pub(super) cost: Cost,
+}
+
+const fn rule(access: Access, safety: Safety, cost: Cost) -> Rule {
+    Rule {
+        access,
+        safety,
+        cost,
+    }
+}
+
+/// Declares a method of [`Connection`] for each row. [`etcd_admin::MemberClient`] documents them.
+macro_rules! requests {
+    ($($access:ident, $safety:path, $cost:expr => $name:ident($($argument:ident: $Type:ty),*) -> $Answer:ty;)+) => {
+        impl Connection {
+            $(pub(crate) async fn $name(&self, $($argument: $Type),*) -> Result<$Answer, EtcdError> {
+                self.send(rule($access, $safety, $cost), self.etcd.$name($($argument),*)).await
+            })+
+        }
+    };
+}
+
+requests! {
+    Read,   always,                    Constant    => status() -> MemberStatus;
+    Read,   always,                    Constant    => linearizable_read() -> i64;
+    Read,   always,                    Constant    => serves() -> ();
+    Read,   always,                    Constant    => members() -> Vec<Member>;
+    Read,   always,                    Constant    => members_as_this_one_knows() -> Vec<Member>;
+    Read,   always,                    Constant    => check_retained(revision: i64) -> ();
+    Read,   always,                    Constant    => granted_ttl(lease: i64) -> Option<i64>;
+    Read,   always,                    Grows(Hash) => hash_kv(revision: i64) -> KvHash;
+    Read,   always,                    Grows(Hash) => count_keys(revision: i64) -> u64;
+    Read,   always,                    Grows(Hash) => content(revision: i64) -> Content;
+
+    // These look like reads.
+    Commit, versions::for_alarm_list,  Constant    => alarms() -> Vec<(u64, &'static str)>;
+    Commit, versions::for_auth_status, Constant    => auth_status() -> AuthStatus;
+    Commit, always,                    Constant    => users() -> Vec<(String, bool)>;
+    Commit, always,                    Constant    => requires_login() -> bool;
+    Commit, always,                    Constant    => refuses_root_password(password: &str) -> bool;
+
+    Commit, always,                    Constant    => add_learner(peer_url: &str) -> Member;
+    Commit, always,                    Constant    => promote(member_id: u64) -> ();
+    Commit, always,                    Constant    => remove(member_id: u64) -> ();
+    Commit, always,                    Constant    => update_peer_urls(member_id: u64, peer_urls: &[String]) -> ();
+    Change, always,                    Constant    => move_leader(member_id: u64) -> ();
+
+    Commit, versions::for_password,    Constant    => enable_authentication(password: Option<&str>) -> ();
+    Commit, always,                    Constant    => disable_authentication() -> ();
+    Commit, always,                    Constant    => enable_downgrade(minor: &str) -> ();
+    Commit, always,                    Constant    => cancel_downgrade() -> ();
+    Commit, always,                    Constant    => disarm(member_id: u64, alarm: &str) -> ();
+    Commit, always,                    Constant    => grant_lease(seconds: i64) -> i64;
+    Commit, always,                    Constant    => write_unchanged(writes: &[Write]) -> Result<(), KeyRemark>;
+
+    Commit, always,                    GrowsInPlan => compact_and_clear(revision: i64, limit: Duration) -> ();
+    Change, versions::for_defragment,  GrowsInPlan => defragment(limit: Duration) -> ();
+}
+
+const SNAPSHOT: Rule = rule(Read, always, Grows(Snapshot));
+const WATCH: Rule = rule(Read, always, Grows(CatchUp));
+pub(super) const V2_PUT: Rule = rule(Commit, always, Constant);
+
+/// Streams outlast their calls, so the caller tells the permit when the costly part has succeeded.
+impl Connection {
+    pub(crate) async fn snapshot(&self) -> Result<(SnapshotStream, Permit), EtcdError> {
+        let permit = self.admit(SNAPSHOT, None).await?;
+        Ok((self.etcd.snapshot().await?, permit))
+    }
+
+    /// The member loads the `backlog_bytes` of all changes since `start_revision` into its memory.
+    pub(crate) async fn watch(
+        &self,
+        start_revision: i64,
+        backlog_bytes: u64,
+        max_response_bytes: usize,
+    ) -> Result<(Watch, Permit), EtcdError> {
+        let permit = self.admit(WATCH, Some(backlog_bytes)).await?;
+        Ok((
+            self.etcd.watch_bounded(start_revision, max_response_bytes),
+            permit,
+        ))
+    }
+}

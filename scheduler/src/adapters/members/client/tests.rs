@@ -1,0 +1,373 @@
+//! On real etcd, from `ETCD_TEST_BIN_DIR` or PATH.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use etcd_launch::EtcdVersion;
+use etcd_planner::record::{Cluster, UnmanagedMember, Updating};
+use tempfile::TempDir;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+use crate::adapters::store::fence::tests::StandInLock;
+use crate::samples;
+
+const POD: PodIndex = PodIndex(0);
+
+struct Etcd {
+    port: u16,
+    client: MemberClient,
+    _process: Child,
+    _directory: TempDir,
+}
+
+impl Etcd {
+    async fn start(token: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let port = TcpListener::bind("127.0.0.1:0")
+            .await
+            .unwrap()
+            .local_addr()
+            .unwrap()
+            .port();
+        let url = format!("http://127.0.0.1:{port}");
+        let binaries = std::env::var_os("ETCD_TEST_BIN_DIR").map(PathBuf::from);
+        let process = Command::new(binaries.unwrap_or_default().join("etcd"))
+            .args([
+                "--listen-client-urls",
+                &url,
+                "--advertise-client-urls",
+                &url,
+            ])
+            .args([
+                "--listen-peer-urls",
+                "http://127.0.0.1:0",
+                "--initial-cluster-token",
+                token,
+            ])
+            .current_dir(directory.path())
+            .stderr(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("no etcd: run `make setup`, and set ETCD_TEST_BIN_DIR");
+        let client = MemberClient::connect(&url, None).await.unwrap();
+        let serves = async {
+            while client.serves().await.is_err() {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), serves).await.unwrap();
+        Etcd {
+            port,
+            client,
+            _process: process,
+            _directory: directory,
+        }
+    }
+
+    async fn raft_index(&self) -> u64 {
+        self.client.status().await.unwrap().raft_index
+    }
+}
+
+/// A service whose member is reached through a relay, which ends all connections when it gets another target.
+struct Site {
+    etcd: Etcd,
+    url: String,
+    target_port: watch::Sender<u16>,
+    published: watch::Sender<Arc<Published>>,
+    events: mpsc::Receiver<Event>,
+    lock: Arc<StandInLock>,
+    client: Client,
+}
+
+impl Site {
+    async fn new() -> Self {
+        let etcd = Etcd::start("ours").await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let target_port = watch::Sender::new(etcd.port);
+        tokio::spawn(relay(listener, target_port.subscribe()));
+
+        let mut published = with_versions(["3.7.4"; 3]);
+        let Cluster::Formed(cluster) = &mut published.record.cluster else {
+            unreachable!("the sample has formed");
+        };
+        cluster.cluster_id = ClusterId(etcd.client.status().await.unwrap().cluster_id);
+        let placement = published
+            .record
+            .seats
+            .get_mut(POD)
+            .unwrap()
+            .placement
+            .as_mut()
+            .unwrap();
+        (placement.address, placement.needs.client_port) =
+            (address.ip().to_string(), address.port());
+        let published = watch::Sender::new(Arc::new(published));
+        let (results, events) = mpsc::channel(16);
+        let lock = Arc::<StandInLock>::default();
+        let client = Client::new(
+            published.subscribe(),
+            results,
+            Fence(Some(lock.clone())),
+            Breaker::default(),
+        );
+        Site {
+            etcd,
+            url: format!("http://{address}"),
+            target_port,
+            published,
+            events,
+            lock,
+            client,
+        }
+    }
+
+    async fn connect(&self) -> Connection {
+        self.client
+            .connect_with(&self.url, CallLimits::default())
+            .await
+            .unwrap()
+    }
+}
+
+async fn relay(listener: TcpListener, target_port: watch::Receiver<u16>) {
+    while let Ok((mut inbound, _)) = listener.accept().await {
+        let mut target_port = target_port.clone();
+        let port = *target_port.borrow_and_update();
+        tokio::spawn(async move {
+            let mut outbound = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            tokio::select! {
+                biased;
+                _ = target_port.changed() => {}
+                _ = tokio::io::copy_bidirectional(&mut inbound, &mut outbound) => {}
+            }
+        });
+    }
+}
+
+/// The error of the first attempts that is not about the closed connection, or else the last one.
+async fn error_of<T: fmt::Debug>(
+    request: impl AsyncFn() -> Result<T, EtcdError>,
+) -> EtcdError {
+    for _ in 0..5 {
+        match request().await.unwrap_err() {
+            EtcdError::Unreachable { .. } => sleep(Duration::from_millis(20)).await,
+            error => return error,
+        }
+    }
+    request().await.unwrap_err()
+}
+
+#[tokio::test]
+async fn another_cluster_is_neither_believed_nor_changed() {
+    let (mut site, other) = tokio::join!(Site::new(), Etcd::start("other"));
+    let reading = site.connect().await;
+    let learning = Client::default().connect(&site.url).await.unwrap();
+    let writing = site.connect().await;
+    reading.status().await.unwrap();
+    learning.status().await.unwrap();
+    writing.grant_lease(60).await.unwrap();
+    let untouched = other.raft_index().await;
+
+    site.target_port.send_replace(other.port);
+    for connection in [&reading, &learning] {
+        let error = error_of(async || connection.members_as_this_one_knows().await).await;
+        assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
+    }
+    let found = ClusterId(other.client.status().await.unwrap().cluster_id);
+    let event = site.events.try_recv().unwrap();
+    assert!(
+        matches!(&event, Event::Probed { pod: POD, probe: Probe { answer: Ok(answer), .. } } if answer.cluster_id == found),
+        "{event:?}"
+    );
+    let error = error_of(async || writing.grant_lease(60).await).await;
+    assert!(matches!(error, EtcdError::Unreachable { .. }), "{error}");
+    let new = site.connect().await;
+    for error in [
+        new.grant_lease(60).await.unwrap_err(),
+        new.snapshot().await.map(drop).unwrap_err(),
+    ] {
+        assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
+    }
+    assert_eq!(other.raft_index().await, untouched);
+}
+
+#[tokio::test]
+async fn without_the_lock_every_read_works_and_nothing_is_committed() {
+    let site = Site::new().await;
+    let member = site.connect().await;
+    let before = site.etcd.raft_index().await;
+    member.alarms().await.unwrap();
+    member.auth_status().await.unwrap();
+    member.users().await.unwrap();
+    assert_eq!(site.etcd.raft_index().await, before + 3);
+
+    site.lock.lose();
+    let revision = member.linearizable_read().await.unwrap();
+    member.members().await.unwrap();
+    member.check_retained(revision).await.unwrap();
+    member.granted_ttl(1).await.unwrap();
+    member.content(revision).await.unwrap();
+    member.snapshot().await.map(drop).unwrap();
+    let checked =
+        crate::adapters::members::client_check::run(&site.client, &site.url).await;
+    assert_eq!(checked, Ok(Some(revision)));
+    for refused in [
+        member.users().await.map(drop),
+        member.authentication().await.map(drop),
+        member.add_learner("http://127.0.0.1:1").await.map(drop),
+        member.defragment(Duration::from_secs(9)).await,
+    ] {
+        assert!(
+            matches!(refused, Err(EtcdError::NotSent { .. })),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(site.etcd.raft_index().await, before + 3);
+}
+
+#[tokio::test]
+async fn the_checks_commit_nothing_where_that_is_unsafe_and_members_still_change() {
+    let site = Site::new().await;
+    let member = site.connect().await;
+    let before = site.etcd.raft_index().await;
+    for version in [EtcdVersion::parse("3.5.4"), None] {
+        site.published.send_modify(|published| {
+            Arc::make_mut(published).target.program.version = version
+        });
+        assert!(
+            crate::adapters::members::client_check::run(&site.client, &site.url)
+                .await
+                .is_ok()
+        );
+        assert!(!member.authentication().await.unwrap().is_enabled);
+        assert_eq!(site.etcd.raft_index().await, before);
+    }
+    member.add_learner("http://127.0.0.1:1").await.unwrap();
+}
+
+/// Three members that run these versions, and are launched with them.
+fn with_versions(versions: [&str; 3]) -> Published {
+    let mut published = samples::published(&samples::healthy_model());
+    published.target.program.version = EtcdVersion::parse(versions[0]);
+    for (seat, version) in published.record.seats.values_mut().zip(versions) {
+        seat.wish.recipe.as_mut().unwrap().program.version = EtcdVersion::parse(version);
+        published
+            .probes
+            .get_mut(&seat.pod)
+            .unwrap()
+            .answer
+            .as_mut()
+            .unwrap()
+            .version = version.to_owned();
+    }
+    published
+}
+
+fn status(version: &str, errors: &[&str]) -> MemberStatus {
+    MemberStatus {
+        cluster_id: 1,
+        member_id: 2,
+        version: version.to_owned(),
+        storage_version: None,
+        downgrade_to: None,
+        db_size: 0,
+        db_size_in_use: 0,
+        leader: Some(2),
+        raft_term: 1,
+        raft_index: 1,
+        raft_applied_index: 1,
+        revision: 1,
+        is_learner: false,
+        errors: errors.iter().map(ToString::to_string).collect(),
+    }
+}
+
+#[test]
+fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
+    type Change = fn(&mut Published);
+    let unchanged: Change = |_| {};
+    let last_is_down: Change = |published| drop(published.probes.pop_last());
+    let may_roll_back: Change = |published| {
+        let seat = published.record.seats.get_mut(POD).unwrap();
+        let mut from = seat.wish.recipe.clone();
+        from.as_mut().unwrap().program.version = EtcdVersion::parse("3.4.16");
+        seat.wish.updating = Some(Updating {
+            since: samples::NOW,
+            generation: seat.generation,
+            from,
+            needs: None,
+            moves: false,
+        });
+    };
+    let adopted_and_down: Change = |published| {
+        published.record.adopted = Some(samples::NOW);
+        published.probes.pop_last();
+    };
+    let added_by_hand: Change = |published| {
+        published.record.unmanaged.push(UnmanagedMember {
+            member_id: MemberId(7),
+            peer_urls: Vec::new(),
+            is_voter: false,
+        });
+    };
+    // Whether the first member is sent `alarm list`, `auth status` and a new password.
+    for (running, change, expected) in [
+        (["3.7.4"; 3], last_is_down, [true, true, true]),
+        (["3.4.16"; 3], unchanged, [true, false, true]),
+        (
+            ["3.5.36", "3.5.36", "3.4.30"],
+            last_is_down,
+            [true, false, false],
+        ),
+        (
+            ["3.5.36", "3.4.31", "3.4.31"],
+            unchanged,
+            [true, true, false],
+        ),
+        (
+            ["3.4.31", "3.5.36", "3.5.36"],
+            unchanged,
+            [true, true, true],
+        ),
+        (["3.5.36"; 3], may_roll_back, [true, false, false]),
+        (
+            ["3.5.36", "3.5.36", "3.5.3"],
+            last_is_down,
+            [false, false, true],
+        ),
+        (["3.5.4"; 3], unchanged, [false, false, true]),
+        (["3.5.5"; 3], unchanged, [true, true, true]),
+        (["3.7.4"; 3], adopted_and_down, [false, false, true]),
+        (["3.7.4"; 3], added_by_hand, [false, false, true]),
+    ] {
+        let mut published = with_versions(running);
+        change(&mut published);
+        let (member, all) = (status(running[0], &[]), Versions::of(&published));
+        let rules: [versions::Safety; 3] = [
+            versions::for_alarm_list,
+            versions::for_auth_status,
+            versions::for_password,
+        ];
+        assert_eq!(
+            rules.map(|rule| rule(&member, &all).is_ok()),
+            expected,
+            "{running:?}: {all:?}"
+        );
+    }
+}
+
+#[test]
+fn an_old_version_is_defragmented_only_while_it_takes_no_writes() {
+    let is_safe = |version, errors| {
+        versions::for_defragment(&status(version, errors), &Versions::unknown()).is_ok()
+    };
+    assert!(is_safe("3.5.23", &[]));
+    assert!(!is_safe("3.5.22", &[]));
+    assert!(is_safe("3.5.22", &["memberID:2 alarm:NOSPACE "]));
+}

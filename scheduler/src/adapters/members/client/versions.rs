@@ -1,0 +1,155 @@
+//! On which etcd versions a request is safe.
+
+use std::collections::BTreeSet;
+
+use etcd_admin::known_bugs::{
+    triggered_by_defragmentation, triggered_by_entries_without_writes,
+};
+use etcd_admin::{DataBug, MemberStatus};
+use etcd_launch::EtcdVersion;
+use etcd_planner::alarm::{Alarm, AlarmKind};
+
+use crate::state::published::Published;
+
+/// Earlier versions panic on the entry of an `AuthStatus` request, and find it in their WAL again at each start
+/// (etcd: `applierV3backend.Apply`).
+const KNOWS_AUTH_STATUS: EtcdVersion = EtcdVersion::new(3, 4, 31);
+
+/// From here on, a member commits only the hash of a password. etcd 3.4 does not know that field, and stores the
+/// empty password (etcd: `EtcdServer.UserChangePassword`).
+const HASHES_PASSWORDS: EtcdVersion = EtcdVersion::new(3, 5, 0);
+
+/// Whether a request may be sent to this member of a cluster with these versions.
+pub(super) type Safety = fn(&MemberStatus, &Versions) -> Result<(), UnsafeRequest>;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum UnsafeRequest {
+    #[error("the etcd version of a member is not known")]
+    UnknownVersion,
+    #[error(
+        "a member may run etcd {0}, which does not understand the request. It is sent once the upgrade is complete"
+    )]
+    NotUnderstood(EtcdVersion),
+    #[error("{request} can damage data with etcd {version}: {bug}. Update etcd first")]
+    Bug {
+        request: &'static str,
+        version: EtcdVersion,
+        bug: &'static DataBug,
+    },
+}
+
+/// The versions that may apply an entry which is committed now.
+#[derive(Debug)]
+pub(super) struct Versions {
+    known: BTreeSet<EtcdVersion>,
+    is_complete: bool,
+}
+
+impl Versions {
+    pub(super) fn unknown() -> Self {
+        Versions {
+            known: BTreeSet::new(),
+            is_complete: false,
+        }
+    }
+
+    /// What members say, what they are launched with if they are down, and what an update or its rollback gives them.
+    pub(super) fn of(published: &Published) -> Self {
+        let record = &published.record;
+        let recipes = record.recipes().map(|recipe| recipe.program.version);
+        let mut all: Vec<_> = recipes.chain([published.target.program.version]).collect();
+        for (pod, seat) in record.seats.iter() {
+            let answer = published
+                .probes
+                .get(&pod)
+                .and_then(|probe| probe.answer.as_ref().ok());
+            match answer {
+                Some(answer) => all.push(EtcdVersion::parse(&answer.version)),
+                // The recipe of an adopted member is a guess.
+                None if record.runs_as_found(seat) => all.push(None),
+                None => {}
+            }
+        }
+        Versions {
+            is_complete: record.unmanaged.is_empty()
+                && !record.is_cluster_unknown()
+                && !all.contains(&None),
+            known: all.into_iter().flatten().collect(),
+        }
+    }
+
+    fn oldest(&self) -> Option<EtcdVersion> {
+        self.known.first().copied()
+    }
+}
+
+pub(super) fn always(_: &MemberStatus, _: &Versions) -> Result<(), UnsafeRequest> {
+    Ok(())
+}
+
+pub(super) fn for_alarm_list(
+    _: &MemberStatus,
+    versions: &Versions,
+) -> Result<(), UnsafeRequest> {
+    for &version in &versions.known {
+        if let Some(bug) = triggered_by_entries_without_writes(version) {
+            let request = "this request";
+            return Err(UnsafeRequest::Bug {
+                request,
+                version,
+                bug,
+            });
+        }
+    }
+    versions
+        .is_complete
+        .then_some(())
+        .ok_or(UnsafeRequest::UnknownVersion)
+}
+
+pub(super) fn for_auth_status(
+    member: &MemberStatus,
+    versions: &Versions,
+) -> Result<(), UnsafeRequest> {
+    match versions.oldest() {
+        Some(oldest) if oldest < KNOWS_AUTH_STATUS => {
+            Err(UnsafeRequest::NotUnderstood(oldest))
+        }
+        _ => for_alarm_list(member, versions),
+    }
+}
+
+/// All versions understand a password that a member of 3.4 commits.
+pub(super) fn for_password(
+    member: &MemberStatus,
+    versions: &Versions,
+) -> Result<(), UnsafeRequest> {
+    let hashes =
+        EtcdVersion::parse(&member.version).is_some_and(|own| own >= HASHES_PASSWORDS);
+    match versions.oldest() {
+        Some(oldest) if hashes && oldest < HASHES_PASSWORDS => {
+            Err(UnsafeRequest::NotUnderstood(oldest))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The known bugs need writes during the defragmentation, and a full database takes none.
+pub(super) fn for_defragment(
+    member: &MemberStatus,
+    _: &Versions,
+) -> Result<(), UnsafeRequest> {
+    let mut alarms = member.errors.iter().filter_map(|error| Alarm::parse(error));
+    if let Some(version) = EtcdVersion::parse(&member.version)
+        && let Some(bug) = triggered_by_defragmentation(version)
+        && !alarms.any(|alarm| alarm.kind == AlarmKind::NoSpace)
+    {
+        let request = "defragmentation";
+        return Err(UnsafeRequest::Bug {
+            request,
+            version,
+            bug,
+        });
+    }
+    Ok(())
+}

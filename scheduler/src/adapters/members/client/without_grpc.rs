@@ -1,0 +1,124 @@
+//! What a member is asked over HTTP or in a TLS handshake.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_admin::{EtcdError, trust};
+use etcd_api::backups::V2Node;
+use rustls::ClientConfig;
+use rustls::pki_types::{CertificateDer, ServerName};
+use serde_json::Value;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::Connection;
+use super::requests::V2_PUT;
+use crate::adapters::members::tls::for_url;
+
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
+const V2_PUT_WITHIN: Duration = Duration::from_secs(8);
+
+/// `None` if the scheduler's certificate cannot be used.
+async fn http_client(url: &str, within: Duration) -> Option<reqwest::Client> {
+    let client = etcd_resolver::http_client().no_proxy().timeout(within);
+    let client = match for_url(url) {
+        Some(files) => {
+            client.tls_backend_preconfigured(trust::client_config(files).await?)
+        }
+        // Reading the CAs of the host would cost more than all else.
+        None => client.tls_certs_only([]),
+    };
+    client.build().ok()
+}
+
+/// The metrics page of a member, where it shows one. It has no cluster ID.
+pub(crate) async fn metrics(url: &str, within: Duration) -> Option<String> {
+    let request = http_client(url, within)
+        .await?
+        .get(format!("{url}/metrics"));
+    let answer = request.send().await.ok()?.error_for_status().ok()?;
+    answer.text().await.ok()
+}
+
+/// The certificate that a port presents.
+pub(crate) async fn certificate_of(
+    config: Arc<ClientConfig>,
+    (host, port): (String, u16),
+) -> Option<CertificateDer<'static>> {
+    let handshake = async {
+        let name = ServerName::try_from(host.clone()).ok()?;
+        let stream = etcd_resolver::connect(&host, port).await.ok()?;
+        let stream = TlsConnector::from(config)
+            .connect(name, stream)
+            .await
+            .ok()?;
+        let (_, connection) = stream.get_ref();
+        let certificate = connection.peer_certificates()?.first()?;
+        Some(certificate.clone().into_owned())
+    };
+    timeout(HANDSHAKE_WITHIN, handshake).await.ok()?
+}
+
+impl Connection {
+    /// Creates keys and directories through the v2 API. None of them may exist.
+    pub(crate) async fn create_v2_keys(&self, nodes: &[V2Node]) -> Result<(), EtcdError> {
+        let failed = |message: &str| EtcdError::Other {
+            endpoint: self.url().to_owned(),
+            call: "v2 put",
+            message: message.to_owned(),
+        };
+        let http_failed =
+            |error: reqwest::Error| failed(&error.without_url().to_string());
+        let http = http_client(self.url(), V2_PUT_WITHIN).await;
+        let http =
+            http.ok_or_else(|| failed("the scheduler's certificate cannot be used"))?;
+        for node in nodes {
+            self.admit(V2_PUT, None).await?;
+            let (url, form) =
+                v2_request(self.url(), node).ok_or_else(|| failed("invalid URL"))?;
+            let request = http
+                .put(url)
+                .header("content-type", "application/x-www-form-urlencoded");
+            let response = request.body(form).send().await;
+            let response = response
+                .and_then(reqwest::Response::error_for_status)
+                .map_err(http_failed)?;
+            let expected = format!("{:x}", self.member().await?.cluster_id);
+            if response
+                .headers()
+                .get("x-etcd-cluster-id")
+                .is_some_and(|id| *id != expected)
+            {
+                return Err(failed("the answer is from another cluster"));
+            }
+            let body = response.bytes().await.map_err(http_failed)?;
+            let stored = serde_json::from_slice::<Value>(&body).unwrap_or_default();
+            if stored["node"]["key"] != node.key
+                || stored["node"]["value"].as_str() != node.value.as_deref()
+            {
+                return Err(failed("the member has stored something else"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The URL and the form that create a node.
+fn v2_request(member_url: &str, node: &V2Node) -> Option<(reqwest::Url, String)> {
+    let mut url = reqwest::Url::parse(member_url).ok()?;
+    url.path_segments_mut()
+        .ok()?
+        .extend(["v2", "keys"])
+        .extend(node.key.split('/').skip(1));
+    // The form is encoded like a query.
+    url.query_pairs_mut()
+        .append_pair("prevExist", "false")
+        .extend_pairs([node
+            .value
+            .as_deref()
+            .map_or(("dir", "true"), |value| ("value", value))])
+        .extend_pairs(node.ttl.map(|ttl| ("ttl", ttl.to_string())));
+    let form = url.query().unwrap_or_default().to_owned();
+    url.set_query(None);
+    Some((url, form))
+}

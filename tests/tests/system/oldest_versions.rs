@@ -1,0 +1,155 @@
+//! Our own requests do no harm on the oldest accepted patch release of each minor version, nor during its upgrade.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use etcd_api::ServiceStatus;
+use etcd_local::setup::etcd::{EtcdBinaries, ensure_release};
+use etcd_tests::service::{is_healthy, member_ids};
+use etcd_tests::{Service, etcd, programs};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::etcd_versions::all_run;
+use crate::previous_release::is_well;
+use crate::shell::Shell;
+
+const SNAPSHOT_COUNT: u64 = 100;
+
+/// Where the scheduler's checks commit entries, they have made up the last few by then.
+const IDLE_FOR: Duration = Duration::from_secs(20);
+
+/// conda-forge has no older 3.4, and etcd publishes Go modules only since 3.5.
+pub(crate) fn release(version: &str) -> EtcdBinaries {
+    if version.starts_with("3.4.") {
+        let dir = crate::conda_peers::binaries("etcd", version);
+        let version = version.to_owned();
+        return EtcdBinaries { dir, version };
+    }
+    let cache = etcd_local::cache_directory().unwrap();
+    ensure_release(&cache, version, &|step| eprintln!("{step}")).unwrap()
+}
+
+/// The logs of all etcd processes so far that have these words.
+pub(crate) fn logs_with(shell: &Shell, service: &Service, pattern: &str) -> Vec<PathBuf> {
+    let root = service.root().display();
+    let found = shell.run(&format!(
+        "grep -rlE --include=stderr '{pattern}' {root}/mesos-agent-*/work/slaves || true"
+    ));
+    found.lines().map(PathBuf::from).collect()
+}
+
+async fn raft_index(status: &ServiceStatus) -> u64 {
+    etcd::client(status)
+        .await
+        .unwrap()
+        .status()
+        .await
+        .unwrap()
+        .raft_index()
+}
+
+async fn pass_a_snapshot_while_idle(
+    service: &Service,
+    shell: &Shell,
+    status: &ServiceStatus,
+) {
+    etcd::put(status, "key", "value").await.unwrap();
+    while raft_index(status).await < SNAPSHOT_COUNT - 5 {
+        etcd::put(status, "filler", "value").await.unwrap();
+    }
+    let started = Instant::now();
+    while logs_with(shell, service, "saved snapshot").len() < 3 {
+        assert!(started.elapsed() < 3 * IDLE_FOR, "no Raft snapshot");
+        if started.elapsed() > IDLE_FOR {
+            etcd::put(status, "filler", "value").await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+async fn kill_all_members(service: &mut Service) {
+    for (process, _) in service.processes("etcd").unwrap() {
+        service.signal(process, Signal::KILL).unwrap();
+    }
+    let are_back = |status: &ServiceStatus| {
+        let mut members = status.pods.iter().flat_map(|pod| &pod.member);
+        is_healthy(status) && members.all(|member| member.restarts > 0)
+    };
+    service
+        .wait_for("all have started again", are_back)
+        .await
+        .unwrap();
+}
+
+async fn upgrade_during_backups(
+    service: &mut Service,
+    shell: &Shell,
+    to: &EtcdBinaries,
+    leader: &str,
+) {
+    service.give_lead_to(leader).await.unwrap();
+    // A backup is refused while its member restarts, and then taken again.
+    shell.run(&format!(
+        "dcos-etcd update start --set scheduler.etcd_dir={} --wait & update=$!
+         while kill -0 $update 2>/dev/null; do dcos-etcd backup create || true; sleep 3; done
+         wait $update",
+        to.dir.display()
+    ));
+    let is_upgraded =
+        |status: &ServiceStatus| all_run(status, &to.version) && is_well(status);
+    service
+        .wait_for("all are upgraded", is_upgraded)
+        .await
+        .unwrap();
+}
+
+/// `path` has the minor versions whose tested releases follow.
+async fn run(oldest: &str, path: &[&str], leader: &str) {
+    let oldest = release(oldest);
+    let path: Vec<_> = path
+        .iter()
+        .map(|minor| programs::etcd_of(minor).unwrap())
+        .collect();
+    let mut service = Service::on_agents(3).await.unwrap();
+    service.set_option("scheduler", "etcd_dir", json!(oldest.dir));
+    service.set_option("etcd", "snapshot_count", json!(SNAPSHOT_COUNT));
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None).unwrap();
+    let shell = Shell::for_service(&service, "");
+    let before = service.wait_until_healthy().await.unwrap();
+
+    pass_a_snapshot_while_idle(&service, &shell, &before).await;
+    kill_all_members(&mut service).await;
+    for next in &path {
+        upgrade_during_backups(&mut service, &shell, next, leader).await;
+    }
+
+    let after = service.wait_until_healthy().await.unwrap();
+    assert_eq!(member_ids(&after), member_ids(&before));
+    assert_eq!(
+        etcd::get(&after, "key").await.unwrap().as_deref(),
+        Some("value")
+    );
+    let panics = logs_with(&shell, &service, "^panic|\"level\":\"panic\"");
+    assert!(panics.is_empty(), "{panics:?}");
+}
+
+macro_rules! cases {
+    ($($name:ident: $oldest:literal, $path:expr, $leader:literal;)+) => {$(
+        #[tokio::test]
+        async fn $name() {
+            run($oldest, &$path, $leader).await;
+        }
+    )+};
+}
+
+cases! {
+    from_3_4_with_the_first_pod_leading: "3.4.3", ["3.5"], "etcd-0";
+    from_3_4_with_the_last_pod_leading: "3.4.3", ["3.5"], "etcd-2";
+    from_3_5_with_the_first_pod_leading: "3.5.3", ["3.5", "3.6"], "etcd-0";
+    from_3_5_with_the_last_pod_leading: "3.5.3", ["3.5", "3.6"], "etcd-2";
+    from_3_6_with_the_first_pod_leading: "3.6.0", ["3.6", "3.7"], "etcd-0";
+    from_3_6_with_the_last_pod_leading: "3.6.0", ["3.6", "3.7"], "etcd-2";
+    on_3_7: "3.7.0", [], "etcd-0";
+}
