@@ -114,7 +114,11 @@ impl Liar {
                     ..answer.clone()
                 };
             }
-            Lie::OtherClustersList => answer.members = vec![stranger],
+            Lie::OtherClustersList => {
+                // The planner prefers the newest answer.
+                answer.raft_applied_index += 1;
+                answer.members = vec![stranger];
+            }
             Lie::ClockAhead | Lie::ClockBack => {}
         }
     }
@@ -164,6 +168,7 @@ impl World {
         self.now = self.now.plus(100 * CLOCK_STEP);
         self.liar.history = Some(BTreeMap::new());
         self.settle(&mut Cost::default(), 0, |_, _| {})?;
+        let tls = self.model.target.tls;
         match self.pick(10) {
             0 => {}
             1 => self.reboot_a_host(),
@@ -177,6 +182,10 @@ impl World {
             }
         })?;
         self.check_end_state()?;
+        // Depending on timing, a member passes two stages of a TLS switch with one restart.
+        if self.model.target.tls != tls {
+            cost.tasks.clear();
+        }
         Ok(cost)
     }
 
