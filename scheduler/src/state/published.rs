@@ -208,7 +208,12 @@ impl Published {
                     ..probe
                 })
             }),
-            disk_room: model.seen_of_all(|seen| seen.disk_room),
+            disk_room: model.seen_of_all(|seen| {
+                seen.disk_room.map(|room| DiskRoom {
+                    at: calendar(room.at),
+                    ..room
+                })
+            }),
             transfers: model.seen_of_all(|seen| {
                 let (_, report) = seen.volume.as_ref()?;
                 report.stage.iter().chain(&report.export).find_map(|job| {

@@ -52,7 +52,8 @@ impl Narrator {
         before: &Published,
         after: &Published,
     ) -> Vec<NewEvent> {
-        if before.record.adopted != after.record.adopted {
+        // Times are not compared anywhere, since a step of the clock changes them all.
+        if before.record.adopted.is_some() != after.record.adopted.is_some() {
             // Nothing else has happened to the members.
             return vec![adopted(&after.record)];
         }
@@ -216,17 +217,17 @@ fn defragmented(before: &Record, after: &Record) -> Vec<NewEvent> {
         let steps = round.flat_map(|round| &round.steps);
         let done = steps.filter_map(|(pod, step)| match step.stage {
             Stage::Done {
-                at,
                 size_before,
                 size_after: Some(size_after),
-            } => Some((*pod, at, size_before, size_after)),
+                ..
+            } => Some((*pod, size_before, size_after)),
             _ => None,
         });
         done.collect::<Vec<_>>()
     };
     let known = sizes(before);
     let new = sizes(after).into_iter().filter(|it| !known.contains(it));
-    new.map(|(pod, _, bytes_before, bytes_after)| {
+    new.map(|(pod, bytes_before, bytes_after)| {
         let what = What::Defragmented {
             bytes_before,
             bytes_after,
@@ -260,7 +261,11 @@ fn expiring(before: &Published, after: &Published) -> Vec<NewEvent> {
 }
 
 fn cluster(before: &Cluster, after: &Cluster) -> Option<NewEvent> {
-    if before == after {
+    let stage = |cluster: &Cluster| {
+        let id = cluster.incarnation().map(|known| known.cluster_id);
+        (std::mem::discriminant(cluster), id)
+    };
+    if stage(before) == stage(after) {
         return None;
     }
     let cluster_id = after.incarnation()?.cluster_id.to_string();

@@ -111,6 +111,19 @@ fn clusters() {
 }
 
 #[test]
+fn a_step_of_the_clock_is_no_event() {
+    let mut model = samples::healthy_model();
+    model.record.adopted = Some(samples::NOW);
+    let before = samples::published(&model);
+    let tomorrow = samples::NOW.plus(std::time::Duration::from_secs(86_400));
+    model.record.adopted = Some(tomorrow);
+    if let etcd_planner::record::Cluster::Formed(cluster) = &mut model.record.cluster {
+        cluster.since = tomorrow;
+    }
+    assert!(lines(narrator().tell(&before, &samples::published(&model))).is_empty());
+}
+
+#[test]
 fn places() {
     use etcd_planner::record::PlacementStage;
     check(
