@@ -305,15 +305,20 @@ async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
         .as_ref()
         .and_then(|it| it.error.as_ref());
     let why = match &backup.verified {
-        Some(now) if begun.verified.as_ref() != Some(now) => match &now.error {
-            None => match moment {
-                None => return Ok(backup),
-                Some(why) => {
-                    format!("is good, but the continuous backup is not verified: {why}")
-                }
-            },
-            Some(why) => format!("cannot be restored: {why}"),
-        },
+        // A missing or truncated archive is marked before the verification begins.
+        Some(now) if now.error.is_some() || begun.verified.as_ref() != Some(now) => {
+            match &now.error {
+                None => match moment {
+                    None => return Ok(backup),
+                    Some(why) => {
+                        format!(
+                            "is good, but the continuous backup is not verified: {why}"
+                        )
+                    }
+                },
+                Some(why) => format!("cannot be restored: {why}"),
+            }
+        }
         _ => "was not verified. `status` says why".to_owned(),
     };
     Err(Failure::NoBackup { id: backup.id, why })

@@ -300,6 +300,12 @@ fn on_host(
                     needs.peer_port
                 ))
             }
+            Symptom::WrongIdentity if model.evidence_of(pod).other_cluster_answers => {
+                network(format!(
+                    "Stop the other etcd that answers at port {} of agent {host}, or correct the route or NAT rule that leads to it",
+                    needs.client_port
+                ))
+            }
             Symptom::NoLeader | Symptom::AppliesNothing | Symptom::NoReads => {
                 network(format!(
                     "Check the disk of agent {host}, and port {} between it and the other members",

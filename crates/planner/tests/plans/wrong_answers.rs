@@ -128,6 +128,7 @@ fn another_cluster_at_a_members_address_is_reported_and_not_believed() {
     assert_eq!(quorum::leader(&service.model), leader);
     assert!(!service.faults().contains(&Code::CorruptAlarm));
     assert!(!service.seat(ONE).is_to_be_replaced());
+    service.assert_next_step(Code::Degraded, "Stop the other etcd");
 }
 
 #[test]
