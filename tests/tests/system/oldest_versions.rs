@@ -19,7 +19,7 @@ const SNAPSHOT_COUNT: u64 = 100;
 /// Where the scheduler's checks commit entries, they have made up the last few by then.
 const IDLE_FOR: Duration = Duration::from_secs(20);
 
-/// conda-forge has no older 3.4, and etcd publishes Go modules only since 3.5.
+/// conda-forge has no older 3.4, and etcd publishes Go modules only since 3.5. That of `etcdctl` 3.5.3 is not available.
 pub(crate) fn release(version: &str) -> EtcdBinaries {
     if version.starts_with("3.4.") {
         let dir = crate::conda_peers::binaries("etcd", version);
@@ -147,8 +147,8 @@ macro_rules! cases {
 cases! {
     from_3_4_with_the_first_pod_leading: "3.4.3", ["3.5"], "etcd-0";
     from_3_4_with_the_last_pod_leading: "3.4.3", ["3.5"], "etcd-2";
-    from_3_5_with_the_first_pod_leading: "3.5.3", ["3.5", "3.6"], "etcd-0";
-    from_3_5_with_the_last_pod_leading: "3.5.3", ["3.5", "3.6"], "etcd-2";
+    from_3_5_with_the_first_pod_leading: "3.5.4", ["3.5", "3.6"], "etcd-0";
+    from_3_5_with_the_last_pod_leading: "3.5.4", ["3.5", "3.6"], "etcd-2";
     from_3_6_with_the_first_pod_leading: "3.6.0", ["3.6", "3.7"], "etcd-0";
     from_3_6_with_the_last_pod_leading: "3.6.0", ["3.6", "3.7"], "etcd-2";
     on_3_7: "3.7.0", [], "etcd-0";
