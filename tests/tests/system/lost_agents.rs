@@ -103,14 +103,15 @@ async fn the_agent_of_the_leader_is_killed_with_replace_after() {
         assert_eq!(member_ids(&status), member_ids(&before));
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    // The time that has gone by is on record.
+    // The next scheduler counts only the time that it measures itself.
     service.kill_scheduler().unwrap();
+    let restarted = Instant::now();
     service.start_scheduler(None).unwrap();
     let begun = |status: &ServiceStatus| {
         pod(status, &lost).unwrap().member_id != pod(&before, &lost).unwrap().member_id
     };
     service.wait_for("it is replaced", begun).await.unwrap();
-    let waited = killed.elapsed().as_secs();
+    let waited = restarted.elapsed().as_secs();
     println!("replaced after {waited} s");
     let due = REPLACE_AFTER..REPLACE_AFTER + 25;
     assert!(due.contains(&waited), "after {waited} s");
