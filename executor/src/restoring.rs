@@ -5,13 +5,16 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 
 use etcd_admin::pages::{Pages, in_place};
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, largest_staged};
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE,
 };
+use rustix::process::Signal;
 
 use crate::download::download_snapshot;
 use crate::etcd_arguments::etcd_arguments;
@@ -246,10 +249,43 @@ pub(crate) async fn finish(
         .extend(["--heartbeat-interval=10", "--election-timeout=100"].map(str::to_owned));
     let log = etcd_admin::log_end(former).map_err(|why| why.to_string())?;
     let mut etcd = LoneEtcd::start(programs, arguments, sandbox)?;
-    let revision = etcd.ready(log.commit.min(log.index)).await?;
+    let end = log.commit.min(log.index);
+    let revision = etcd.ready(end).await?;
     etcd.process.terminate();
-    etcd.process.ended().await;
-    Ok(revision)
+    let exit = etcd.process.ended().await.exit;
+    let database = former.join(volume::DATABASE);
+    let read = tokio::task::spawn_blocking(move || {
+        Pages::read(File::open(database)?).map(Pages::finish)
+    });
+    let contents = read.await.map_err(|error| error.to_string())?;
+    let contents = contents.map_err(|error| error.to_string())?;
+    let applied = contents.ok().map(|contents| contents.applied_index);
+    let version = etcd_admin::program::version_of(&programs.join("etcd")).await;
+    if has_whole_log(applied, end, version.ok().flatten(), &exit) {
+        Ok(revision)
+    } else {
+        Err(format!(
+            "the database may lack the end of the WAL, entry {end}, after the etcd that applied it has ended ({exit}). \
+             Check the free space of the volume"
+        ))
+    }
+}
+
+/// etcd's metrics show its memory, and its last commit can fail on a full disk. etcd 3.4 stores its applied index only
+/// with a change of keys. There, and if the index is unreadable, a clean exit has to show that it has committed.
+fn has_whole_log(
+    applied: Option<u64>,
+    end: u64,
+    version: Option<EtcdVersion>,
+    exit: &str,
+) -> bool {
+    match applied {
+        Some(applied) if applied >= end => true,
+        Some(_) if version >= Some(EtcdVersion::new(3, 5, 0)) => false,
+        _ => [0, Signal::TERM.as_raw()]
+            .into_iter()
+            .any(|status| etcd_process::describe(ExitStatus::from_raw(status)) == exit),
+    }
 }
 
 fn is_for_both(argument: &str) -> bool {

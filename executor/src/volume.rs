@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -197,6 +198,13 @@ pub fn data_of(data: &Path, owner: &SupersededIdentity) -> Option<PathBuf> {
     directories.rfind(|directory| directory.join(DATABASE).is_file())
 }
 
+/// Whether a reseed without space has made the database of a directory that was set aside the present member's.
+pub(crate) fn shares_live_database(data: &Path, aside: &Path) -> bool {
+    let inode =
+        |directory: &Path| Some(fs::metadata(directory.join(DATABASE)).ok()?.ino());
+    inode(data).is_some_and(|live| inode(aside) == Some(live))
+}
+
 /// The directories of one former member with their numbers, oldest first. Deletions leave gaps.
 fn directories_of(
     data: &Path,
@@ -313,6 +321,22 @@ mod tests {
     use etcd_launch::{ClusterId, ClusterToken, Identity, MemberId};
 
     use super::*;
+
+    #[test]
+    fn a_database_is_live_only_while_the_present_member_has_the_same_file() {
+        let volume = tempfile::tempdir().unwrap();
+        let (data, aside) = (volume.path(), &volume.path().join("aside"));
+        for directory in [data, aside] {
+            fs::create_dir_all(directory.join("member/snap")).unwrap();
+        }
+        fs::write(aside.join(DATABASE), "db").unwrap();
+        assert!(!shares_live_database(data, aside));
+        fs::hard_link(aside.join(DATABASE), data.join(DATABASE)).unwrap();
+        assert!(shares_live_database(data, aside));
+        fs::remove_file(data.join(DATABASE)).unwrap();
+        fs::write(data.join(DATABASE), "db").unwrap();
+        assert!(!shares_live_database(data, aside));
+    }
 
     #[test]
     fn data_is_found_after_a_crash_has_left_an_empty_directory() {

@@ -192,6 +192,10 @@ impl Worker<'_> {
         let former = former.ok_or_else(|| {
             JobState::Failed("the volume no longer has the data".to_owned())
         })?;
+        if volume::shares_live_database(&self.data, &former) {
+            let why = "a reseed has reused its database for the running member";
+            return Err(JobState::Failed(why.to_owned()));
+        }
         let revision = match self.applied.take() {
             Some((directory, revision)) if directory == former => revision,
             // There is nothing to apply. With revision 0, the scheduler reads it from the database.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use etcd_launch::{Refusal, SNAPSHOT_FILE};
 
+use crate::etcd_program::etcd_directory;
 use crate::executor::Executor;
 use crate::sandbox::{Sandbox, superseded};
 
@@ -90,5 +91,46 @@ fn a_rollback_needs_no_space_for_a_copy() {
         assert!(sandbox.revision() > round * etcd_launch::NEW_REVISIONS);
         old = new;
     }
+    executor.stop();
+}
+
+/// The temporary etcd has applied the log, and ends before it has committed that to the database.
+#[test]
+fn a_reseed_deletes_no_log_that_the_database_lacks() {
+    let sandbox = Sandbox::new();
+    let old = sandbox.spec("unfinished-1");
+    Executor::answering(&sandbox, &old).stop();
+
+    let etcd = etcd_directory().join("etcd");
+    let etcd = etcd.display();
+    let loses_its_last_commit = format!(
+        r#"#!/bin/sh
+        case "$*" in
+        --version) exec {etcd} "$@" ;;
+        *--force-new-cluster*)
+            {etcd} "$@" --backend-batch-interval=1h &
+            trap 'kill -9 $! $$' TERM
+            wait ;;
+        *) exec {etcd} "$@" --backend-batch-interval=1h ;;
+        esac"#
+    );
+    sandbox.replace_program("etcd", loses_its_last_commit.as_bytes());
+    let executor = Executor::answering(&sandbox, &old);
+    sandbox.put("owner", "alice");
+    executor.kill();
+
+    let mut new = sandbox.spec("unfinished-2");
+    let former = superseded(&old.identity);
+    (new.history.superseded, new.reseed_from) = (vec![former], Some(former));
+    new.history.volume_bytes = 1;
+    let refusal = Executor::start(&sandbox, &new).refusal();
+    assert!(
+        refusal.to_string().contains("may lack the end"),
+        "{refusal}"
+    );
+
+    sandbox.replace_program("etcd", format!("#!/bin/sh\nexec {etcd} \"$@\"").as_bytes());
+    let executor = Executor::answering(&sandbox, &new);
+    assert_eq!(sandbox.get("owner"), "alice");
     executor.stop();
 }
