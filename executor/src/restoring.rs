@@ -9,7 +9,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
-use etcd_admin::pages::{Pages, in_place};
+use etcd_admin::pages::{Contents, Pages, in_place};
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, largest_staged};
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE,
@@ -196,15 +196,19 @@ pub(crate) async fn build(
     Ok(())
 }
 
+/// `None` if the pages of the database cannot be parsed.
+async fn read_contents(database: PathBuf) -> Result<Option<Contents>, String> {
+    let read = tokio::task::spawn_blocking(move || {
+        Pages::read(File::open(database)?).map(Pages::finish)
+    });
+    let contents = read.await.map_err(|error| error.to_string())?;
+    Ok(contents.map_err(|error| error.to_string())?.ok())
+}
+
 /// Whether the service can go on with a snapshot that its options name.
 async fn judge(spec: &LaunchSpec, snapshot: &Path) -> Result<(), String> {
-    let file = snapshot.to_owned();
-    let read = tokio::task::spawn_blocking(move || {
-        Pages::read(File::open(file)?).map(Pages::finish)
-    });
-    let contents = read.await.map_err(|why| why.to_string())?;
     // What cannot be understood is left to etcd.
-    let Ok(contents) = contents.map_err(|why| why.to_string())? else {
+    let Some(contents) = read_contents(snapshot.to_owned()).await? else {
         return Ok(());
     };
     let quota = spec.tuning.quota_backend_bytes;
@@ -253,13 +257,8 @@ pub(crate) async fn finish(
     let revision = etcd.ready(end).await?;
     etcd.process.terminate();
     let exit = etcd.process.ended().await.exit;
-    let database = former.join(volume::DATABASE);
-    let read = tokio::task::spawn_blocking(move || {
-        Pages::read(File::open(database)?).map(Pages::finish)
-    });
-    let contents = read.await.map_err(|error| error.to_string())?;
-    let contents = contents.map_err(|error| error.to_string())?;
-    let applied = contents.ok().map(|contents| contents.applied_index);
+    let contents = read_contents(former.join(volume::DATABASE)).await?;
+    let applied = contents.map(|contents| contents.applied_index);
     let version = etcd_admin::program::version_of(&programs.join("etcd")).await;
     if has_whole_log(applied, end, version.ok().flatten(), &exit) {
         Ok(revision)
