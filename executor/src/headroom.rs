@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use etcd_launch::volume_jobs::JobState;
+use etcd_launch::volume_jobs::{HEADROOM_BYTES, JobState};
 use tokio::time::sleep;
 
 use crate::container_limits::{ContainerLimits, memory_in_use};
@@ -15,8 +15,6 @@ use crate::volume;
 const MEMORY_PERCENT: u64 = 88;
 /// A Go process allocates about 10 MB in this time.
 const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(10);
-/// One WAL file.
-const DISK_BYTES: u64 = 64 << 20;
 const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
 
 /// Runs a job, and drops it before a limit is reached.
@@ -49,12 +47,21 @@ async fn memory_is_short() -> String {
 async fn disk_is_short(data: &Path, volume_bytes: u64) -> String {
     loop {
         let data = data.to_owned();
-        let free = tokio::task::spawn_blocking(move || {
-            volume::free_space(&data, volume_bytes, 1)
+        let shortage = tokio::task::spawn_blocking(move || {
+            // Files that vanish while they are counted are no reason to stop.
+            let is_short = |limit| {
+                volume::free_space(&data, limit, 1)
+                    .is_ok_and(|free| free < HEADROOM_BYTES)
+            };
+            if is_short(0) {
+                Some("the disk of its volume is nearly full. Free space on that disk")
+            } else {
+                is_short(volume_bytes)
+                    .then_some("the volume is nearly full. Raise node.disk")
+            }
         });
-        // Files that vanish while they are counted are no reason to stop.
-        if matches!(free.await, Ok(Ok(free)) if free < DISK_BYTES) {
-            return "the volume is nearly full. Raise node.disk".to_owned();
+        if let Ok(Some(why)) = shortage.await {
+            return why.to_owned();
         }
         sleep(CHECK_DISK_EVERY).await;
     }

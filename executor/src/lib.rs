@@ -68,3 +68,4 @@ pub mod verification;
 pub mod volume;
 mod volume_jobs;
 pub mod volume_room;
+mod wal_reserve;

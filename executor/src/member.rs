@@ -23,6 +23,7 @@ use crate::etcd_process::{EtcdEnd, EtcdProcess};
 use crate::log_findings::LogFindings;
 use crate::log_in_memory::KeptEntries;
 use crate::reporter::{EtcdSeen, Reporter};
+use crate::wal_reserve;
 use crate::{aside_removal, backoff, program_check, progress, volume};
 use volume_check::unusable;
 
@@ -32,6 +33,8 @@ mod volume_check;
 /// Delay between two checks of a starting etcd: whether it has a log, and whether it
 /// answers.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+const RESERVED_WITHIN: Duration = Duration::from_millis(200);
 
 /// The same after [`USUAL_START`]. etcd is then waiting for its peers, which may take
 /// days.
@@ -303,6 +306,8 @@ impl<R: Reporter> Member<'_, R> {
         if let Err(error) = volume::mark_initialized(&self.data) {
             tracing::warn!(%error, "the data directory could not be marked as initialized");
         }
+        // The cluster has formed, so there is no rollback any more.
+        wal_reserve::release(&self.data);
         self.reporter.report(answering);
         let answering_since = Instant::now();
         let mut reached = self.reached;
@@ -340,6 +345,10 @@ impl<R: Reporter> Member<'_, R> {
     async fn end_etcd(&self, etcd: &mut EtcdProcess, grace: Duration) -> EtcdEnd {
         let mut wishes = self.stop.clone();
         let mut deadline = Instant::now() + grace;
+        // On another thread, since a disk that hangs must not delay the stop.
+        let data = self.data.clone();
+        let held = tokio::task::spawn_blocking(move || wal_reserve::hold(&data));
+        let _ = tokio::time::timeout(RESERVED_WITHIN, held).await;
         etcd.terminate();
         loop {
             let shortened = async {

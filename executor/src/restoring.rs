@@ -21,6 +21,7 @@ use crate::etcd_arguments::etcd_arguments;
 use crate::etcd_process;
 use crate::lone_etcd::LoneEtcd;
 use crate::volume::{self, UNFINISHED};
+use crate::wal_reserve;
 
 /// From 3.6 on, `etcdctl` does not restore. It may say so, or do nothing.
 pub(crate) const MISSING_TOOL: &str = "etcdutl is missing. Add it to scheduler.etcd_dir";
@@ -115,9 +116,9 @@ async fn reseed(
     let (data, database) = (sandbox.join(DATA_DIRECTORY), former.join(volume::DATABASE));
     let reused = former.join(REUSED);
     if !reused.try_exists()? {
-        finish(spec, former, sandbox)
-            .await
-            .map_err(io::Error::other)?;
+        let finished = finish(spec, former, sandbox).await;
+        wal_reserve::remove_spare_files(former);
+        finished.map_err(io::Error::other)?;
     }
     if volume::free_space(&data, spec.history.volume_bytes, 1)?
         >= fs::metadata(&database)?.len() + NEW_WAL_BYTES

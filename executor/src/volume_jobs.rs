@@ -17,7 +17,9 @@ use tracing::{debug, info, warn};
 
 use crate::container_limits::ContainerLimits;
 use crate::upload::upload;
-use crate::{download, headroom, kept_data, program_check, restoring, volume};
+use crate::{
+    download, headroom, kept_data, program_check, restoring, volume, wal_reserve,
+};
 
 /// The state of one kind of job.
 #[derive(Clone, Default)]
@@ -202,12 +204,14 @@ impl Worker<'_> {
             _ if kept_data::is_database_only(&former) => 0,
             _ => {
                 let applying = restoring::finish(self.spec, &former, self.sandbox);
-                headroom::guarded(
+                let applied = headroom::guarded(
                     Box::pin(applying),
                     &self.data,
                     self.spec.history.volume_bytes,
                 )
-                .await?
+                .await;
+                wal_reserve::remove_spare_files(&former);
+                applied?
             }
         };
         self.applied.set(Some((former.clone(), revision)));

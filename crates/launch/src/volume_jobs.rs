@@ -12,6 +12,20 @@ use crate::spec::{Founder, Identity, LogPosition, SupersededIdentity};
 /// etcd preallocates its first WAL file and the next one.
 pub const NEW_WAL_BYTES: u64 = 128 << 20;
 
+/// A job beside a member is cancelled with less free space: one WAL file.
+pub const HEADROOM_BYTES: u64 = 64 << 20;
+
+/// The free space that the restore of a snapshot needs beside the current data. `copies` is 2 if the download is on the
+/// same disk.
+///
+/// A rollback, or else the safety backup's temporary etcd, gets the spare WAL file of the member that stops.
+#[must_use]
+pub fn restore_bytes(snapshot_bytes: u64, copies: u64, has_safety_backup: bool) -> u64 {
+    let while_saving =
+        snapshot_bytes + if has_safety_backup { HEADROOM_BYTES } else { 0 };
+    NEW_WAL_BYTES + while_saving.max(snapshot_bytes * copies)
+}
+
 /// Space that staging leaves for the new WAL and for the writes of the running member.
 const RESERVED_BYTES: u64 = 256 << 20;
 

@@ -4,14 +4,16 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use etcd_admin::data_dir;
-use etcd_launch::volume_jobs::NEW_WAL_BYTES;
-use etcd_launch::{DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal};
+use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
+use etcd_launch::{
+    DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal, SupersededIdentity,
+};
 
 use super::Member;
 use crate::data_gate::{self, Gate};
 use crate::log_in_memory;
 use crate::reporter::Reporter;
-use crate::{kept_data, peer_comparison, restoring, volume, volume_room};
+use crate::{kept_data, peer_comparison, restoring, volume, volume_room, wal_reserve};
 
 /// The limit for checks of the data directory. Each former member's data is set aside
 /// once. If that is not enough, moving data does not help.
@@ -41,6 +43,10 @@ impl<R: Reporter> Member<'_, R> {
     /// was requested first.
     pub(super) async fn pass_gate(&mut self) -> Result<bool, Refusal> {
         let history = self.history();
+        // The restore of a backup leaves the reserve to its rollback.
+        if self.spec.restore_from.is_none() {
+            wal_reserve::release(&self.data);
+        }
         let may_start = self.judge_volume(&history).await?;
         self.has_started |= may_start;
         Ok(may_start)
@@ -62,6 +68,18 @@ impl<R: Reporter> Member<'_, R> {
                     let aside = volume::set_aside_marked(&self.data, &owner, kept)
                         .map_err(unusable)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
+                    wal_reserve::remove_spare_files(&aside);
+                    let is_failed_restore = self.spec.reseed_from.is_some_and(|source| {
+                        source != SupersededIdentity::ANY
+                            && source.cluster_id != owner.cluster_id
+                    });
+                    if is_failed_restore
+                        && kept.is_none()
+                        && !volume::is_marked_initialized(&aside)
+                    {
+                        // It has had no leader and no client, and the rollback may need its space.
+                        volume::delete_set_aside(&aside).map_err(unusable)?;
+                    }
                 }
                 Gate::Resume => return self.resume(history).await,
                 Gate::StartFresh => return self.start_fresh(history).await,
@@ -89,7 +107,7 @@ impl<R: Reporter> Member<'_, R> {
         let Some(prepared) = self.unless_stopped(Box::pin(prepared)).await else {
             return Ok(false);
         };
-        prepared.map_err(|why| Refusal::NotRestored { why })?;
+        prepared.map_err(|why| self.fail_restore(why))?;
         volume::finish_staging(&self.data, &self.spec.identity).map_err(unusable)?;
         Ok(true)
     }
@@ -138,7 +156,7 @@ impl<R: Reporter> Member<'_, R> {
                     tokio::time::sleep(LOOK_FOR_SPACE_EVERY).await;
                 }
                 let restored = restoring::restore(self.spec, self.version, self.sandbox);
-                restored.await.map_err(|why| Refusal::NotRestored { why })
+                restored.await.map_err(|why| self.fail_restore(why))
             };
             let Some(restored) = self.unless_stopped(restored).await else {
                 return Ok(false);
@@ -154,6 +172,19 @@ impl<R: Reporter> Member<'_, R> {
         Ok(settled.await.is_some())
     }
 
+    /// Frees the temporary files of an attempt, and names a full disk as its cause.
+    fn fail_restore(&self, why: String) -> Refusal {
+        self.remove_leftovers();
+        match volume::free_space(&self.data, 0, 1) {
+            Ok(free) if free < NEW_WAL_BYTES => unusable(format!(
+                "its disk has only {} MB free, and the restore needs at least {} MB: {why}",
+                free >> 20,
+                NEW_WAL_BYTES >> 20
+            )),
+            _ => Refusal::NotRestored { why },
+        }
+    }
+
     /// Deletes old data that is in the way, if that is allowed. Returns whether the space of kept data is
     /// needed too.
     fn make_room(&self, history: &DataHistory) -> Result<bool, Refusal> {
@@ -163,7 +194,7 @@ impl<R: Reporter> Member<'_, R> {
         let (data, limit) = (&self.data, history.volume_bytes);
         let needed = match self.spec.restored_bytes {
             0 => 0,
-            database => database + NEW_WAL_BYTES,
+            database => restore_bytes(database, 1, true),
         };
         let make = || -> std::io::Result<bool> {
             let copies = match needed {
@@ -174,7 +205,13 @@ impl<R: Reporter> Member<'_, R> {
                 .iter()
                 .any(|it| kept_data::is_kept(it));
             volume::make_room(data, limit, needed, copies)?;
-            Ok(is_kept && volume::free_space(data, limit, copies)? < needed)
+            if !is_kept {
+                wal_reserve::release(data);
+            }
+            let on_disk = restore_bytes(self.spec.restored_bytes, copies, true);
+            let is_short = volume::free_space(data, limit, 1)? < needed
+                || volume::free_space(data, 0, 1)? < on_disk;
+            Ok(is_kept && needed > 0 && is_short)
         };
         make().map_err(unusable)
     }
