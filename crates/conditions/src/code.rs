@@ -378,6 +378,7 @@ codes! {
     Unknown = "unknown", None, Healthy, Waiting(Exceptional), "A code of another release";
     // Since 1.5.0.
     MemberListDisputed before UnmanagedMember = "member_list_disputed", Some(Warning), Attention, Health, "A member list lacks most voters and no second source confirms that, so the scheduler ignores it";
+    NotManaged before NoCluster = "not_managed", Some(Info), Degraded, Health, "The scheduler has no state, and does not know whether earlier members serve";
 }
 
 #[cfg(test)]

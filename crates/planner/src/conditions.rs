@@ -21,10 +21,12 @@ use crate::commands::judging::Command;
 use crate::health::quorum_loss::Observation;
 use crate::health::{alarms, clocks, planned};
 use crate::model::Model;
+use crate::model::adoption::NotAdopted;
+use crate::model::observed::MesosLink;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
-use crate::model::record::{HowToReplace, NewPlace};
+use crate::model::record::{HowToReplace, NewPlace, Restore};
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, risks};
 use crate::words::WaitingReason;
@@ -54,8 +56,10 @@ pub fn all(
         }
         reason => reason.and_then(of_service),
     });
-    let is_managed = model.record.uninstall.is_none();
-    if !is_managed
+    let unmanaged = earlier_members(model);
+    let is_managed = model.record.uninstall.is_none() && unmanaged.is_none();
+    conditions.extend(unmanaged);
+    if model.record.uninstall.is_some()
         && !conditions.iter().any(|condition| {
             [Code::Uninstalling, Code::Uninstalled].contains(&condition.code)
         })
@@ -115,6 +119,26 @@ pub fn all(
     conditions
 }
 
+/// A scheduler without state asks no member, so it cannot call the service down.
+fn earlier_members(model: &Model) -> Option<Condition> {
+    let mut cause = "no member is managed yet, and those of an earlier service may still serve clients".to_owned();
+    match (
+        model
+            .observed
+            .not_adopted
+            .as_ref()
+            .filter(|_| !model.record.has_begun())?,
+        &model.observed.mesos,
+    ) {
+        (NotAdopted::VolumesMissing { .. }, _) => return None,
+        (NotAdopted::HasScheduler(_), MesosLink::Disconnected { why }) => {
+            cause += &format!(" ({why})")
+        }
+        _ => {}
+    }
+    Some(Condition::of_service(Code::NotManaged, cause))
+}
+
 /// What keeps the cluster as a whole from taking writes.
 fn of_cluster(model: &Model) -> Vec<Condition> {
     let cluster = Observation::of_model(model);
@@ -135,12 +159,11 @@ fn of_cluster(model: &Model) -> Vec<Condition> {
             .restore
             .as_ref()
             .is_some_and(|restore| restore.is_under_way());
-        let is_rollback = model.record.restore.as_ref().is_some_and(|restore| {
-            restore.refused.is_some()
-                && restore
-                    .source()
-                    .is_some_and(|source| restore.before.contains(source))
-        });
+        let is_rollback = model
+            .record
+            .restore
+            .as_ref()
+            .is_some_and(Restore::is_rollback);
         let cause = if is_rollback {
             "the members restart to roll a restore back"
         } else if is_restoring {
@@ -243,6 +266,7 @@ pub fn command_for(action: &Action) -> Option<Command> {
             verb: match command {
                 PlanCommand::Start => PlanVerb::Start,
                 PlanCommand::Resume => PlanVerb::Continue,
+
                 PlanCommand::ForceRestart => PlanVerb::Restart,
                 _ => return None,
             },

@@ -39,6 +39,7 @@ pub use model::{
     programs, record, refusal, target, time, versions,
 };
 pub use places::placing::{impossible, room_for_members};
+pub use places::release_guard::{ReleaseGround, release_ground};
 pub use procedure::rolling::restart_order;
 pub use turn::decision;
 pub use view::plans;

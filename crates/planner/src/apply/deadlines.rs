@@ -20,7 +20,7 @@ const GAP: Duration = Duration::from_secs(10);
 /// Members are probed at different moments, so a smaller lag says nothing.
 const BEHIND_BY: u64 = 100;
 
-/// A wait pauses while another one of a higher rank goes on. So only the cause of a queue becomes overdue.
+/// A wait pauses while one of a higher rank holds it up. So only the cause of a queue becomes overdue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Queued,
@@ -39,6 +39,29 @@ fn rank(code: Code) -> Rank {
     }
 }
 
+/// A pod that is out until an operator acts holds up only the queues, and the waits for other members.
+fn holds_up(subject: &Subject, cause: Code, wait: Code) -> bool {
+    let is_of_plan = matches!(
+        cause,
+        Code::AwaitsApproval
+            | Code::ClientsRenew
+            | Code::ClientsSwitch
+            | Code::Interrupted
+    );
+    let is_pod_out = matches!(subject, Subject::Pod(_))
+        && cause.declaration().deadline == Some(Deadline::Operator)
+        && !is_of_plan;
+    let needs_other_pods = rank(wait) == Rank::Queued
+        || matches!(
+            wait,
+            Code::MembershipUnsettled
+                | Code::OthersNotWell
+                | Code::RemovalBlocked
+                | Code::StopWouldCostQuorum
+        );
+    rank(cause) > rank(wait) && (!is_pod_out || needs_other_pods)
+}
+
 /// After each pass, with the reasons of its decision.
 pub(super) fn record_pass(
     model: &mut Model,
@@ -55,10 +78,6 @@ pub(super) fn record_pass(
         .chain(of_service.map(|reason| (Subject::Service, reason)))
         .chain(of_plans)
         .collect();
-    let highest = reasons
-        .iter()
-        .map(|(_, reason)| rank(reason.condition_code()))
-        .max();
 
     let now = model.clock;
     let mut waits = std::mem::take(&mut model.evidence.waits);
@@ -70,9 +89,9 @@ pub(super) fn record_pass(
         wait.overdue
             .take_if(|overdue| now.since(overdue.seen_at) > GAP);
     }
-    for (subject, reason) in reasons {
-        let progress = progress(model, &subject);
-        let wait = waits.entry(subject).or_default();
+    for (subject, reason) in &reasons {
+        let progress = progress(model, subject);
+        let wait = waits.entry(subject.clone()).or_default();
         if wait.progress != progress {
             *wait = Wait {
                 progress,
@@ -81,9 +100,12 @@ pub(super) fn record_pass(
         }
         wait.seen_at = now;
         let code = reason.condition_code();
-        if Some(rank(code)) == highest {
+        if !reasons
+            .iter()
+            .any(|(other, cause)| holds_up(other, cause.condition_code(), code))
+        {
             wait.running = Some(code);
-            check_deadline(model, wait, &reason);
+            check_deadline(model, wait, reason);
         }
     }
     model.evidence.waits = waits;

@@ -188,18 +188,13 @@ impl Model {
     /// An operator has said that some hosts never come back. Once Mesos does not reach their tasks,
     /// these are over. If one comes back, it is killed.
     pub(super) fn give_up_fenced(&mut self, now: Timestamp) {
-        // Until its backup was checked, a restore changes nothing.
-        let restore = self.record.restore.as_ref();
-        let restore = restore.filter(|restore| restore.source().is_some());
-        let is_fenced =
-            |index| restore.is_some_and(|restore| restore.fenced.contains(&index));
         let (mut lost, mut left) = (Vec::new(), Vec::new());
         for (index, seat) in self.record.seats.iter() {
             let is_gone = agents::is_given_up(self, index);
             let seen = self.task(index);
             let is_out_of_reach = seen.is_some_and(|it| it.state.is_out_of_reach());
             match seat.running() {
-                Some(launch) if (is_gone || is_fenced(index)) && is_out_of_reach => {
+                Some(launch) if is_gone && is_out_of_reach => {
                     lost.push(TaskStatus {
                         task_id: launch.task_id.clone(),
                         agent_id: Some(launch.agent_id.clone()),

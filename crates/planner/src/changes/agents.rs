@@ -116,14 +116,9 @@ pub(crate) fn is_given_up(model: &Model, index: PodIndex) -> bool {
     else {
         return false;
     };
-    let restore = record.restore.as_ref();
-    let is_restored = restore.is_some_and(|restore| restore.source().is_some());
     let is_formed = record.cluster.is_formed();
     let (others, voters) = quorum::health_without(model, record, index);
-    is_restored
-        || !is_formed
-        || !seat.membership.has_vote()
-        || others >= quorum::majority(voters)
+    !is_formed || !seat.membership.has_vote() || others >= quorum::majority(voters)
 }
 
 /// What becomes of each pod if the agent is drained.

@@ -23,7 +23,7 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
     let is_applied = is_applied(draft.model, &draft.record);
     // Enabling it again takes nothing away. The other differences are only reported.
     let is_repair = is_applied && difference(draft.model) == Some(AuthState::Disabled);
-    if !is_formed || is_applied && !is_repair || on && !is_ready(draft) {
+    if !is_formed || is_applied && !is_repair || on && !is_ready(draft, is_repair) {
         return;
     }
     let is_asked =
@@ -93,7 +93,7 @@ pub(crate) fn difference(model: &Model) -> Option<AuthState> {
 }
 
 /// Whether all members check certificates, and no client is left that has none.
-fn is_ready(draft: &Draft<'_>) -> bool {
+fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
     let checks = recipe::with_recipes(&draft.record)
         .all(|(_, it)| it.tuning.client_cert_auth && it.tls == TlsStage::On);
     let is_healthy = |voter| draft.status(voter).is_serving();
@@ -104,9 +104,14 @@ fn is_ready(draft: &Draft<'_>) -> bool {
         .values()
         .filter(|it| it.votes())
         .filter_map(|it| it.launched_recipe());
-    checks
-        && running.all(|it| it.tuning.client_cert_auth)
-        && quorum::voters(&draft.record).into_iter().all(is_healthy)
+    let mut voters = quorum::voters(&draft.record).into_iter();
+    // A voter that is down has served with authentication before, so a repair needs only the quorum.
+    let are_up = if is_repair {
+        voters.any(is_healthy)
+    } else {
+        voters.all(is_healthy)
+    };
+    checks && running.all(|it| it.tuning.client_cert_auth) && are_up
 }
 
 /// Whether users are on, and have to be switched off before a member is updated. Without a

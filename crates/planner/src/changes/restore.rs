@@ -9,23 +9,26 @@
 //! After a loss of the quorum, the cluster can begin with the data of a member that is left. The
 //! others then join it.
 //!
-//! No member may be on an agent that Mesos does not reach: it could still serve clients, and the new
-//! cluster would wait for its end.
+//! A member on an agent that Mesos does not reach could still serve clients, so it has to be fenced
+//! ([`fencing`]). Until the new cluster has formed, there is a [`rollback`].
 
 pub mod disk_space;
+mod fencing;
 pub(crate) mod jobs;
 mod judging;
+pub mod notices;
 pub mod preview;
+pub(crate) mod rollback;
 pub(crate) mod saving;
 pub(crate) mod sources;
 pub mod staging;
 
 use crate::health::quorum_loss;
-pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 use judging::{
-    awaiting_volume_check, may_bring_quorum_back, nobody_is_served, who_serves,
-    why_unreachable,
+    CurrentData, awaiting_volume_check, may_bring_quorum_back, nobody_is_served,
+    validate_stop, who_serves,
 };
+pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 use staging::Verdict;
 
 use std::cmp::Reverse;
@@ -59,7 +62,7 @@ impl Procedure for Plan {
 
     fn is_left(&self, model: &Model, record: &Record, index: PodIndex) -> Option<bool> {
         let saves = saving::first_attempt(model).is_some_and(|(pod, _)| pod == index);
-        (saves || lacks_data(model, record, index)).then_some(true)
+        Some(saves || lacks_data(model, record, index))
     }
 
     fn judge(
@@ -68,14 +71,17 @@ impl Procedure for Plan {
         told: &PlanCommand,
     ) -> Option<Result<(), PlanRefusal>> {
         Some(match told.verb {
-            PlanVerb::Stop if cancel(&mut model.record.clone()) => Ok(()),
+            PlanVerb::Stop if rollback::begin(&mut model.record.clone(), "") => Ok(()),
             PlanVerb::Start | PlanVerb::Restart => Err(PlanRefusal::NeedsBackup),
             _ => Err(PlanRefusal::NothingToDo),
         })
     }
 
-    fn carry_out(&self, model: &mut Model, _: &PlanCommand) -> bool {
-        cancel(&mut model.record);
+    fn carry_out(&self, model: &mut Model, told: &PlanCommand) -> bool {
+        rollback::begin(
+            &mut model.record,
+            &format!("{} stopped the restore", told.by),
+        );
         true
     }
 
@@ -176,56 +182,6 @@ fn begin(
         unchecked: None,
         saved_newer_data_at: None,
     });
-}
-
-/// Takes back a restore, as long as the new cluster has not formed. Members that have stopped begin
-/// anew with the newest data from before. A restore that is complete stays.
-pub(crate) fn cancel(record: &mut Record) -> bool {
-    let Some(restore) = record.restore.clone() else {
-        return false;
-    };
-    match record.restore_phase() {
-        Some(RestorePhase::Joining | RestorePhase::Complete) => return false,
-        // No member was told to stop yet.
-        _ if record.cluster.is_formed() => {
-            record.restore = None;
-            return true;
-        }
-        _ => {}
-    }
-    let is_from_before = restore
-        .source()
-        .is_some_and(|it| restore.before.contains(it));
-    // The data from before may not be usable, either. Then it is the turn of another member's.
-    let has_failed = record.seats.values().any(|seat| seat.failures.in_a_row > 0);
-    let is_final = is_from_before && !has_failed;
-    let Some(from) = next_source(record, &restore).filter(|_| !is_final) else {
-        return false;
-    };
-    let replaces = record.cluster.incarnation().map(|it| it.cluster_id);
-    if let Some(restore) = &mut record.restore {
-        restore.what = "the data from before".to_owned();
-        restore.stage = RestoreStage::Restoring { replaces, from };
-        restore.otherwise = None;
-    }
-    true
-}
-
-/// The best member that still has its data from before, apart from the present source.
-fn next_source(record: &Record, restore: &Restore) -> Option<RestoreSource> {
-    let has_data = |source: &&RestoreSource| match source {
-        RestoreSource::Backup { .. } => true,
-        // It deletes its old data when the new cluster has formed.
-        RestoreSource::Member { pod, .. } => {
-            let pod = record.seats.get(*pod);
-            pod.is_some_and(|seat| seat.placement.is_some())
-        }
-    };
-    let mut others = restore
-        .before
-        .iter()
-        .filter(|source| restore.source() != Some(source));
-    others.find(has_data).cloned()
 }
 
 /// Takes in that a backup was checked, or why it cannot be used. A result for another restore
@@ -338,6 +294,8 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
     staging::forget_unneeded(draft);
     saving::record_reseed(&mut draft.record);
     advance(draft);
+    fencing::leave_absent_hosts(draft);
+    rollback::keep_source_usable(draft);
     staging::forget_unneeded(draft);
     saving::go_on(draft);
     jobs::ask(draft);
@@ -350,7 +308,7 @@ fn advance(draft: &mut Draft<'_>) {
     match draft.record.restore_phase() {
         Some(RestorePhase::Checking) => check_backup(draft, restore),
         Some(RestorePhase::Staging) => stop_members(draft, restore),
-        Some(RestorePhase::Stopped) => choose_other_source(draft, restore),
+
         Some(RestorePhase::Bootstrapping) => {
             if let Some(why) = why_hopeless(draft, &restore) {
                 take_back(draft, why);
@@ -364,6 +322,7 @@ fn advance(draft: &mut Draft<'_>) {
         }
         Some(
             RestorePhase::Stopping
+            | RestorePhase::Stopped
             | RestorePhase::Joining
             | RestorePhase::Complete
             | RestorePhase::Failed,
@@ -373,9 +332,6 @@ fn advance(draft: &mut Draft<'_>) {
 }
 
 fn check_backup(draft: &mut Draft<'_>, restore: Restore) {
-    if let Some(why) = saving::why_all_is_fenced(&draft.record, &restore) {
-        return note_prepared(&mut draft.record, restore.since, Err(why));
-    }
     if !restore.without_saving {
         staging::begin(draft);
     }
@@ -439,40 +395,14 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
 
 /// Brings back the data from before, as an operator can with `plan stop restore`.
 fn take_back(draft: &mut Draft<'_>, why: String) {
-    let what = draft.record.restore.as_ref().map(|it| it.what.clone());
-    if cancel(&mut draft.record)
+    let why = format!("{why}. The cluster is rolled back to its data from before");
+    if !rollback::begin(&mut draft.record, &why)
         && let Some(restore) = &mut draft.record.restore
-    {
-        let why = format!("{why}. The cluster is rolled back to its data from before");
-        restore.refused = what.map(|what| not_restored(&what, &why));
-    } else if let Some(restore) = &mut draft.record.restore
         && let Some(requested) = restore.unchecked.take()
     {
         // The full check says what is wrong with the backup, and `latest` moves on to another.
         (restore.what, restore.stage) = (requested, RestoreStage::Preparing);
     }
-}
-
-/// If the member with the data has lost its volume, another one has to begin.
-fn choose_other_source(draft: &mut Draft<'_>, mut restore: Restore) {
-    let Some(RestoreSource::Member { pod, .. }) = restore.source() else {
-        return;
-    };
-    let index = *pod;
-    let pod = draft.record.seats.get(index);
-    if pod.is_some_and(|seat| seat.placement.is_some()) {
-        return;
-    }
-    restore.stage = match next_source(&draft.record, &restore) {
-        Some(from) => RestoreStage::Restoring {
-            replaces: None,
-            from,
-        },
-        None => RestoreStage::Failed {
-            why: format!("{index} has lost its volume"),
-        },
-    };
-    draft.record.restore = Some(restore);
 }
 
 /// Gives up the present cluster, unless something is in the way. Nothing has changed until then.
@@ -481,7 +411,11 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
     else {
         return;
     };
-    let is_unknown = |seat: &Seat| seat.runs() && draft.model.task(seat.name()).is_none();
+    let is_unknown = |seat: &Seat| {
+        seat.runs()
+            && draft.model.task(seat.name()).is_none()
+            && !fencing::is_fenced(&restore.fenced, seat)
+    };
     if draft.record.seats.values().any(is_unknown) {
         // Mesos will tell.
         return;
@@ -508,29 +442,30 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         }
     }
     let is_formed = draft.record.cluster.is_formed();
-    let replaced = saving::of_current_cluster(draft, &restore);
-    let is_kept = is_formed
-        && replaced
-            .as_ref()
-            .is_some_and(|data| !saving::is_source(&draft.record, data))
-        && !restore.without_saving;
+    let Some(replaced) = saving::of_current_cluster(draft, &restore) else {
+        return;
+    };
+    let data = if restore.is_saved {
+        CurrentData::AlreadySaved
+    } else if saving::is_source(&draft.record, &replaced) {
+        CurrentData::Reseeded
+    } else if restore.without_saving {
+        CurrentData::Expendable
+    } else {
+        CurrentData::Saved
+    };
+    let is_kept = is_formed && data == CurrentData::Saved && !replaced.copies.is_empty();
     let is_safe = is_kept || restore.is_saved;
-    let may_serve = why_not_lost(draft.model, &restore).filter(|_| is_formed && !is_safe);
-    let awaited = awaiting_volume_check(draft.model)
-        .pop()
-        .filter(|_| may_serve.is_some() && who_serves(draft.model).is_none());
-    let why = why_unreachable(draft.model, &[])
-        .or_else(|| preview::options_obstacle(draft.model))
-        .or_else(|| {
-            saving::obstacle(draft, replaced.as_ref()?)
-                .filter(|_| is_kept && !restore.is_saved)
-        })
-        .or(may_serve.filter(|_| awaited.is_none()));
-    let verdict = match why.filter(|_| is_formed) {
-        Some(why) => Verdict::Fail(why),
-        // Release 1.0.0 has blocked the clients when it has saved their data.
-        None if is_kept && !restore.is_saved => staging::go_on(draft),
-        None => Verdict::Stop,
+    let awaited = awaiting_volume_check(draft.model).pop().filter(|_| {
+        is_formed
+            && !is_safe
+            && data != CurrentData::Reseeded
+            && nobody_is_served(draft.model, &restore.fenced).is_err()
+    });
+    let verdict = match validate_stop(draft.model, &restore.fenced, data) {
+        Err(refusal) if is_formed => Verdict::Fail(refusal.to_string()),
+        _ if is_kept => staging::go_on(draft, &restore.fenced),
+        _ => Verdict::Stop,
     };
     let verdict = match verdict {
         Verdict::Stop if is_formed => disk_space::check(draft, &restore),
@@ -553,9 +488,7 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
                 restore.before = data_from_before(draft);
             }
             restore.is_saved = is_safe;
-            draft.record.replaced.extend(replaced);
-            let empty = saving::empty_volumes(draft.model, &draft.record);
-            draft.record.unread_volumes.extend(empty);
+            saving::record_stop(draft, replaced, &restore);
             let why = format!("{} is restored", restore.what);
             let incarnation = old;
             draft.record.cluster = Cluster::Abandoning { incarnation, why };
@@ -565,18 +498,6 @@ fn stop_members(draft: &mut Draft<'_>, mut restore: Restore) {
         }
     }
     draft.record.restore = Some(restore);
-}
-
-/// Members may have returned since the request, and clients may write again.
-fn why_not_lost(model: &Model, restore: &Restore) -> Option<String> {
-    let members = match restore.source()? {
-        RestoreSource::Backup { .. } => nobody_is_served(model, &restore.fenced).err(),
-        // What only others have is lost, as an operator knows. Nobody may have more since.
-        RestoreSource::Member { .. } => who_serves(model),
-    }?;
-    Some(format!(
-        "{members} may serve clients now, and their data is not saved. Start the restore again"
-    ))
 }
 
 /// Voters with data, the one with the newest data first. Of several, the first pod comes last: it

@@ -81,9 +81,7 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
     };
     let pods: Vec<PodIndex> = steps.iter().map(|step| step.pod).collect();
     let procedure = changes::of(part.plan);
-    let restored = model.record.restore.as_ref().map(|it| it.what.clone());
     if procedure.carry_out(model, command) {
-        note_stopped_restore(&mut model.record, restored, command);
         return;
     }
     // The other plans do not repeat steps that are complete.
@@ -111,17 +109,6 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
                 restart(&mut model.record, part.plan, &pods);
             }
         }
-    }
-}
-
-/// Members that have stopped for a restore begin anew with their data from before, which has another
-/// name. The plan then ends as complete, but the backup is not restored.
-fn note_stopped_restore(record: &mut Record, before: Option<String>, told: &PlanCommand) {
-    if let (Some(restore), Some(what)) = (&mut record.restore, before)
-        && restore.what != what
-    {
-        let why = format!("{what} was not restored: {} stopped the restore", told.by);
-        restore.refused = Some(why);
     }
 }
 
@@ -204,7 +191,11 @@ fn kept(record: &Record, part: &PlanPart) -> Vec<ReservationId> {
         .kept_for_operator()
         .filter(|place| part.contains(PlanName::Decommission, place.pod))
         // Whoever resumes the whole plan after a scale-in may not know of it.
-        .filter(|place| part.phase.is_some() || !record.is_unwritable(&place.placement))
+        .filter(|place| {
+            part.phase.is_some()
+                || !record.is_unwritable(&place.placement)
+                    && record.protection(&place.placement.reservation_id).is_none()
+        })
         .map(|place| place.placement.reservation_id.clone())
         .collect()
 }

@@ -8,9 +8,11 @@ use etcd_launch::PodIndex;
 use super::failing::{self, ADVISED_AFTER};
 use super::{evidence, waiting};
 use crate::changes::agents;
+use crate::changes::restore::rollback;
 use crate::health::quorum_loss::Observation;
 use crate::health::serving::{self, Serving};
 use crate::health::{certificates, defragmenting, member_status, quorum};
+use crate::members::newest_data;
 use crate::model::Model;
 use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::record::{Cluster, Seat, VolumeFault};
@@ -100,6 +102,9 @@ fn changing(
     seat: &Seat,
     status: MemberStatus,
 ) -> Condition {
+    if newest_data::is_compared(seat) {
+        return Condition::new(Code::MemberChanging, pod, "reads its volume");
+    }
     let is_slow_bootstrap = matches!(
         &model.record.cluster,
         Cluster::Forming(cluster) if model.clock.since(cluster.since) >= ADVISED_AFTER
@@ -147,6 +152,7 @@ fn unreachable_agent(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Condit
     };
     Some(
         Condition::new(Code::AgentUnreachable, pod, cause)
+            .with(rollback::remedy(model, seat))
             .with(bring_back_host(model, pod, seat)),
     )
 }

@@ -63,7 +63,10 @@ fn options(model: &Model) -> Vec<Condition> {
         let condition = Condition::of_service(Code::OptionsOverridden, option);
         conditions.push(condition.with([Remedy::manual("Correct the options file")]));
     }
-    if let Some((_, why)) = &observed.authentication_refused {
+    // After a restore it is switched off as a precaution, which fails until the members have a leader.
+    if let Some((_, why)) = &observed.authentication_refused
+        && (model.target.authentication || record.authentication)
+    {
         let cause = format!(
             "etcd authentication does not match the options yet; retrying: {why}"
         );
@@ -122,7 +125,9 @@ fn volumes(model: &Model) -> Vec<Condition> {
         .map(|old| {
             let what_follows = if record.is_unwritable(&old.placement) {
                 "The volume is unwritable, and is kept until you release it."
-            } else if old.fate == Fate::GiveBack {
+            } else if record.protection(&old.placement.reservation_id).is_some() {
+                "The volume may have data from before a restore, and is kept until that is saved or you release it."
+} else if old.fate == Fate::GiveBack {
                 "The volume is deleted when the agent offers it."
             } else {
                 "The volume is kept until all members are healthy without it."

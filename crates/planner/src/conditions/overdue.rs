@@ -19,7 +19,11 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
                     .is_some_and(|remedy| remedy.refused.is_none())
         })
     };
-    let waits = model.evidence.waits.iter();
+    // Without a source for the next cluster, all pods wait for the operator.
+    let awaits_backup = known
+        .iter()
+        .any(|condition| condition.code == Code::NoCluster && condition.needs_operator());
+    let waits = model.evidence.waits.iter().filter(|_| !awaits_backup);
     waits
         .filter_map(|(subject, wait)| {
             let overdue = wait.overdue.as_ref()?;
@@ -97,6 +101,17 @@ fn remedy(model: &Model, subject: &Subject, code: Code) -> Remedy {
                 });
             Remedy::manual(format!(
                 "Repair or replace {missing} first. The request then continues"
+            ))
+        }
+        (Code::SwitchingAuth, _)
+            if let Some(pod) = model
+                .record
+                .seats
+                .names()
+                .find(|pod| !member_status::of(model, *pod).is_serving()) =>
+        {
+            Remedy::manual(format!(
+                "Resume, repair or replace {pod} first. Authentication is enabled once all members serve"
             ))
         }
         (

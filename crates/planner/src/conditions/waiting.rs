@@ -193,7 +193,10 @@ pub(super) fn with_remedies(
             );
             let cancel =
                 is_updating.then(|| cancel.only_if(Precondition::NothingElseHelps));
-            [offers()].into_iter().chain(cancel).collect()
+            let add = (condition.code == Code::CannotBePlaced).then(|| {
+                Remedy::new("Add an agent, or bring one back", [Action::AddAgent])
+            });
+            [offers()].into_iter().chain(add).chain(cancel).collect()
         }
         Code::NoCertificates => {
             vec![Remedy::command(

@@ -147,27 +147,32 @@ pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
         let Some(launch) = running.filter(|it| it.stop_asked.is_some()) else {
             continue;
         };
-        if is_unheard(draft, index, &launch.task_id)
-            && quorum::may_stop(draft.model, &draft.record, index).is_err()
-        {
+        // The restore that wanted this stop was rolled back.
+        let is_withdrawn = launch.stop_asked == Some(StopCause::AbandonedBirth)
+            && draft.record.cluster.is_formed();
+        let is_needed = || {
+            draft.status(index).is_serving()
+                && quorum::may_stop(draft.model, &draft.record, index).is_err()
+        };
+        if is_unheard(draft, &launch.task_id) && (is_withdrawn || is_needed()) {
             if let Some(launch) = &mut draft.seat_mut(index).launch {
                 launch.stop_asked = None;
             }
-        } else if let Some(permit) = guard::unconditional_permit(draft, index) {
+        } else if !is_withdrawn
+            && let Some(permit) = guard::unconditional_permit(draft, index)
+        {
             kill(draft, permit);
         }
     }
 }
 
-/// Whether a member still serves long after it was told to stop. The kill was probably
+/// Whether a task still runs long after it was told to stop. The kill was probably
 /// lost.
-fn is_unheard(draft: &Draft<'_>, index: PodIndex, task_id: &TaskId) -> bool {
+fn is_unheard(draft: &Draft<'_>, task_id: &TaskId) -> bool {
     let session = draft.model.session().map(|session| session.since);
     let told = draft.model.observed.kills.get(task_id).copied();
     let is_late = |told| draft.now().since(told) >= KILL_AGAIN_AFTER;
-    told.max(session).is_some_and(is_late)
-        && draft.record.cluster.is_formed()
-        && draft.status(index).is_serving()
+    told.max(session).is_some_and(is_late) && draft.record.cluster.is_formed()
 }
 
 /// Whether a task outlasts its kill, although its agent is reachable. Nothing waits for its end then.

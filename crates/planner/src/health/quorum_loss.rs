@@ -24,6 +24,9 @@ const DEADLOCKED_AFTER: Duration = Duration::from_secs(300);
 /// After a task has ended, its agent's first offers may still lack the volume.
 const VOLUME_IS_OFFERED_WITHIN: Duration = Duration::from_secs(10);
 
+/// Volumes are compared, and their members start, within this time after an adoption.
+const ADOPTED_WITHIN: Duration = Duration::from_secs(60);
+
 /// Advises what to do if too few voters can come back.
 type Recovery = fn(&Model) -> Vec<Remedy>;
 
@@ -322,7 +325,12 @@ impl<'a> Observation<'a> {
 
     fn no_quorum(&self, cause: String, mut remedies: Vec<Remedy>) -> Outage {
         // The record may have been lost before the cluster had formed.
-        if self.record.is_cluster_unknown() {
+        if self.record.is_cluster_unknown()
+            && self
+                .record
+                .adopted
+                .is_none_or(|at| self.now.since(at) >= ADOPTED_WITHIN)
+        {
             let uninstall = Action::Uninstall {
                 skip_lost_agents: false,
             };
@@ -533,17 +541,26 @@ fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
     remedies
 }
 
+/// Whether Mesos does not reach the pod's task, or does not list its agent.
+pub(crate) fn is_host_away(model: &Model, pod: PodIndex) -> bool {
+    let placement = model
+        .record
+        .seats
+        .get(pod)
+        .and_then(|seat| seat.placement.as_ref());
+    let listed = model.observed.agents.as_ref().zip(placement);
+    listed.is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
+        || model
+            .task(pod)
+            .is_some_and(|task| task.state.is_out_of_reach())
+}
+
 /// Applies if Mesos does not reach the agent of a pod.
 pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
     let placement = model.record.seats.get(pod)?.placement.as_ref()?;
-    let agents = model.observed.agents.as_ref();
-    let is_away = agents.is_some_and(|agents| !agents.contains_key(&placement.agent_id))
-        || model
-            .task(pod)
-            .is_some_and(|task| task.state.is_out_of_reach());
     let answers = quorum::fresh_answer(model, pod).is_some();
     let host = &placement.hostname.0;
-    (is_away && !answers && !placement.notes.host_gone).then(|| {
+    (is_host_away(model, pod) && !answers && !placement.notes.host_gone).then(|| {
         let gone = Action::AgentGone { host: host.clone() };
         Remedy::command(format!("If host {host} is permanently lost, run"), gone)
             .only_if(Precondition::HostLost { host: host.clone() })

@@ -133,12 +133,25 @@ impl NotAdopted {
     }
 
     pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
+        let (cause, mut remedies) = self.cause_and_steps();
+        if remedies
+            .iter()
+            .flat_map(|remedy| &remedy.actions)
+            .any(|action| matches!(action, Action::Shell { .. }))
+        {
+            remedies.push(Remedy::manual("On a secured Mesos, use https:// and add `--cacert CA_FILE -u PRINCIPAL`"));
+        }
+        (cause, remedies)
+    }
+
+    fn cause_and_steps(&self) -> (String, Vec<Remedy>) {
         let manual = |text: &str| vec![Remedy::manual(text)];
         match self {
             NotAdopted::HasScheduler(framework) => (
                 format!("its scheduler is connected to Mesos as framework {framework}"),
                 manual(
-                    "Stop that scheduler. If its host is dead, Mesos notices it within 20 minutes",
+                    "To take the service over, stop that scheduler. If its host is dead, restart the leading Mesos master, which \
+                     stops no task, or wait up to 20 minutes. A drill needs another Mesos",
                 ),
             ),
             NotAdopted::SeveralFrameworks(frameworks) => (

@@ -40,7 +40,7 @@ pub use authority::{Authority, Rotation, RotationStage};
 pub use duty::{Duty, Exchange, HowToReplace, NewPlace, Replace, ReplaceCause};
 pub(crate) use launch::back_off;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
-pub(crate) use ledger::LedgerInput;
+pub(crate) use ledger::{LedgerInput, Protection};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };

@@ -11,11 +11,14 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
+use super::release_guard::{self, Retention};
 use crate::health::{member_list, quorum};
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{OfferId, OperationId, ReservationId};
-use crate::model::record::{AbandonedPlacement, Cluster, Fate, Membership, Record, Seat};
+use crate::model::record::{
+    AbandonedPlacement, Cluster, Fate, Membership, Protection, Record, Seat,
+};
 use crate::model::retries::{Call, OperationKind};
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -47,9 +50,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
         let reservation_id = &place.placement.reservation_id;
-        if place.fate != Fate::GiveBack
-            || has_not_left(draft, &place)
-            || draft.record.holds_unsaved(reservation_id)
+        if release_guard::is_needed(&draft.record, &place)
             || is_being_given_back(draft, reservation_id)
         {
             kept.push(place);
@@ -78,22 +79,18 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
             let is_rest = place
                 .partial_since
                 .is_some_and(|since| seen.at.since(since) >= REST_AFTER);
-            let needs_operator = draft.record.is_unwritable(&place.placement)
-                || draft.record.unread_volumes.contains(reservation_id);
-            if seen.has_volume && needs_operator {
-                place.fate = Fate::KeepForOperator;
-            } else if (is_whole || seen.has_volume && is_rest)
-                && draft
-                    .backs_off(Call::Operation(place.pod, OperationKind::Release))
-                    .is_none()
-            {
-                draft.effects.push(Effect::Release {
-                    offer_id: offer_id.clone(),
-                    pod: place.pod,
-                    placement: Box::new(place.placement.clone()),
-                    has_volume: seen.has_volume,
-                    shown: seen.reserved.clone(),
-                });
+            let call = Call::Operation(place.pod, OperationKind::Release);
+            match release_guard::request_permit(&draft.record, &place, seen.has_volume) {
+                Ok(permit)
+                    if (is_whole || seen.has_volume && is_rest)
+                        && draft.backs_off(call).is_none() =>
+                {
+                    draft
+                        .effects
+                        .push(permit.into_effect(offer_id.clone(), seen));
+                }
+                Err(Retention::NeedsOperator) => place.fate = Fate::KeepForOperator,
+                Ok(_) | Err(Retention::Needed) => {}
             }
         } else if !shown.is_empty() {
             // The parts are in several offers. Those are declined, and Mesos then offers
@@ -108,17 +105,6 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         kept.push(place);
     }
     draft.record.abandoned = kept;
-}
-
-/// Whether the cluster may still count on the place's member, because it is not removed
-/// yet. It may even become a voter at this moment.
-fn has_not_left(draft: &Draft<'_>, place: &AbandonedPlacement) -> bool {
-    let pods = [place.pod, place.pod.leaving()];
-    let is_lost = |index: &PodIndex| {
-        let seat = draft.record.seats.get(*index);
-        seat.is_some_and(|seat| seat.membership.is_lost())
-    };
-    pods.iter().any(is_lost)
 }
 
 /// Forgets a place after its agent has unreserved everything. If a disk provider is
@@ -205,7 +191,7 @@ fn note_what_can_be_missed(draft: &mut Draft<'_>) {
         .iter()
         .map(|it| &it.placement.reservation_id);
     let unsaved: Vec<ReservationId> = places
-        .filter(|id| draft.record.holds_unsaved(id))
+        .filter(|id| draft.record.protection(id) == Some(Protection::Unsaved))
         .cloned()
         .collect();
     let (abandoned, pods) = (&mut draft.record.abandoned, &draft.record.seats);

@@ -21,8 +21,12 @@ pub(crate) fn conditions(record: &Record) -> impl Iterator<Item = Condition> {
             let cause = format!(
                 "a former volume of {pod} on agent {host} may have data from before a restore that is in no backup"
             );
+            let save = Remedy::manual(format!(
+                "To save it, copy the volume {} there: see \"Retained volumes\" in the manual",
+                place.placement.volume_id
+            ));
             let remedy = Remedy::command("To delete the volume, run", release);
-            Condition::new(Code::VolumeUnread, pod, cause).with([remedy.only_if(Precondition::DataNotNeeded)])
+            Condition::new(Code::VolumeUnread, pod, cause).with([save, remedy.only_if(Precondition::DataNotNeeded)])
         } else {
             let release = Action::plan(PlanCommand::Resume, plan);
             let who = if record.seats.has(pod) { "its former member " } else { "" };

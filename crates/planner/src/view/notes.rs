@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 
-use crate::changes::restore::saving;
+use crate::changes::restore::notices;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::record::Seat;
@@ -10,13 +10,16 @@ use crate::places::placing;
 
 /// A sentence each, for `status`.
 pub fn notes(model: &Model) -> Vec<String> {
-    conditions(model).iter().map(ToString::to_string).collect()
+    let newer = notices::newer_data(&model.record, model.clock, "ID");
+    conditions(model)
+        .iter()
+        .chain(&newer)
+        .map(ToString::to_string)
+        .collect()
 }
 
 pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
-    let mut notes: Vec<Condition> = saving::notes(&model.record)
-        .chain(saving::newer_data(model))
-        .collect();
+    let mut notes: Vec<Condition> = notices::notes(&model.record).collect();
     notes.extend(model.record.unmanaged.iter().map(|member| {
         let cause =
             format!("The cluster has {member}, which the scheduler does not manage");

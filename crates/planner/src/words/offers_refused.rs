@@ -1,12 +1,13 @@
 //! Why no offer suits a pod, and what helps, where more is known than the offers say.
 
-use etcd_conditions::{Action, PlanCommand, Precondition, Remedy};
+use etcd_conditions::{Action, Precondition, Remedy};
 use std::collections::BTreeMap;
 use std::fmt;
 
 use etcd_launch::PodIndex;
 
 use crate::model::offer::{Hostname, PortRange};
+use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::refusal::{self, OfferRefusal};
 
 /// How many agents a sentence names. The others are counted.
@@ -114,10 +115,14 @@ impl PortCause {
             ),
             PortCause::Kept {
                 awaits_approval: true,
-                ..
+                pod,
             } => deleting(
                 "To delete old volumes and free their ports, run".to_owned(),
-                Action::plan(PlanCommand::Resume, "decommission"),
+                PlanPart::phase(
+                    PlanName::Decommission,
+                    PhaseName::of(PlanName::Decommission, *pod),
+                )
+                .resume_action(),
             ),
             PortCause::InUse { .. } | PortCause::OfPod(_) | PortCause::Kept { .. } => {
                 return None;

@@ -375,7 +375,7 @@ fn what_is_not_taken_over() {
         },
         "it has no quorum, and no agent shows the volume of etcd-1, etcd-2. Bring back the agents. \
          To delete the volumes that are left, stop the last members with `curl -d frameworkId=f \
-         http://MASTER:5050/master/teardown`, and then run `debug reservations --release`",
+         http://MASTER:5050/master/teardown`, and then run `debug reservations --release`. On a secured Mesos, use https:// and add `--cacert CA_FILE -u PRINCIPAL`",
     );
     check(
         |found| {

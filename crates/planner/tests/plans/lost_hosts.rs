@@ -23,7 +23,7 @@ fn with_successor(run: &mut Run, new: Seat) {
     seats.insert(TWO, new);
 }
 
-fn lose_agent_of(run: &mut Run, pod: PodIndex) {
+pub(super) fn lose_agent_of(run: &mut Run, pod: PodIndex) {
     let launch = run.model.record.seats[pod].launch.as_ref().unwrap();
     let seen = TaskSeen {
         task_id: launch.task_id.clone(),
@@ -222,7 +222,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
     };
     let asked = Event::ReplaceAsked { pod: TWO, how };
     healthy.model.apply(asked, healthy.now);
-    let remedy = "run `plan resume decommission`";
+    let remedy = "run `plan resume decommission etcd-";
     let why = told(&mut healthy);
     assert!(
         why.starts_with("waiting up to 60 s") && why.contains(remedy),
@@ -254,7 +254,7 @@ fn host(pod: PodIndex) -> Hostname {
 }
 
 /// Its host dies. Mesos notices that only later.
-fn silence(run: &mut Run, pod: PodIndex) {
+pub(super) fn silence(run: &mut Run, pod: PodIndex) {
     let answer = Err("no route to host".into());
     let probe = Probe {
         at: run.now,
@@ -337,6 +337,9 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     let fenced = Vec::new();
     run.model
         .apply(Event::ReseedAsked { pod, fenced, by }, run.now);
+    assert_eq!(ended(&run), 0, "no member has stopped yet");
+    take_turn(&mut run);
+    run.model.apply(Event::Tick, run.now);
     assert_eq!(ended(&run), 2);
 }
 

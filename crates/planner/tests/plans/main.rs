@@ -30,6 +30,7 @@ mod refused_operations;
 mod repairs;
 mod replacing;
 mod resizing;
+mod restore_host_away;
 mod restoring;
 mod seats;
 mod shut_out;

@@ -80,7 +80,11 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         after.see(pod, |it| it.task = Some(task));
     }
     after.apply(Event::Tick, NOW);
-    assert_eq!(running(&after), 1);
+    assert_eq!(
+        running(&after),
+        3,
+        "a fence waits for the stop of the others"
+    );
     let decision = plan(&after, &turn_at(NOW));
     let cluster = decision.record.cluster;
     assert!(matches!(cluster, Cluster::Abandoning { .. }), "{cluster:?}");
@@ -292,6 +296,8 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
     let is_quick = |it: &&Effect| matches!(it, Effect::Kill { is_short: true, .. });
     assert_eq!(decision.effects.iter().filter(is_quick).count(), 3);
     run.model.absorb(decision, NOW);
+    (0..3).for_each(|pod| run.ends(pod));
+    drop(run.decides());
     let command = PlanCommand {
         verb: PlanVerb::Stop,
         part: PlanPart::plan(PlanName::Restore),

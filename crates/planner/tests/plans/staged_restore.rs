@@ -74,7 +74,7 @@ impl Run {
         decision
     }
 
-    fn report_disk(&mut self, pod: u16, free_bytes: u64, data_bytes: u64) {
+    pub(super) fn report_disk(&mut self, pod: u16, free_bytes: u64, data_bytes: u64) {
         let report = etcd_launch::RoomReport {
             format: FORMAT,
             pod: PodIndex(pod),
@@ -119,7 +119,7 @@ impl Run {
     }
 
     /// The pod's volume keeps data of cluster 1, whose WAL ends at this term and index.
-    fn keeps(&mut self, pod: u16, (term, index): (u64, u64)) {
+    pub(super) fn keeps(&mut self, pod: u16, (term, index): (u64, u64)) {
         let owner = SupersededIdentity {
             cluster_id: ClusterId(1),
             member_id: member_id(pod),
@@ -135,7 +135,7 @@ impl Run {
     }
 
     /// The restore is complete, and cluster 1 is not saved yet.
-    fn restored() -> Self {
+    pub(super) fn restored() -> Self {
         let mut run = Run::restoring(5000 * MB, |_| {});
         let before = run.model.record.clone();
         let mut record = run.decides().record;
@@ -158,17 +158,17 @@ impl Run {
         }
     }
 
-    fn restore_plan(&self) -> etcd_planner::plans::PlanView {
+    pub(super) fn restore_plan(&self) -> etcd_planner::plans::PlanView {
         let plans = plans(&self.model, &BTreeMap::new());
         plans.into_iter().find(|it| it.name == "restore").unwrap()
     }
 
-    fn exporter(&mut self) -> Option<u16> {
+    pub(super) fn exporter(&mut self) -> Option<u16> {
         let mut requests = self.requests().into_iter();
         requests.find_map(|(pod, request)| request.export.map(|_| pod))
     }
 
-    fn upload_ends(&mut self, result: Result<(), String>) {
+    pub(super) fn upload_ends(&mut self, result: Result<(), String>) {
         let secret = self.model.record.replaced[0].upload.clone().unwrap().secret;
         let cluster_id = ClusterId(1);
         self.model.apply(
@@ -517,6 +517,9 @@ fn an_upload_that_was_given_up_releases_nothing() {
         run.model.apply(late, run.now);
         assert_eq!(run.model.record.unsaved().count(), 1);
         assert_eq!(run.exporter(), Some(1));
+        run.upload_ends(Ok(()));
+        // A copy that was not awaited may be corrupt, and releases no other.
+        assert_eq!(run.exporter(), Some(0));
         run.upload_ends(Ok(()));
         assert_eq!(run.model.record.unsaved().count(), 0);
     }

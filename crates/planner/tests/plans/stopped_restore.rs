@@ -11,6 +11,8 @@ fn a_restore_that_was_stopped_is_an_error() {
     let by = || "alice".to_owned();
     run.stages();
     assert!(!run.decides().record.cluster.is_formed());
+    (0..3).for_each(|pod| run.ends(pod));
+    drop(run.decides());
     let stop = || {
         Event::PlanCommand(PlanCommand {
             verb: PlanVerb::Stop,

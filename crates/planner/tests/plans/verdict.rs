@@ -426,3 +426,39 @@ fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
     assert_eq!(writes_in(300, Some(8)), 2);
     assert_eq!(writes_in(60, None), 6);
 }
+
+#[test]
+fn disabled_authentication_is_repaired_while_a_voter_is_down() {
+    let mut service = Service::healthy(3);
+    with_mutual_tls(&mut service);
+    (
+        service.model.target.authentication,
+        service.model.record.authentication,
+    ) = (true, true);
+    service.pass(20, only(ONE, refused));
+    service.apply(Event::AuthenticationRead {
+        at: service.now,
+        state: AuthState::Disabled,
+    });
+    service.pass(1, only(ONE, refused));
+    assert!(
+        service.effects.iter().any(|effect| matches!(
+            effect,
+            Effect::SwitchAuthentication { on: true, .. }
+        ))
+    );
+}
+
+#[test]
+fn a_paused_pod_does_not_suspend_the_deadline_of_authentication() {
+    let mut service = Service::healthy(3);
+    with_mutual_tls(&mut service);
+    service.apply(Event::PauseAsked {
+        pod: ONE,
+        by: "alice".into(),
+    });
+    service.seat(ONE).launch.as_mut().unwrap().paused = true;
+    service.model.target.authentication = true;
+    service.pass(70, only(ONE, refused));
+    service.assert_next_step(Code::Overdue, "Resume, repair or replace etcd-1 first");
+}

@@ -9,7 +9,7 @@ mod world;
 
 use etcd_config::DeployStrategy;
 use etcd_config::DeployStrategy::Serial;
-use world::{Faults, HiddenFault, Lie, Service, World};
+use world::{Faults, HiddenFault, Lie, Row, Service, World};
 
 /// Each turn copies the record. With glibc, that takes a third of the time.
 #[global_allocator]
@@ -550,6 +550,33 @@ fn permanent_faults_end_with_the_remedies() {
             let world = World::new(seed, service(by_seed(seed, &[3, 5]), 2), faults);
             explained(seed, world, |world| {
                 world.outlive_permanent_faults().map(|()| Ending::Well)
+            })
+        },
+    );
+}
+
+#[test]
+fn every_operation_with_a_host_away() {
+    check_seeds(
+        "every_operation_with_a_host_away",
+        seeds(Row::COUNT),
+        |seed| {
+            let row = Row::of(seed);
+            let new_world = || {
+                // No other fault is injected, but the operator follows `status`.
+                let faults = Faults {
+                    hidden: 1,
+                    ..in_peace(0)
+                };
+                let (members, spare_agents) = row.size();
+                World::new(seed, service(members, spare_agents), faults)
+            };
+            explained(seed, new_world(), |world| {
+                new_world()
+                    .phases(row)
+                    .and_then(|phases| world.operate_with_host_away(row, &phases))
+                    .map(|()| Ending::Well)
+                    .map_err(|error| format!("{row:?}: {error}"))
             })
         },
     );

@@ -43,6 +43,7 @@ mod earlier_release;
 mod executors;
 mod faults;
 mod hidden_faults;
+mod host_away;
 mod injected;
 mod lies;
 mod lost_record;
@@ -66,6 +67,7 @@ use crate::chance::Chance;
 use crate::etcd::{Disk, Etcd, Tls, Wal};
 
 pub(crate) use hidden_faults::HiddenFault;
+pub(crate) use host_away::Row;
 pub(crate) use lies::Lie;
 
 /// What members have at first.

@@ -9,7 +9,7 @@ use super::judging::may_be_elsewhere;
 use super::{
     Condition, LOOKS_ELSEWHERE_FOR, another_at_work, condition, give_up, why_it_waits,
 };
-use crate::health::{member_list, quorum};
+use crate::health::{member_list, quorum, quorum_loss};
 use crate::model::record::{Duty, Exchange, NewPlace, Replace};
 use crate::places::{offers_refused, placing};
 use crate::turn::draft::Draft;
@@ -124,6 +124,7 @@ fn why_not_yet(
 
 /// Whether a pod's agent can stop its task, or offers its volume.
 fn is_there(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let is_offered = draft.volume_seen(index).is_some_and(|it| it.present);
+    let is_offered = draft.volume_seen(index).is_some_and(|it| it.present)
+        && !quorum_loss::is_host_away(draft.model, index);
     draft.has_task_to_stop(index) || !draft.seat(index).runs() && is_offered
 }

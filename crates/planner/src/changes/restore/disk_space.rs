@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
-use etcd_launch::volume_jobs::NEW_WAL_BYTES;
+use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
 
+use super::fencing;
 use super::staging::{self, Verdict};
 use crate::health::alarms::megabytes;
 use crate::health::quorum;
@@ -15,7 +16,7 @@ use crate::turn::draft::Draft;
 /// Executors before 1.4.0 report only every 30 s.
 const REPORTED_WITHIN: Duration = Duration::from_secs(70);
 
-/// Checks that a backup of this size can be restored on a pod's disk. The dry run asks the same.
+/// Checks that a backup of this size can be restored on a pod's disk, with a safety backup.
 ///
 /// # Errors
 ///
@@ -26,7 +27,51 @@ pub fn validate(
     bytes: u64,
     deletes_old: bool,
 ) -> Result<(), String> {
-    // The restored member, the safety backup and a rollback each need that.
+    validate_disk(pod, disk, bytes, deletes_old, false)
+}
+
+/// Checks the disks for the restore of a backup of this size. The dry run and the restore both ask this.
+///
+/// # Errors
+///
+/// What is missing, and what to do.
+pub fn validate_all(
+    disks: impl IntoIterator<Item = (PodIndex, DiskRoom)>,
+    bytes: u64,
+    flags: Flags<'_>,
+    is_served: bool,
+) -> Result<(), String> {
+    // A cluster that is down loses nothing by trying.
+    if !is_served && flags.deletes_old {
+        return Ok(());
+    }
+    disks
+        .into_iter()
+        .filter(|(pod, _)| !flags.fenced.contains(pod))
+        .try_for_each(|(pod, disk)| {
+            validate_disk(pod, &disk, bytes, flags.deletes_old, flags.without_saving)
+        })
+}
+
+/// The flags of `restore`.
+#[derive(Clone, Copy, Debug)]
+pub struct Flags<'a> {
+    /// `--fenced`.
+    pub fenced: &'a [PodIndex],
+    /// `--delete-old-data`.
+    pub deletes_old: bool,
+    /// `--without-saving-present-data`.
+    pub without_saving: bool,
+}
+
+fn validate_disk(
+    pod: PodIndex,
+    disk: &DiskRoom,
+    bytes: u64,
+    deletes_old: bool,
+    without_saving: bool,
+) -> Result<(), String> {
+    // A safety backup needs that even before any data is restored.
     if disk.free_bytes < NEW_WAL_BYTES {
         return Err(format!(
             "the volume of {pod} has {} MB free, and a restore needs at least {} MB, even if it deletes the current data. Free space on its disk",
@@ -44,7 +89,10 @@ pub fn validate(
         disk.snapshot_bytes + disk.data_bytes.saturating_sub(NEW_WAL_BYTES) / copies;
     // Executors of 1.0.0 do not report the size of their data.
     let deletion_helps = bytes <= after_deletion || disk.data_bytes == 0;
-    if bytes <= disk.snapshot_bytes || deletes_old && deletion_helps {
+    let needed = restore_bytes(bytes, copies, !without_saving);
+    if bytes <= disk.snapshot_bytes && needed <= disk.free_bytes
+        || deletes_old && deletion_helps
+    {
         return Ok(());
     }
     let remedy = if deletion_helps {
@@ -52,6 +100,13 @@ pub fn validate(
     } else {
         "Free space there; deleting the current data would not be enough"
     };
+    if bytes <= disk.snapshot_bytes {
+        return Err(format!(
+            "the disk of {pod} has {} MB free, and the restore needs {} MB beside the current data, with its WAL files. {remedy}",
+            disk.free_bytes >> 20,
+            megabytes(needed)
+        ));
+    }
     Err(format!(
         "the disk of {pod} has space for a backup of {} MB, and this one has {} MB. {remedy}",
         disk.snapshot_bytes >> 20,
@@ -62,12 +117,10 @@ pub fn validate(
 /// Just before the members stop. Staged data has the space that it needs.
 pub(super) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let mut verdict = Verdict::Stop;
-    for pod in draft
-        .record
-        .seats
-        .names()
-        .filter(|pod| !staging::is_staged(draft, *pod))
-    {
+    for pod in draft.record.seats.names().filter(|pod| {
+        !staging::is_staged(draft, *pod)
+            && !fencing::is_fenced(&restore.fenced, draft.seat(*pod))
+    }) {
         let disk = draft.model.seen(pod).disk_room;
         if draft.status(pod).is_serving()
             && disk.is_none_or(|disk| disk.at < restore.since)
@@ -104,10 +157,13 @@ fn obstacle(
         .names()
         .any(|pod| draft.status(pod).is_serving());
     match restore.source()? {
-        // A cluster that is down loses nothing by trying.
-        RestoreSource::Backup { .. } if !is_served && restore.deletes_old => None,
         RestoreSource::Backup { bytes, .. } => {
-            validate(pod, disk, *bytes, restore.deletes_old).err()
+            let flags = Flags {
+                fenced: &restore.fenced,
+                deletes_old: restore.deletes_old,
+                without_saving: restore.without_saving,
+            };
+            validate_all([(pod, *disk)], *bytes, flags, is_served).err()
         }
         RestoreSource::Member { pod: source, .. } => {
             let bytes = quorum::fresh_answer(draft.model, *source)?.db_size_bytes;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex};
 
+use super::preview::{self, SafetyBackup};
+use super::saving;
 use crate::floor::stopping;
 use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
 use crate::health::{links, member_status, quorum, quorum_loss};
@@ -71,6 +73,65 @@ pub enum RestoreRefusal {
 ///
 /// Why not. Nothing changes then.
 pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
+    validate_request(model)?;
+    validate_stop(model, fenced, CurrentData::Saved)
+}
+
+/// What becomes of the data of the cluster that stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CurrentData {
+    /// It gets a safety backup.
+    Saved,
+    /// `--without-saving-present-data`.
+    Expendable,
+    /// The new cluster begins with one of its copies.
+    Reseeded,
+    /// Release 1.0.0 has saved it beforehand, and blocked the clients.
+    AlreadySaved,
+}
+
+/// Whether the members may stop. The dry run, the request and each pass before the stop all ask this.
+pub(super) fn validate_stop(
+    model: &Model,
+    fenced: &[PodIndex],
+    data: CurrentData,
+) -> Result<(), RestoreRefusal> {
+    let is_formed = model.record.cluster.is_formed();
+    let mut obstacle =
+        why_unreachable(model, fenced).or_else(|| preview::options_obstacle(model));
+    if is_formed && data == CurrentData::Saved {
+        obstacle = obstacle
+            .or_else(|| saving::why_all_is_fenced(&model.record, fenced))
+            .or_else(|| saving::obstacle(model, fenced));
+    }
+    if let Some(why) = obstacle {
+        return Err(RestoreRefusal::Unreachable(why));
+    }
+    match data {
+        _ if !is_formed => Ok(()),
+        CurrentData::AlreadySaved => Ok(()),
+        // What only others have is lost, as an operator knows. Nobody may have more since.
+        CurrentData::Reseeded => {
+            who_serves(model).map_or(Ok(()), |_| Err(RestoreRefusal::HasQuorum))
+        }
+        CurrentData::Saved
+            if preview::safety_backup(model, fenced) != SafetyBackup::Impossible =>
+        {
+            Ok(())
+        }
+        CurrentData::Saved | CurrentData::Expendable => {
+            if let Some(members) = who_serves(model) {
+                return Err(RestoreRefusal::Serves(members));
+            }
+            // The restore waits for these before it stops a member.
+            let ignored = [fenced, &awaiting_volume_check(model)].concat();
+            nobody_is_served(model, &ignored).map_err(RestoreRefusal::MayServe)
+        }
+    }
+}
+
+/// Whether another restore may be requested.
+fn validate_request(model: &Model) -> Result<(), RestoreRefusal> {
     let record = &model.record;
     let restore = record.restore.as_ref().filter(|it| it.is_under_way());
     let is_formed = record.cluster.is_formed();
@@ -85,12 +146,7 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
     if let Some(members) = why_shut_out(model).filter(|_| is_formed) {
         return Err(RestoreRefusal::Serves(members));
     }
-    match why_unreachable(model, fenced)
-        .or_else(|| super::preview::options_obstacle(model))
-    {
-        Some(why) => Err(RestoreRefusal::Unreachable(why)),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Whether a backup can be restored although the present data cannot be saved: only if it was seen that
@@ -100,15 +156,8 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
 ///
 /// The members that may serve.
 pub fn judge_unsaved(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
-    judge(model, fenced)?;
-    // The restore waits for these before it stops a member.
-    let ignored = [fenced, &awaiting_volume_check(model)].concat();
-    match model.record.cluster.is_formed() {
-        true => {
-            nobody_is_served(model, &ignored).map_err(|members| may_serve(model, members))
-        }
-        false => Ok(()),
-    }
+    validate_request(model)?;
+    validate_stop(model, fenced, CurrentData::Expendable)
 }
 
 fn may_serve(model: &Model, members: String) -> RestoreRefusal {
@@ -243,7 +292,8 @@ pub fn judge_member(
         // After a move of all hosts the members do not find each other.
         nobody_is_served(model, fenced).map_err(|members| may_serve(model, members))?;
     }
-    judge(model, fenced)?;
+    validate_request(model)?;
+    validate_stop(model, fenced, CurrentData::Reseeded)?;
     let seat = model.record.seats.get(index);
     let votes = seat.is_some_and(|seat| seat.votes() && seat.runs());
     if fenced.contains(&index) {
@@ -304,7 +354,7 @@ fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
 }
 
 /// Members that may run where Mesos cannot stop them.
-pub(super) fn why_unreachable(model: &Model, fenced: &[PodIndex]) -> Option<String> {
+fn why_unreachable(model: &Model, fenced: &[PodIndex]) -> Option<String> {
     let seats = model.record.seats.iter().filter(|(_, seat)| seat.runs());
     let seats =
         seats.filter(|(index, seat)| !seat.notes().host_gone && !fenced.contains(index));

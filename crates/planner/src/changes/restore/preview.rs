@@ -105,13 +105,19 @@ pub(crate) fn remarks(
         ),
         SafetyBackup::Complete if without_saving => None,
         SafetyBackup::Partial => Some(
-            "THE SAFETY BACKUP MAY LACK THE NEWEST WRITES: most volumes are lost or damaged. What the others have \
+            "THE SAFETY BACKUP MAY LACK THE NEWEST WRITES: most volumes are lost or damaged. What can still be read \
              stays there until it is saved.",
         ),
-        SafetyBackup::Complete => options
-            .is_some()
+        SafetyBackup::Complete => (options.is_some() || !fenced.is_empty())
             .then_some("The current data stays on the volumes until the scheduler has saved it as another backup."),
     };
-    let sentences: Vec<&str> = data.into_iter().chain(options.as_deref()).collect();
+    let fence = (!fenced.is_empty()).then_some(
+"Fenced pods take no part in staging, and get new members. If a fenced host returns, its volume is saved or retained.",
+);
+    let sentences: Vec<&str> = data
+        .into_iter()
+        .chain(fence)
+        .chain(options.as_deref())
+        .collect();
     (!sentences.is_empty()).then(|| sentences.join(" "))
 }

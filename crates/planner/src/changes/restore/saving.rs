@@ -4,20 +4,19 @@
 //! that data and report where each WAL ends. The executor with the newest one uploads it, and so on until the
 //! [ledger](ReplacedData::step) covers all copies.
 
-use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use etcd_launch::volume_jobs::{Export, JobState, KeptData, Release};
+use etcd_launch::volume_jobs::{Export, JobState, KeptData};
 use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
-use super::jobs;
+use super::{jobs, preview};
 use crate::health::serving::{self, Serving};
 use crate::health::{alarms, links, quorum};
 use crate::model::Model;
 use crate::model::offer::ReservationId;
 use crate::model::record::{
-    Cluster, DataCopy, LedgerInput, PlacementStage, Record, ReplacedData, Restore,
+    Cluster, DataCopy, Fate, LedgerInput, PlacementStage, Record, ReplacedData, Restore,
     RestorePhase, RestoreSource, Seat, Upload, VolumeFault,
 };
 use crate::turn::draft::Draft;
@@ -28,9 +27,8 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
-const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// The data that a restore or its rollback would replace now. `None` if no member has any. A cluster that is
+/// The data that a restore or its rollback would replace now. A cluster that is
 /// still forming may serve clients already, unseen by the scheduler.
 pub(super) fn of_current_cluster(
     draft: &Draft<'_>,
@@ -54,7 +52,7 @@ pub(super) fn of_current_cluster(
             .and_then(|pod| super::sources::last_entry(model, pod));
         copy.is_expendable = end.is_some() || copy.reached == u64::MAX;
     }
-    (!data.copies.is_empty()).then_some(ReplacedData {
+    Some(ReplacedData {
         replaced_by,
         ..data
     })
@@ -102,40 +100,64 @@ pub(super) fn copies(
     copies.collect()
 }
 
-/// The volumes that were last seen without data. Their disks may have been mounted since.
-pub(super) fn empty_volumes(model: &Model, record: &Record) -> Vec<ReservationId> {
-    let missing = record
-        .volume_faults
-        .iter()
-        .filter(|(_, fault)| **fault == VolumeFault::Missing)
-        .map(|(id, _)| id);
-    let without_wal = record
+/// Enters the cluster that stops into the ledger, with each volume that may have its data.
+pub(super) fn record_stop(
+    draft: &mut Draft<'_>,
+    mut data: ReplacedData,
+    restore: &Restore,
+) {
+    let (model, record) = (draft.model, &mut draft.record);
+    let of_members = record
         .seats
-        .names()
-        .filter(|pod| {
-            model
-                .seen(*pod)
-                .disk_room
-                .is_some_and(|room| room.has_no_log)
-        })
-        .filter_map(|pod| record.reservation_of(pod));
-    missing.chain(without_wal).cloned().collect()
+        .values()
+        .filter(|seat| seat.membership.member_id().is_some())
+        .filter_map(|seat| seat.placement.as_ref());
+    // A removed member has nothing that the others lack, as long as enough of them are left.
+    let is_complete =
+        preview::safety_backup(model, &restore.fenced) == preview::SafetyBackup::Complete;
+    let former = record.abandoned.iter().filter(|former| {
+        let is_member = record
+            .seats
+            .names()
+            .filter_map(|pod| record.ids_of(pod))
+            .any(|ids| former.superseded.contains(&ids));
+        let was_empty = record.volume_faults.get(&former.placement.reservation_id)
+            == Some(&VolumeFault::Missing);
+        was_empty || former.fate == Fate::Keep && (is_member || !is_complete)
+    });
+    let unread: Vec<ReservationId> = of_members
+        .chain(former.map(|former| &former.placement))
+        .map(|placement| placement.reservation_id.clone())
+        .filter(|id| data.copies.iter().all(|copy| copy.reservation_id != *id))
+        .collect();
+    for volume in &unread {
+        data.step(LedgerInput::Unread(volume), &mut record.unread_volumes);
+    }
+    if !data.copies.is_empty() {
+        record.replaced.push(data);
+    }
 }
 
 /// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
-pub(super) fn obstacle(draft: &Draft<'_>, data: &ReplacedData) -> Option<String> {
+pub(super) fn obstacle(model: &Model, fenced: &[PodIndex]) -> Option<String> {
+    let record = &model.record;
+    let data = ReplacedData::new(
+        record.cluster.incarnation()?.cluster_id,
+        quorum::voters(record).len(),
+        copies(model, record, fenced, true),
+    );
     let pods = data
         .copies
         .iter()
-        .filter_map(|it| pod_with(&draft.record, &it.reservation_id));
+        .filter_map(|it| pod_with(record, &it.reservation_id));
     let (read, unread): (Vec<PodIndex>, Vec<PodIndex>) = pods.partition(|pod| {
         !pod.is_leaving()
-            && draft.model.target.wants(*pod)
-            && draft.seat(*pod).wish.paused.is_none()
+            && model.target.wants(*pod)
+            && record.seats[*pod].wish.paused.is_none()
     });
     let pod = unread
         .iter()
-        .find(|pod| draft.record.volume_fault(**pod).is_none())
+        .find(|pod| record.volume_fault(**pod).is_none())
         .filter(|_| read.len() < data.copies_to_read())?;
     Some(format!(
         "the current data cannot be saved: {pod} is paused or leaving, and may have the newest writes. \
@@ -145,14 +167,13 @@ pub(super) fn obstacle(draft: &Draft<'_>, data: &ReplacedData) -> Option<String>
 }
 
 /// Fencing says that hosts are off, and not that all data may be given up.
-pub(super) fn why_all_is_fenced(record: &Record, restore: &Restore) -> Option<String> {
+pub(super) fn why_all_is_fenced(record: &Record, fenced: &[PodIndex]) -> Option<String> {
     let with_data = record
         .seats
         .iter()
         .filter(|(_, it)| it.votes() && !it.notes().host_gone);
     let pods: Vec<PodIndex> = with_data.map(|(pod, _)| pod).collect();
-    let is_asked = record.cluster.is_formed() && !restore.without_saving;
-    (is_asked && !pods.is_empty() && pods.iter().all(|it| restore.fenced.contains(it))).then(|| {
+    (!pods.is_empty() && pods.iter().all(|it| fenced.contains(it))).then(|| {
         "the current data cannot be saved: all members that have it are fenced. Nothing has changed. To \
          restore without a copy of it, add --without-saving-present-data"
             .to_owned()
@@ -191,7 +212,7 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
         }
     }
     for data in &mut record.replaced {
-        data.step(LedgerInput::Reported(&id, kept));
+        data.step(LedgerInput::Reported(&id, kept), &mut record.unread_volumes);
     }
     rank_for_rollback(record);
 }
@@ -227,10 +248,13 @@ pub(crate) fn note_received(
         return;
     };
     let (before, at) = (data.releases.len(), model.clock);
-    data.step(match &result {
-        Ok(()) => LedgerInput::Saved(secret),
-        Err(why) => LedgerInput::NotSaved { secret, why, at },
-    });
+    data.step(
+        match &result {
+            Ok(()) => LedgerInput::Saved(secret),
+            Err(why) => LedgerInput::NotSaved { secret, why, at },
+        },
+        &mut model.record.unread_volumes,
+    );
     // The copy of a fenced member turns up only after the source's position is forgotten.
     let mut former = model
         .record
@@ -238,13 +262,13 @@ pub(crate) fn note_received(
         .iter()
         .flat_map(|restore| &restore.before);
     let has_turned_up = data.replaced_by.is_none() && former.any(|source| matches!(source, RestoreSource::Member { identity, .. } if identity.cluster_id == cluster_id));
-    let is_newer_than_reseed = (data.is_reseeded() || has_turned_up)
-        && matches!(data.releases.get(before), Some(Release::Through(..)));
-    if let Some(restore) = model
-        .record
-        .restore
-        .as_mut()
-        .filter(|_| is_newer_than_reseed)
+    let is_saved = result.is_ok() && data.releases.len() > before;
+    // Whoever restores a cluster that is down wants its newest data, and no rollback.
+    if let Some(restore) = &mut model.record.restore
+        && is_saved
+        && (data.is_reseeded()
+            || has_turned_up
+            || restore.before.len() < data.read_quorum)
     {
         restore.saved_newer_data_at = Some(at);
     }
@@ -253,7 +277,7 @@ pub(crate) fn note_received(
 /// `backup discard-kept-data`.
 pub(crate) fn discard(record: &mut Record) {
     for data in record.replaced.iter_mut().filter(|data| !data.is_released) {
-        data.step(LedgerInput::Discarded);
+        data.step(LedgerInput::Discarded, &mut record.unread_volumes);
     }
 }
 
@@ -277,7 +301,10 @@ pub(super) fn record_reseed(record: &mut Record) {
         .iter_mut()
         .filter(|data| data.cluster_id == source.cluster_id)
     {
-        data.step(LedgerInput::Reseeded(source.member_id));
+        data.step(
+            LedgerInput::Reseeded(source.member_id),
+            &mut record.unread_volumes,
+        );
     }
 }
 
@@ -319,16 +346,21 @@ pub(super) fn go_on(draft: &mut Draft<'_>) {
 fn forget_deleted(record: &mut Record) {
     let mut all = std::mem::take(&mut record.replaced);
     for data in &mut all {
-        data.copies.retain(|copy| {
+        for copy in data.copies.clone() {
             let current = record.seats.values().filter_map(|it| it.placement.as_ref());
-            let mut places =
-                current.chain(record.abandoned.iter().map(|it| &it.placement));
-            places.any(|it| {
-                it.reservation_id == copy.reservation_id
-                    && it.stage != PlacementStage::GivenUp
-            })
-        });
-        data.refresh();
+            let exists = current
+                .chain(record.abandoned.iter().map(|it| &it.placement))
+                .any(|it| {
+                    it.reservation_id == copy.reservation_id
+                        && it.stage != PlacementStage::GivenUp
+                });
+            if !exists {
+                data.step(
+                    LedgerInput::Lost(&copy.reservation_id),
+                    &mut record.unread_volumes,
+                );
+            }
+        }
     }
     for data in all.extract_if(.., |it| it.copies.is_empty()) {
         let was_known = data.cluster_id != ClusterId(0) && data.replaced_by.is_some();
@@ -372,11 +404,15 @@ pub(super) fn why_no_space(record: &Record) -> Option<String> {
         .unsaved()
         .last()
         .filter(|_| waits_for_space(record))?;
+    // Expendable copies are discarded once each has had its turn.
+    let failures = data.failures.in_a_row;
+    let awaits_discard = data.uncovered().any(|copy| copy.is_expendable)
+        && (failures as usize) < data.copies.len();
     let why = data
         .failures
         .last
         .as_ref()
-        .filter(|_| data.failures.in_a_row >= ATTEMPTS_WHILE_DOWN)?;
+        .filter(|_| failures >= ATTEMPTS_WHILE_DOWN && !awaits_discard)?;
     Some(format!(
         "the current data cannot be saved before it is deleted: {why}"
     ))
@@ -420,20 +456,22 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     let turn = (data.failures.in_a_row as usize).checked_rem(sources.len());
     match turn.map(|turn| sources[turn].clone()) {
         Some(source) => {
-            data.upload = Some(Upload {
+            let upload = Upload {
                 from: source.reservation_id.clone(),
                 secret: draft.names.next(),
                 since: now,
                 copy: data.kept(&source),
-            });
+            };
+            data.step(
+                LedgerInput::UploadBegan(&upload),
+                &mut draft.record.unread_volumes,
+            );
         }
         None if is_early => {}
         None if set_former_volumes_apart(draft, data) => {
             draft.wake_in(Duration::from_secs(1))
         }
-        None => data
-            .failures
-            .note("no running pod is known to have all of it", now),
+        None => data.step(LedgerInput::NoSource(now), &mut draft.record.unread_volumes),
     }
 }
 
@@ -444,17 +482,16 @@ fn set_former_volumes_apart(draft: &mut Draft<'_>, data: &mut ReplacedData) -> b
     let former: Vec<ReservationId> = uncovered
         .filter(|id| pod_with(&draft.record, id).is_none())
         .collect();
-    if former.is_empty() {
-        return false;
+    for volume in &former {
+        data.step(
+            LedgerInput::Unread(volume),
+            &mut draft.record.unread_volumes,
+        );
     }
-    data.copies
-        .retain(|copy| !former.contains(&copy.reservation_id));
-    data.is_released |= data.copies.is_empty();
-    draft.record.unread_volumes.extend(former);
-    true
+    !former.is_empty()
 }
 
-fn follow_upload(draft: &Draft<'_>, data: &mut ReplacedData) {
+fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     let Some(upload) = &data.upload else {
         return;
     };
@@ -464,8 +501,10 @@ fn follow_upload(draft: &Draft<'_>, data: &mut ReplacedData) {
         .session()
         .is_some_and(|it| it.since > upload.since)
     {
-        data.upload = None;
-        return;
+        return data.step(
+            LedgerInput::UploadCancelled,
+            &mut draft.record.unread_volumes,
+        );
     }
     let why = match reader(draft, &upload.from) {
         None => "the task that uploaded it has ended or is unreachable".to_owned(),
@@ -480,11 +519,14 @@ fn follow_upload(draft: &Draft<'_>, data: &mut ReplacedData) {
         },
     };
     let secret = &upload.secret.clone();
-    data.step(LedgerInput::NotSaved {
-        secret,
-        why: &why,
-        at: draft.now(),
-    });
+    data.step(
+        LedgerInput::NotSaved {
+            secret,
+            why: &why,
+            at: draft.now(),
+        },
+        &mut draft.record.unread_volumes,
+    );
 }
 
 fn state<'m>(model: &'m Model, pod: PodIndex, upload: &Upload) -> Option<&'m JobState> {
@@ -557,7 +599,7 @@ pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> 
 }
 
 /// Unsaved data, but for that from which a reseed is just starting.
-fn to_be_saved(record: &Record) -> impl Iterator<Item = &ReplacedData> {
+pub(super) fn to_be_saved(record: &Record) -> impl Iterator<Item = &ReplacedData> {
     record.unsaved().filter(|data| {
         !is_source(record, data)
             || !data.releases.is_empty()
@@ -568,40 +610,4 @@ fn to_be_saved(record: &Record) -> impl Iterator<Item = &ReplacedData> {
 /// Whether the current restore begins with a copy of this data.
 pub(super) fn is_source(record: &Record, data: &ReplacedData) -> bool {
     matches!(record.restore_source(), Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == data.cluster_id)
-}
-
-/// Points to writes that a reseed has left behind.
-pub(crate) fn newer_data(model: &Model) -> Option<Condition> {
-    let saved_at = model.record.restore.as_ref()?.saved_newer_data_at?;
-    let cause = "A volume may have had newer log entries than the data that the cluster began with. They are in a safety backup";
-    let remedy = Remedy::manual(
-        "Find it with `backup list`, and compare it with `backup diff ID now`. This warning ends after a day",
-    );
-    (model.clock.since(saved_at) < NEWER_DATA_IS_SHOWN_FOR)
-        .then(|| Condition::of_service(Code::BackupTrouble, cause).with([remedy]))
-}
-
-/// Names unsaved data and where it is, for `status`.
-pub(crate) fn notes(record: &Record) -> impl Iterator<Item = Condition> {
-    to_be_saved(record).map(|data| {
-        let current = record.seats.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
-        let places = current.chain(record.abandoned.iter().map(|it| (it.pod, &it.placement)));
-        let volumes: Vec<String> = places
-            .filter(|(_, place)| data.uncovered().any(|it| it.reservation_id == place.reservation_id))
-            .map(|(pod, place)| format!("{pod} on {}", place.hostname))
-            .collect();
-        let (id, volumes) = (data.cluster_id, volumes.join(", "));
-        let kept = format!(
-            "The data from before a restore (cluster {id}) is in no backup yet. It is kept on the volumes \
-             of {volumes}"
-        );
-        match &data.failures.last {
-            None => Condition::of_service(Code::MemberNote, kept),
-            Some(why) => {
-                let cause = format!("{kept}. The scheduler keeps trying to save it: {why}");
-                let discard = Remedy::command("To delete it instead, run", Action::DiscardKeptData);
-                Condition::of_service(Code::UnsavedData, cause).with([discard.only_if(Precondition::DataNotNeeded)])
-            }
-        }
-    })
 }

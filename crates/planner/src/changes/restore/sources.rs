@@ -13,7 +13,7 @@ use super::staging::Verdict;
 use crate::health::{links, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::observed::NewestBackup;
-use crate::model::record::{Restore, RestoreSource};
+use crate::model::record::{Restore, RestoreSource, VolumeFault};
 use crate::turn::draft::Draft;
 
 const WAITING_FOR_MEMBERS: &str =
@@ -213,6 +213,7 @@ fn command(model: &Model, volumes: &[PodIndex]) -> Result<Vec<Remedy>, Vec<Remed
     Ok([remedy]
         .into_iter()
         .chain(ranking(model, volumes))
+        .chain(damaged_volume(model))
         .collect())
 }
 
@@ -232,4 +233,16 @@ fn ranking(model: &Model, volumes: &[PodIndex]) -> Option<Remedy> {
         .collect();
     (rows.len() > 1)
         .then(|| Remedy::manual(format!("Last raft entries: {}", rows.join(", "))))
+}
+
+/// A damaged WAL leaves the database readable, but only the next executor on that volume reads it.
+fn damaged_volume(model: &Model) -> Option<Remedy> {
+    let record = &model.record;
+    let pod = record
+        .seats
+        .names()
+        .find(|pod| record.volume_fault(*pod) == Some(VolumeFault::Damaged))?;
+    Some(Remedy::manual(format!(
+        "The damaged volume of {pod} may have newer data. What is readable becomes a safety backup, which `status` then names"
+    )))
 }

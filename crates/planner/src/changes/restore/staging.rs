@@ -13,7 +13,7 @@ use etcd_launch::{Identity, PodIndex};
 use super::jobs;
 use crate::floor::stopping;
 use crate::health::alarms::megabytes;
-use crate::health::quorum;
+use crate::health::{member_status, quorum, quorum_loss};
 use crate::members::birth;
 use crate::model::Model;
 use crate::model::record::{Record, Restore, RestoreSource, RestoreStage, Staging};
@@ -56,6 +56,12 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         else {
             return Err(format!("{pod} is not running"));
         };
+        if seat.notes().host_gone || quorum_loss::is_host_away(model, pod) {
+            return Err(format!("the host of {pod} is unreachable"));
+        }
+        if member_status::of(model, pod).is_fault() {
+            return Err(format!("{pod} does not serve"));
+        }
         // Its executor and its etcdutl would write the data for other ones.
         let is_current = seat.launched_recipe() == Some(&target.recipe(target.tls));
         if !is_current || seat.has_moved() || record.runs_as_found(seat) {
@@ -134,7 +140,7 @@ pub(super) fn begin(draft: &mut Draft<'_>) {
 }
 
 /// Begins or follows the staging of a backup that has passed its check.
-pub(super) fn go_on(draft: &mut Draft<'_>) -> Verdict {
+pub(super) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
     let Some(staging) = &draft.record.staging else {
         begin(draft);
         return if draft.record.staging.is_some() {
@@ -144,7 +150,7 @@ pub(super) fn go_on(draft: &mut Draft<'_>) -> Verdict {
         };
     };
     let mut verdict = Verdict::Stop;
-    for pod in pods(staging) {
+    for pod in pods(staging).filter(|pod| !fenced.contains(pod)) {
         let launch = draft.record.seats.get(pod).and_then(|it| it.running());
         if launch.is_none_or(|it| it.issued > staging.since) {
             return Verdict::Fail(format!("the task of {pod} ended during staging"));

@@ -2,13 +2,16 @@
 //!
 //! Executors keep every copy, and delete one only if a [`Release`] covers it. A release is made only from a copy that
 //! was saved, reseeded from or discarded. So a report that is wrong or late costs another backup, and no write.
+//!
+//! A volume that no executor can read leaves the list of copies for the set of unread volumes. [`protection`] answers for both.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{KeptData, Release};
 use etcd_launch::{ClusterId, MemberId, SupersededIdentity};
 
-use super::{DataCopy, Failures, ReplacedData};
+use super::{DataCopy, Failures, ReplacedData, Upload};
 use crate::model::offer::ReservationId;
 use crate::model::time::Timestamp;
 
@@ -16,6 +19,15 @@ use crate::model::time::Timestamp;
 pub(crate) enum LedgerInput<'a> {
     /// All that a volume keeps, of any cluster.
     Reported(&'a ReservationId, &'a [KeptData]),
+    /// No executor will read this volume: its pod is fenced or has moved, or it was last seen empty.
+    Unread(&'a ReservationId),
+    /// The volume no longer exists, or its agent was marked gone.
+    Lost(&'a ReservationId),
+    UploadBegan(&'a Upload),
+    /// The upload was for an earlier scheduler, which is no failure.
+    UploadCancelled,
+    /// No running pod has a copy that is worth uploading.
+    NoSource(Timestamp),
     /// The upload with this secret is in an intact backup.
     Saved(&'a str),
     /// The upload with this secret has failed.
@@ -28,6 +40,28 @@ pub(crate) enum LedgerInput<'a> {
     Reseeded(MemberId),
     /// An operator gives up the copies that are listed now.
     Discarded,
+}
+
+/// Why a volume must not be destroyed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protection {
+    /// It has a copy that is still to be saved.
+    Unsaved,
+    /// Nobody knows what it has.
+    Unread,
+}
+
+pub(super) fn protection(
+    replaced: &[ReplacedData],
+    unread: &BTreeSet<ReservationId>,
+    volume: &ReservationId,
+) -> Option<Protection> {
+    let mut copies = replaced.iter().flat_map(ReplacedData::uncovered);
+    if copies.any(|copy| copy.reservation_id == *volume) {
+        Some(Protection::Unsaved)
+    } else {
+        unread.contains(volume).then_some(Protection::Unread)
+    }
 }
 
 impl DataCopy {
@@ -65,9 +99,27 @@ impl ReplacedData {
         }
     }
 
-    pub(crate) fn step(&mut self, input: LedgerInput<'_>) {
+    /// The only writer. All replaced clusters share `unread`, which outlives them.
+    pub(crate) fn step(
+        &mut self,
+        input: LedgerInput<'_>,
+        unread: &mut BTreeSet<ReservationId>,
+    ) {
         match input {
-            LedgerInput::Reported(volume, kept) => self.record_report(volume, kept),
+            LedgerInput::Reported(volume, kept) => {
+                unread.remove(volume);
+                self.record_report(volume, kept);
+            }
+            LedgerInput::Unread(volume) => {
+                self.set_apart(volume, unread);
+                self.is_released |= self.copies.is_empty();
+            }
+            LedgerInput::Lost(volume) => self.set_apart(volume, unread),
+            LedgerInput::UploadBegan(upload) => self.upload = Some(upload.clone()),
+            LedgerInput::UploadCancelled => self.upload = None,
+            LedgerInput::NoSource(at) => self
+                .failures
+                .note("no running pod is known to have all of it", at),
             LedgerInput::Saved(secret) => {
                 if let Some(copy) = self
                     .upload
@@ -106,12 +158,20 @@ impl ReplacedData {
                 (self.is_released, self.upload) = (true, None);
             }
         }
-        self.refresh();
-    }
 
-    pub(crate) fn refresh(&mut self) {
         self.is_released =
             (self.is_released || !self.releases.is_empty()) && self.sources().is_empty();
+    }
+
+    fn set_apart(
+        &mut self,
+        volume: &ReservationId,
+        unread: &mut BTreeSet<ReservationId>,
+    ) {
+        if !self.is_released_on(volume) {
+            unread.insert(volume.clone());
+        }
+        self.copies.retain(|copy| copy.reservation_id != *volume);
     }
 
     /// Whether this copy has every acknowledged write that any volume still has.
@@ -156,14 +216,14 @@ impl ReplacedData {
     }
 
     fn release_through(&mut self, saved: KeptData) {
-        let is_corrupt = self
-            .copies
-            .iter()
-            .any(|copy| copy.is_corrupt && self.kept(copy) == Some(saved));
-        self.releases.push(if saved.lacks_wal || is_corrupt {
-            Release::Copy(saved)
-        } else {
+        // A copy that has turned up unexpectedly may be a corrupt member's.
+        let is_trusted = self.copies.iter().any(|copy| {
+            copy.is_voter && !copy.is_corrupt && self.kept(copy) == Some(saved)
+        });
+        self.releases.push(if is_trusted && !saved.lacks_wal {
             Release::Through(self.cluster_id, saved.log_end)
+        } else {
+            Release::Copy(saved)
         });
     }
 
@@ -213,7 +273,11 @@ impl ReplacedData {
             .filter(|copy| copy.found.is_some())
             .collect();
         sources.sort_by_key(|copy| {
-            (copy.is_corrupt, Reverse(self.kept(copy).as_ref().map(rank)))
+            (
+                copy.is_corrupt,
+                Reverse(self.kept(copy).as_ref().map(rank)),
+                !copy.is_voter,
+            )
         });
         sources
     }

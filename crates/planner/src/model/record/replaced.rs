@@ -4,6 +4,7 @@ use etcd_launch::volume_jobs::{KeptData, Release};
 use etcd_launch::{ClusterId, ClusterToken, Founder, LogPosition, MemberId};
 use serde::{Deserialize, Serialize};
 
+use super::ledger::{self, Protection};
 use super::{Failures, Record};
 use crate::model::offer::ReservationId;
 use crate::model::time::Timestamp;
@@ -95,9 +96,9 @@ impl Record {
         self.replaced.iter().filter(|it| !it.is_released)
     }
 
-    /// Whether the volume of this reservation has such data.
-    pub(crate) fn holds_unsaved(&self, id: &ReservationId) -> bool {
-        let mut copies = self.replaced.iter().flat_map(ReplacedData::uncovered);
-        self.uninstall.is_none() && copies.any(|it| it.reservation_id == *id)
+    /// Why the ledger needs the volume of this reservation.
+    pub(crate) fn protection(&self, id: &ReservationId) -> Option<Protection> {
+        ledger::protection(&self.replaced, &self.unread_volumes, id)
+            .filter(|_| self.uninstall.is_none())
     }
 }

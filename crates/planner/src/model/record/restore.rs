@@ -111,6 +111,12 @@ impl Restore {
         }
     }
 
+    /// Whether it brings back the data from before another restore.
+    pub(crate) fn is_rollback(&self) -> bool {
+        self.refused.is_some()
+            && matches!(self.source(), Some(RestoreSource::Member { .. }))
+    }
+
     /// How many revisions the restored data skips.
     pub(crate) fn new_revisions(&self) -> u64 {
         let newer = match self.source() {

@@ -3,6 +3,8 @@
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::PodIndex;
 use etcd_planner::conditions::command_for;
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::record::VolumeFault;
 
 use super::shut_out::OBEDIENT;
@@ -47,6 +49,7 @@ impl World {
 
     fn is_true(&self, remedy: &Remedy) -> bool {
         match &remedy.only_if {
+            Some(Precondition::HostLost { .. }) if self.reader.waits_for_hosts => false,
             Some(Precondition::HostLost { host }) => self
                 .agent_at(host)
                 .is_some_and(|agent| self.agents[agent].is_dead),
@@ -77,6 +80,10 @@ impl World {
 
     /// Returns false if nothing was changed. Logs fix nothing.
     fn apply_remedy(&mut self, remedy: &Remedy, condition: &Condition) -> bool {
+        if remedy.text.ends_with("`plan stop restore`") {
+            self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
+            return true;
+        }
         for action in &remedy.actions {
             match action {
                 Action::RepairHost { host }

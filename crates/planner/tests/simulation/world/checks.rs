@@ -165,10 +165,16 @@ impl World {
             let issued = pod.launch.as_ref().map(|launch| launch.issued);
             asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
         };
-        let decided = record
-            .abandoned
-            .iter()
-            .all(|place| place.fate != Fate::KeepForOperator);
+        let decided = record.abandoned.iter().all(|place| {
+            let id = &place.placement.reservation_id;
+            let is_offered = || {
+                self.agents
+                    .iter()
+                    .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
+            };
+            place.fate != Fate::KeepForOperator
+                && !(record.unread_volumes.contains(id) && is_offered())
+        });
         let nobody_else = decided
             && record.seats.values().len() == usize::from(self.model.target.members);
         matches!(record.cluster, Cluster::Formed(_))

@@ -10,12 +10,19 @@ const HEALTH_INTERVAL: u64 = 5;
 fn reservations_on(agent: &Agent) -> BTreeMap<ReservedFor, ReservedPorts> {
     let ids = agent.reserved.keys().cloned().map(Some);
     let all = ids.chain([None]).map(|id| {
+        let ports = ReservedPorts {
+            all: id
+                .as_ref()
+                .map(|id| agent.reserved[id].amounts.ports.clone())
+                .unwrap_or_default(),
+            in_use: Vec::new(),
+        };
         let of = ReservedFor {
             role: ReservedFor::EVERY_ROLE.to_owned(),
             service: None,
             id,
         };
-        (of, ReservedPorts::default())
+        (of, ports)
     });
     all.collect()
 }

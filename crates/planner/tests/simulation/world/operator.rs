@@ -94,6 +94,20 @@ impl World {
             for plan in PlanName::ALL {
                 self.tell_plan(PlanVerb::Continue, PlanPart::plan(plan));
             }
+            // The whole plan leaves out the volumes that nobody has read.
+            for former in self.stored.abandoned.clone() {
+                if self
+                    .stored
+                    .unread_volumes
+                    .contains(&former.placement.reservation_id)
+                {
+                    let plan = PlanName::Decommission;
+                    self.tell_plan(
+                        PlanVerb::Continue,
+                        PlanPart::phase(plan, PhaseName::of(plan, former.pod)),
+                    );
+                }
+            }
             let forced = self.model.record.overrides.forced.iter();
             let forced: BTreeSet<PlanName> = forced.map(|step| step.plan).collect();
             for plan in forced {

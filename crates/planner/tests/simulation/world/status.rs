@@ -36,7 +36,9 @@ pub(super) struct Reader {
     /// How often in a row each fault had no condition.
     missed: BTreeMap<Injected, u32>,
     /// After a command, the operator gives it time until this tick.
-    waits_until: u64,
+    pub(super) waits_until: u64,
+    /// Whether the operator expects the hosts that are off to return.
+    pub(super) waits_for_hosts: bool,
 }
 
 impl World {

@@ -65,6 +65,12 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .backup_warnings
             .push(Warning::NotVerified("no".into()));
     }),
+    (Code::BackupTrouble, |facts| {
+        facts.backup_warnings.push(Warning::NotDeleted {
+            count: 1,
+            why: "denied".into(),
+        });
+    }),
     (Code::BackupStoreChanged, |facts| {
         facts.backup_warnings.push(Warning::StoreChanged {
             url: "u".into(),

@@ -236,6 +236,10 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.clear_state();
         scenario.apply(Event::NotAdopted(NotAdopted::SeveralClusters));
     }),
+    (Code::NotManaged, |scenario| {
+        scenario.clear_state();
+        scenario.apply(Event::NotAdopted(NotAdopted::StateCopyFound));
+    }),
     (Code::EarlierService, |scenario| {
         scenario.clear_state();
         scenario.subscribe();
@@ -260,6 +264,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.model.observed.set_since.push("node.mem".into())
     }),
     (Code::AuthNotApplied, |scenario| {
+        scenario.model.target.authentication = true;
         let model = &mut scenario.model;
         model.observed.authentication_refused = Some((model.clock, "no".into()));
     }),

@@ -1,0 +1,55 @@
+//! What `status` says about the data that a restore has replaced.
+
+use std::time::Duration;
+
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
+
+use super::saving::to_be_saved;
+use crate::model::record::Record;
+use crate::model::time::Timestamp;
+
+const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// Points to the safety backup with writes that a recovery has left behind. Only the scheduler knows its ID.
+#[must_use]
+pub fn newer_data(
+    record: &Record,
+    now: Timestamp,
+    safety_backup: &str,
+) -> Option<Condition> {
+    let saved_at = record.restore.as_ref()?.saved_newer_data_at?;
+    let cause = format!(
+        "A volume had newer log entries than the data that the cluster began with. They are in the safety backup {safety_backup}"
+    );
+    let remedy = Remedy::manual(format!(
+        "Compare it with `backup diff {safety_backup} now`. To add the missing keys and keep later writes, run \
+         `restore {safety_backup} --all-keys --only-missing`. Otherwise this warning ends after a day"
+    ));
+    (now.since(saved_at) < NEWER_DATA_IS_SHOWN_FOR)
+        .then(|| Condition::of_service(Code::BackupTrouble, cause).with([remedy]))
+}
+
+/// Names unsaved data and where it is, for `status`.
+pub(crate) fn notes(record: &Record) -> impl Iterator<Item = Condition> {
+    to_be_saved(record).map(|data| {
+        let current = record.seats.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
+        let places = current.chain(record.abandoned.iter().map(|it| (it.pod, &it.placement)));
+        let volumes: Vec<String> = places
+            .filter(|(_, place)| data.uncovered().any(|it| it.reservation_id == place.reservation_id))
+            .map(|(pod, place)| format!("{pod} on {}", place.hostname))
+            .collect();
+        let (id, volumes) = (data.cluster_id, volumes.join(", "));
+        let kept = format!(
+            "The data from before a restore (cluster {id}) is in no backup yet. It is kept on the volumes \
+             of {volumes}"
+        );
+        match &data.failures.last {
+            None => Condition::of_service(Code::MemberNote, kept),
+            Some(why) => {
+                let cause = format!("{kept}. The scheduler keeps trying to save it: {why}");
+                let discard = Remedy::command("To delete it instead, run", Action::DiscardKeptData);
+                Condition::of_service(Code::UnsavedData, cause).with([discard.only_if(Precondition::DataNotNeeded)])
+            }
+        }
+    })
+}

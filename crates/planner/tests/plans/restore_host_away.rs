@@ -1,0 +1,252 @@
+//! Restores with a host that is off, or with little space, and what they leave behind.
+
+use etcd_planner::Effect;
+use etcd_planner::changes::restore::disk_space::{self, Flags};
+use etcd_planner::commands::judging::Command;
+use etcd_planner::plans::Status;
+use etcd_planner::record::{AbandonedPlacement, Fate, Paused, RestoreSource, StopCause};
+
+use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
+use super::resizing::Run;
+use super::*;
+
+const AWAY: PodIndex = PodIndex(2);
+const MB: u64 = 1 << 20;
+
+fn restore(fenced: &[PodIndex]) -> Command {
+    Command::Restore {
+        backup: "1".into(),
+        deletes_old: false,
+        without_saving: false,
+        fenced: fenced.to_vec(),
+    }
+}
+
+fn send(run: &mut Run, command: Command) {
+    let (event, _) = command.judge(&run.model, "alice".into()).unwrap();
+    run.model.apply(event, run.now);
+}
+
+fn stop_restore(run: &mut Run) {
+    send(
+        run,
+        Command::TellPlan {
+            verb: PlanVerb::Stop,
+            part: PlanPart::plan(PlanName::Restore),
+        },
+    );
+}
+
+/// The backup has passed its check, and the disks have this much space.
+fn fenced_restore(free_bytes: u64) -> Run {
+    let mut run = Run::new(|_| {});
+    (0..2).for_each(|pod| run.report_disk(pod, free_bytes, 0));
+    lose_agent_of(&mut run, AWAY);
+    silence(&mut run, AWAY);
+    send(&mut run, restore(&[AWAY]));
+    let from = RestoreSource::Backup {
+        id: "1".into(),
+        path: "/x".into(),
+        newer_revisions: 1,
+        bytes: MB,
+    };
+    run.model
+        .apply(Event::RestorePrepared { since: NOW, from }, NOW);
+    drop(run.decides());
+    run
+}
+
+#[test]
+fn a_fence_takes_effect_only_when_the_others_have_stopped() {
+    let failed = fenced_restore(MB);
+    let mut stopped = fenced_restore(1 << 40);
+    stopped.ends(0);
+    drop(stopped.decides());
+    stop_restore(&mut stopped);
+    for mut run in [failed, stopped] {
+        assert_eq!(run.restore_plan().errors.len(), 1);
+        let record = run.decides().record;
+        assert!(record.cluster.is_formed() && record.replaced.is_empty());
+        assert_eq!(
+            record.identity_of(AWAY),
+            Run::new(|_| {}).model.record.identity_of(AWAY)
+        );
+        assert!(record.seats[AWAY].runs() && record.abandoned.is_empty());
+    }
+
+    let mut run = fenced_restore(1 << 40);
+    let volume = run.model.record.reservation_of(AWAY).cloned().unwrap();
+    (0..2).for_each(|pod| run.ends(pod));
+    let record = run.decides().record;
+    assert!(matches!(record.cluster, Cluster::Forming(_)));
+    assert_eq!(record.reservation_of(AWAY), None);
+    assert_eq!(record.unread_volumes, [volume].into());
+}
+
+#[test]
+fn the_request_is_refused_for_what_would_fail_it_later() {
+    let mut run = Run::new(|_| {});
+    let refusal = |run: &Run, fenced| {
+        restore(fenced)
+            .judge(&run.model, String::new())
+            .unwrap_err()
+            .to_string()
+    };
+    let all = [0, 1, 2].map(PodIndex);
+    assert!(refusal(&run, &all).contains("all members that have it are fenced"));
+    for seat in run.model.record.seats.values_mut().skip(1) {
+        seat.wish.paused = Some(Paused {
+            since: NOW,
+            by: "bob".into(),
+        });
+    }
+    assert!(refusal(&run, &[]).contains("etcd-1 is paused"));
+}
+
+#[test]
+fn an_unread_volume_is_destroyed_only_if_its_pod_is_named() {
+    let (mut run, former) = (Run::new(|_| {}), PodIndex(3));
+    let placement = pod(former.0).placement.unwrap();
+    run.model
+        .record
+        .unread_volumes
+        .insert(placement.reservation_id.clone());
+    run.model.record.abandoned.push(AbandonedPlacement::new(
+        former,
+        placement,
+        NOW,
+        "fenced",
+        Fate::GiveBack,
+    ));
+    let plan = PlanName::Decommission;
+    for (part, is_destroyed) in [
+        (None, false),
+        (Some(PlanPart::plan(plan)), false),
+        (
+            Some(PlanPart::phase(plan, PhaseName::of(plan, former))),
+            true,
+        ),
+    ] {
+        if let Some(part) = part {
+            run.model.apply(
+                Event::PlanCommand(PlanCommand {
+                    verb: PlanVerb::Continue,
+                    part,
+                    by: "alice".into(),
+                }),
+                NOW,
+            );
+        }
+        run.model
+            .apply(Event::Offers(vec![offer_of_place(former, NOW)]), NOW);
+        let effects = run.decides().effects;
+        assert_eq!(
+            effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Release { .. })),
+            is_destroyed
+        );
+    }
+}
+
+#[test]
+fn the_space_check_counts_wal_files_and_the_safety_backup() {
+    for (free_mb, deletes_old, without_saving, fits) in [
+        (222, false, false, true),
+        (221, false, false, false),
+        (158, false, true, true),
+        (157, false, true, false),
+        (132, true, false, true),
+        (127, true, false, false),
+    ] {
+        let mut run = Run::new(|_| {});
+        run.report_disk(0, free_mb * MB, 160 * MB);
+        let disks = [(PodIndex(0), run.model.seen(PodIndex(0)).disk_room.unwrap())];
+        let flags = Flags {
+            fenced: &[],
+            deletes_old,
+            without_saving,
+        };
+        assert_eq!(
+            disk_space::validate_all(disks, 30 * MB, flags, true).is_ok(),
+            fits,
+            "{free_mb} MB"
+        );
+    }
+}
+
+#[test]
+fn a_complete_restore_stays_complete_during_an_update() {
+    let mut run = Run::restored();
+    run.model.record.replaced.clear();
+    let seat = run.model.record.seats.get_mut(AWAY).unwrap();
+    seat.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    assert_eq!(run.restore_plan().status, Status::Complete);
+}
+
+#[test]
+fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
+    for answering in [3, 0] {
+        let mut run = Run::restored();
+        run.model
+            .record
+            .restore
+            .as_mut()
+            .unwrap()
+            .before
+            .truncate(answering);
+        (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
+        assert!(run.exporter().is_some());
+        run.upload_ends(Ok(()));
+        assert_eq!(
+            run.model
+                .record
+                .restore
+                .unwrap()
+                .saved_newer_data_at
+                .is_some(),
+            answering == 0
+        );
+    }
+}
+
+#[test]
+fn a_rollback_does_not_repeat_a_kill_that_was_lost() {
+    let mut run = fenced_restore(1 << 40);
+    stop_restore(&mut run);
+    run.model.in_flight.clear();
+    run.wait(11);
+    let decision = run.decides();
+    assert!(
+        !decision
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Kill { .. }))
+    );
+    assert!(
+        decision.record.seats.values().all(|seat| seat
+            .running()
+            .unwrap()
+            .stop_asked
+            .is_none())
+    );
+}
+
+#[test]
+fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
+    for is_expendable in [false, true] {
+        let mut run = Run::restoring(5000 * MB, |_| {});
+        drop(run.decides());
+        (0..3).for_each(|pod| run.ends(pod));
+        drop(run.decides());
+        run.model.record.restore.as_mut().unwrap().deletes_old = true;
+        let data = &mut run.model.record.replaced[0];
+        data.copies[0].is_expendable = is_expendable;
+        data.copies.resize(5, data.copies[0].clone());
+        (data.failures.in_a_row, data.failures.last) = (3, Some("read-only".into()));
+        assert_eq!(
+            run.decides().record.restore.unwrap().refused.is_none(),
+            is_expendable
+        );
+    }
+}

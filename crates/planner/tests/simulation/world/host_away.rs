@@ -1,0 +1,327 @@
+//! Each operation with a host that goes off before it or in one of its phases. The operator follows only the remedies.
+
+use std::collections::BTreeSet;
+
+use etcd_launch::{ClusterId, PodIndex, TlsStage};
+use etcd_planner::commands::judging::Command;
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::PlanVerb;
+use etcd_planner::quorum;
+use etcd_planner::record::{Cluster, HowToReplace, RestoreStage};
+
+use super::{TaskPhase, World};
+
+const DONE_WITHIN: u64 = 2_500;
+/// Mesos and the scheduler have noticed a lost host by then.
+const NOTICED_WITHIN: u64 = 70;
+/// The time before the operation included.
+const MAX_PHASES: u64 = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    Restore,
+    /// `plan stop restore`, as soon as the restored members start.
+    Rollback,
+    /// From a member that lags behind two fenced ones.
+    Reseed,
+    Replace,
+    Restart,
+    Update,
+    Growth,
+    Shrink,
+    TlsSwitch,
+    CaRotation,
+}
+
+const OPERATIONS: [Operation; 10] = [
+    Operation::Restore,
+    Operation::Rollback,
+    Operation::Reseed,
+    Operation::Replace,
+    Operation::Restart,
+    Operation::Update,
+    Operation::Growth,
+    Operation::Shrink,
+    Operation::TlsSwitch,
+    Operation::CaRotation,
+];
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Row {
+    operation: Operation,
+    has_spare_agent: bool,
+    host_returns: bool,
+    /// Modulo the number of phases. 0 is before the operation.
+    phase: usize,
+}
+
+impl Row {
+    /// So many seeds go through the whole table.
+    pub(crate) const COUNT: u64 = OPERATIONS.len() as u64 * 4 * MAX_PHASES;
+
+    pub(crate) fn of(seed: u64) -> Self {
+        let seed = usize::try_from(seed).unwrap();
+        let (operation, variant) = (seed % OPERATIONS.len(), seed / OPERATIONS.len());
+        Row {
+            operation: OPERATIONS[operation],
+            has_spare_agent: variant % 2 == 0,
+            host_returns: variant % 4 == 0 || variant % 4 == 3,
+            // The first seeds, which `make test` runs, differ in their phases too.
+            phase: variant / 4 + variant % 4 * 2,
+        }
+    }
+
+    /// The members and the other agents at the start.
+    pub(crate) fn size(self) -> (u16, usize) {
+        let spare = usize::from(self.has_spare_agent);
+        match self.operation {
+            Operation::Shrink => (5, spare),
+            Operation::Growth => (3, 2 + spare),
+            Operation::Reseed => (3, 2 * spare),
+            _ => (3, spare),
+        }
+    }
+}
+
+impl World {
+    /// The ticks at which the phases of the undisturbed operation begin. Each brings a new waiting reason or stage.
+    pub(crate) fn phases(&mut self, row: Row) -> Result<Vec<u64>, String> {
+        self.prepare_for(row)?;
+        self.request(row)?;
+        let (mut seen, mut phases) = (BTreeSet::new(), Vec::new());
+        for _ in 0..DONE_WITHIN {
+            self.advance(row)?;
+            if self.is_well() && phases.len() < usize::try_from(MAX_PHASES).unwrap() {
+                return Ok(phases);
+            }
+            let known = seen.len();
+            let waiting = self.decide().waiting;
+            seen.extend(waiting.values().map(|reason| reason.code().to_owned()));
+            let record = &self.stored;
+            seen.insert(format!(
+                "{:?}",
+                (
+                    std::mem::discriminant(&record.cluster),
+                    record.restore.as_ref().map(|restore| &restore.stage),
+                    record.replaced.iter().any(|data| data.upload.is_some()),
+                    record
+                        .authority
+                        .rotation
+                        .as_ref()
+                        .map(|rotation| rotation.stage),
+                    record.recipes_in_use().map(|recipe| recipe.tls).max(),
+                )
+            ));
+            if seen.len() > known {
+                phases.push(self.tick);
+            }
+        }
+        Err(format!(
+            "undisturbed, it does not end or has too many phases: {phases:?}"
+        ))
+    }
+
+    pub(crate) fn operate_with_host_away(
+        &mut self,
+        row: Row,
+        phases: &[u64],
+    ) -> Result<(), String> {
+        let cluster = self.prepare_for(row)?;
+        let off_at = (row.phase % (phases.len() + 1))
+            .checked_sub(1)
+            .map(|phase| phases[phase]);
+        if off_at.is_none() && row.operation != Operation::Reseed {
+            self.kill_a_members_host();
+            self.pass_unattended(NOTICED_WITHIN)?;
+        }
+        let requested = self.request(row);
+        // A refusal changes nothing, but a recovery has to be possible.
+        if matches!(row.operation, Operation::Restore | Operation::Reseed) {
+            requested?;
+        }
+        if let Some(off_at) = off_at {
+            while self.tick < off_at {
+                self.advance(row)?;
+            }
+            self.kill_a_members_host();
+        }
+
+        let (start, away_for) = (self.tick, [8, 40, 400][self.pick(3)]);
+        // A host that returns is given up at times, too.
+        let waits_for_host = row.host_returns && self.chance.once_in(2);
+        self.reader.waits_for_hosts = waits_for_host;
+        for _ in 0..DONE_WITHIN {
+            self.advance(row)?;
+            self.check_writes_remain(cluster)?;
+            let stage = self.stored.restore.as_ref().map(|restore| &restore.stage);
+            if let Some(RestoreStage::Failed { why }) = stage.filter(|_| off_at.is_none())
+            {
+                return Err(format!("it has passed its dry run, and fails: {why}"));
+            }
+            if row.host_returns && self.tick == start + away_for {
+                // The first members of a reseed or rollback have writes that no other has.
+                if away_for > 40
+                    && row.operation != Operation::Reseed
+                    && quorum::voter_count(&self.stored) >= 3
+                    && !self.serves_clients()
+                {
+                    return Err("clients wait for one host".into());
+                }
+                self.power_on_all();
+            }
+            if self.tick > start + away_for + NOTICED_WITHIN && self.is_well() {
+                return self.check_end_state();
+            }
+        }
+        self.run_until(1, |_| false)
+    }
+
+    fn prepare_for(&mut self, row: Row) -> Result<ClusterId, String> {
+        // Scheduled backups would hide the loss of a volume.
+        self.obeys = false;
+        if row.operation == Operation::CaRotation {
+            self.model.target.tls = TlsStage::On;
+        }
+        self.run_until(DONE_WITHIN, |world| world.is_well())?;
+        self.pass_unattended(15)?;
+        if row.operation == Operation::Reseed {
+            let [survivor, second, third] =
+                [0, 1, 2].map(|pod| self.agent_of(PodIndex(pod)).unwrap());
+            self.kill_host(survivor);
+            self.pass_unattended(5)?;
+            self.power_on_all();
+            self.kill_host(second);
+            self.kill_host(third);
+            self.pass_unattended(NOTICED_WITHIN)?;
+        }
+        Ok(*self.formed.first().unwrap())
+    }
+
+    /// The validation of a command is its dry run.
+    fn request(&mut self, row: Row) -> Result<(), String> {
+        let pods = self.stored.seats.names();
+        let fenced = pods
+            .filter(|pod| {
+                self.agent_of(*pod)
+                    .is_some_and(|agent| self.agents[agent].is_dead)
+            })
+            .collect();
+        let pod = PodIndex(0);
+        let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
+        let command = match row.operation {
+            Operation::Restore | Operation::Rollback => Command::Restore {
+                backup: "1".into(),
+                deletes_old: false,
+                without_saving: false,
+                fenced,
+            },
+            Operation::Reseed => Command::Reseed { pod, fenced },
+            Operation::Replace => Command::ReplacePod {
+                pod,
+                how: HowToReplace::default(),
+                dry_run: false,
+            },
+            Operation::Restart => Command::RestartPod { pod },
+            Operation::CaRotation => Command::TellPlan {
+                verb: PlanVerb::Start,
+                part: PlanPart::plan(PlanName::RotateCa),
+            },
+            Operation::Update => {
+                self.set_target(3, heartbeat + 50);
+                return Ok(());
+            }
+            Operation::Growth => {
+                self.set_target(5, heartbeat);
+                return Ok(());
+            }
+            Operation::Shrink => {
+                self.set_target(3, heartbeat);
+                return Ok(());
+            }
+            Operation::TlsSwitch => {
+                self.set_tls();
+                return Ok(());
+            }
+        };
+        let (event, _) = command
+            .judge(&self.model, "alice".into())
+            .map_err(|refusal| refusal.to_string())?;
+        self.inbox.push(event);
+        Ok(())
+    }
+
+    fn advance(&mut self, row: Row) -> Result<(), String> {
+        let is_restoring = self
+            .stored
+            .restore
+            .as_ref()
+            .is_some_and(|restore| restore.refused.is_none() && restore.number == 1);
+        if row.operation == Operation::Rollback
+            && is_restoring
+            && matches!(self.stored.cluster, Cluster::Forming(_))
+        {
+            self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
+        }
+        self.step()
+    }
+
+    fn pass_unattended(&mut self, ticks: u64) -> Result<(), String> {
+        self.reader.waits_until = self.tick + ticks + 2;
+        (0..ticks).try_for_each(|_| self.step())
+    }
+
+    fn agent_of(&self, pod: PodIndex) -> Option<usize> {
+        self.agent_number(&self.stored.seats.get(pod)?.placement.as_ref()?.agent_id)
+    }
+
+    fn kill_a_members_host(&mut self) {
+        let agents: Vec<usize> = self
+            .stored
+            .seats
+            .names()
+            .filter_map(|pod| self.agent_of(pod))
+            .collect();
+        let agent = agents[self.pick(agents.len() as u64)];
+        self.hidden.injected_at = Some(self.tick);
+        self.kill_host(agent);
+    }
+
+    fn power_on_all(&mut self) {
+        self.note(|| "the hosts return".into());
+        for agent in self.agents.iter_mut().filter(|agent| agent.is_dead) {
+            (agent.is_dead, agent.down_until) = (false, self.tick);
+        }
+        for task in self.tasks.values_mut() {
+            if let TaskPhase::HostOff(until) = &mut task.phase {
+                *until = self.tick;
+            }
+        }
+    }
+
+    fn serves_clients(&self) -> bool {
+        self.current_cluster()
+            .is_some_and(crate::etcd::Cluster::takes_writes)
+    }
+
+    /// Each write that the first cluster has acknowledged is in a new cluster, a backup or on a volume, or was discarded.
+    fn check_writes_remain(&self, cluster: ClusterId) -> Result<(), String> {
+        let acknowledged = self.etcd.clusters[&cluster].committed;
+        let disks = self
+            .agents
+            .iter()
+            .flat_map(|agent| agent.reserved.values())
+            .flat_map(|reserved| reserved.volumes.values());
+        let left = disks
+            .flat_map(|disk| disk.wal.iter().chain(&disk.kept))
+            .filter(|wal| wal.identity.cluster_id == cluster)
+            .map(|wal| wal.log)
+            .chain(self.restores.protected.get(&cluster).copied())
+            .max();
+        if left < Some(acknowledged) && self.restores.warned.is_empty() {
+            return Err(format!(
+                "{left:?} of {acknowledged} acknowledged writes are left"
+            ));
+        }
+        Ok(())
+    }
+}
