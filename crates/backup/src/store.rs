@@ -25,6 +25,7 @@ use crate::place::Place;
 use crate::settings::Settings;
 use crate::{Writing, connecting, rclone};
 
+mod forwarding;
 mod halves;
 mod listing;
 mod placeholders;

@@ -30,7 +30,7 @@ impl fmt::Display for StateCopyId {
 }
 
 impl Store {
-    fn state_folder(&self) -> Path {
+    pub(super) fn state_folder(&self) -> Path {
         let folder = format!("{}@state", self.service);
         Path::parse(&folder).unwrap_or_else(|_| folder.into())
     }

@@ -1,0 +1,102 @@
+//! Where the backups of a cluster continue after a change of the store: `SERVICE@state/moved.CLUSTER.json`.
+
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+use serde::{Deserialize, Serialize};
+
+use super::{BackupError, SILENT_FOR, Store};
+use crate::Manifest;
+
+const FORMAT: u32 = 1;
+/// A larger file is not ours.
+const LIMIT_BYTES: u64 = 16 << 10;
+
+#[derive(Serialize, Deserialize)]
+struct Forwarding {
+    format: u32,
+    /// The URL of the next store.
+    to: String,
+    /// When the cluster's last backup here began. A later one shows that the service has come back.
+    after_ms: u64,
+}
+
+impl Store {
+    fn forwarding_path(&self, backup: &Manifest) -> Path {
+        self.state_folder()
+            .join(format!("moved.{}.json", backup.cluster_id))
+    }
+
+    /// Notes that the backups after `last` go to the store with the URL `to`. The note is not encrypted.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn put_forwarding(
+        &self,
+        last: &Manifest,
+        to: &str,
+    ) -> Result<(), BackupError> {
+        (self.fence)()?;
+        let note = Forwarding {
+            format: FORMAT,
+            to: to.to_owned(),
+            after_ms: last.begun_at_ms,
+        };
+        let content = serde_json::to_vec(&note).unwrap_or_default();
+        self.answer(
+            SILENT_FOR,
+            self.store.put(&self.forwarding_path(last), content.into()),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// The URL of the store that has the backups after `last`, if a readable note names one.
+    pub async fn forwarding(&self, last: &Manifest) -> Option<String> {
+        let path = self.forwarding_path(last);
+        let file = self
+            .answer(SILENT_FOR, self.store.get(&path))
+            .await
+            .ok()
+            .filter(|file| file.meta.size <= LIMIT_BYTES)?;
+        let content = self.answer(SILENT_FOR, file.bytes()).await.ok()?;
+        let note: Forwarding = serde_json::from_slice(&content).ok()?;
+        (note.format == FORMAT && last.begun_at_ms <= note.after_ms).then_some(note.to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn format_1_holds_until_a_later_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = directory.path().join("etcd@state");
+        std::fs::create_dir(&folder).unwrap();
+        std::fs::write(
+            folder.join("moved.c1.json"),
+            r#"{"format":1,"to":"s3://next","after_ms":5}"#,
+        )
+        .unwrap();
+        let store = Store::open(
+            &format!("file://{}", directory.path().display()),
+            [],
+            "etcd",
+        )
+        .unwrap();
+        for (cluster_id, begun_at_ms, expected) in [
+            ("c1", 5, Some("s3://next")),
+            ("c1", 6, None),
+            ("c2", 5, None),
+        ] {
+            let last = Manifest {
+                cluster_id: cluster_id.to_owned(),
+                begun_at_ms,
+                ..Manifest::default()
+            };
+            assert_eq!(store.forwarding(&last).await.as_deref(), expected);
+        }
+        assert_eq!(store.state_copies().await.unwrap(), []);
+    }
+}
