@@ -21,7 +21,7 @@ const BUILD: &str = r#"
     sed -i '/^\[profile/,$d' Cargo.toml; printf '%s\n' "$profiles" >>Cargo.toml
     binaries='etcd-scheduler etcd-executor dcos-etcd etcd-universe'
     timeout 1800 cargo build --locked --quiet --target-dir target \
-        --workspace --test options_page $(printf -- '--bin %s ' $binaries)
+        --workspace --features tokio/test-util --test options_page $(printf -- '--bin %s ' $binaries)
     for name in $binaries; do cp target/*/debug/"$name" built; done
     mv built "$2"; rm -rf "$2.source"
 "#;

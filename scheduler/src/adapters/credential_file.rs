@@ -1,11 +1,12 @@
-//! Credentials that are read again when their files change.
+//! The one watcher of credential files. It reads and validates each file that has changed, and wakes its users.
 
 use std::fmt;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use etcd_conditions::{Code, Condition, Remedy};
@@ -14,34 +15,66 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// For credentials that have to be pushed somewhere. The others are checked at each use.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the operator has asked for a reload.
-static RELOADS: LazyLock<watch::Sender<u64>> = LazyLock::new(watch::Sender::default);
+static RELOADS: AtomicU64 = AtomicU64::new(0);
+
+static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+
+/// The watcher is a thread, so that a mount that hangs blocks no task.
+static WATCHED: LazyLock<Mutex<Vec<Weak<dyn Watched>>>> = LazyLock::new(|| {
+    std::thread::spawn(|| {
+        loop {
+            std::thread::sleep(WATCH_INTERVAL);
+            let files = lock(&WATCHED).clone();
+            files
+                .iter()
+                .filter_map(Weak::upgrade)
+                .for_each(|file| file.refresh());
+        }
+    });
+    Mutex::default()
+});
+
+trait Watched: Send + Sync {
+    fn refresh(&self);
+}
+
+impl<T: Send + Sync> Watched for CredentialFile<T> {
+    fn refresh(&self) {
+        self.current();
+    }
+}
 
 /// Has every file read again now.
 pub(crate) fn reload() {
-    RELOADS.send_modify(|count| *count += 1);
+    RELOADS.fetch_add(1, Ordering::Relaxed);
+    CHANGES.send_replace(());
 }
 
 pub(crate) fn reloads() -> u64 {
-    *RELOADS.borrow()
+    RELOADS.load(Ordering::Relaxed)
 }
 
-/// Returns when the files are due for a check. That is the same moment for all callers, so they see the same
-/// content.
-pub(crate) async fn next_check() {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let since_check = Duration::from_secs_f64(
-        START.elapsed().as_secs_f64() % CHECK_INTERVAL.as_secs_f64(),
-    );
-    // Elapsing is the usual way.
-    let _ = tokio::time::timeout(
-        CHECK_INTERVAL.saturating_sub(since_check),
-        RELOADS.subscribe().changed(),
-    )
-    .await;
+/// A subscription to the watcher. It misses no change between two waits.
+pub(crate) struct Changes(watch::Receiver<()>);
+
+impl Changes {
+    pub(crate) fn subscribe() -> Self {
+        Changes(CHANGES.subscribe())
+    }
+
+    /// Returns when a file has changed, or the operator has asked for a reload.
+    pub(crate) async fn next(&mut self) {
+        // The sender is static.
+        let _ = self.0.changed().await;
+    }
+
+    /// For work that also depends on a server, a standby or the time.
+    pub(crate) async fn next_or_retry(&mut self) {
+        let _ = tokio::time::timeout(RETRY_INTERVAL, self.next()).await;
+    }
 }
 
 /// The condition of a file whose previous content stays in force. `why` names the file and its option.
@@ -118,7 +151,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 type Loader<T> =
     Box<dyn Fn() -> Result<T, String> + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
-/// The newest usable content of files that belong together. Each use checks them for changes.
+/// The newest usable content of files that belong together. A use does not wait for the watcher's next round,
+/// so a revocation applies at once.
 pub(crate) struct CredentialFile<T> {
     paths: Vec<PathBuf>,
     load: Loader<T>,
@@ -162,9 +196,12 @@ impl<T> CredentialFile<T> {
         + UnwindSafe
         + RefUnwindSafe
         + 'static,
-    ) -> Self {
+    ) -> Arc<Self>
+    where
+        T: Send + Sync + 'static,
+    {
         let value = Arc::new(initial);
-        CredentialFile {
+        let file = Arc::new(CredentialFile {
             paths,
             load: Box::new(load),
             last_good: LastGood(Mutex::new((Some(Arc::clone(&value)), None))),
@@ -173,7 +210,11 @@ impl<T> CredentialFile<T> {
                 version: None,
                 read_at: Instant::now(),
             }),
-        }
+        });
+        let mut watched = lock(&WATCHED);
+        watched.retain(|file| file.strong_count() > 0);
+        watched.push(Arc::<Self>::downgrade(&file));
+        file
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
@@ -186,6 +227,7 @@ impl<T> CredentialFile<T> {
             if read.is_ok() && state.version.is_some() {
                 info!(files = ?self.paths, "reloaded credentials");
             }
+            let is_change = version != state.version || read.is_ok();
             let value = self
                 .last_good
                 .update(read)
@@ -195,6 +237,9 @@ impl<T> CredentialFile<T> {
                 version,
                 read_at: Instant::now(),
             };
+            if is_change {
+                CHANGES.send_replace(());
+            }
         }
         Arc::clone(&state.value)
     }

@@ -4,6 +4,7 @@ pub mod artifacts;
 pub(crate) mod credential_file;
 pub mod members;
 pub mod mesos;
+pub(crate) mod retired_secrets;
 pub mod secrets;
 pub mod service_account;
 pub(crate) mod start_files;

@@ -9,6 +9,7 @@ use etcd_config::text_file;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use tokio::time::timeout;
 
+use crate::adapters::retired_secrets::is_password_retired;
 use crate::adapters::service_account::ServiceAccount;
 
 const FETCHED_WITHIN: Duration = Duration::from_secs(10);
@@ -54,6 +55,15 @@ pub async fn root_password(place: Option<&str>) -> Result<Option<String>, Unusab
     let text = read_text(place).await;
     let text = text.map_err(|why| Unusable::new("etcd.root_password", place, why))?;
     Ok(Some(text.trim().to_owned()))
+}
+
+/// The same, unless it is retired. `root` then keeps its current password.
+pub(crate) async fn root_password_to_set(
+    source: Option<&str>,
+) -> Result<Option<String>, Unusable> {
+    let password = root_password(source).await?;
+    Ok(password
+        .filter(|password| !is_password_retired(source.unwrap_or_default(), password)))
 }
 
 /// The account that may read secrets of DC/OS.

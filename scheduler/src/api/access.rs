@@ -19,6 +19,7 @@ use sha2::{Digest, Sha256};
 use super::admin_router::AdminRouter;
 use super::refusal::Refusal;
 use crate::adapters::credential_file::CredentialFile;
+use crate::adapters::retired_secrets::TokenId;
 use crate::state::commands::Actor;
 
 /// Shorter tokens can be tried out over a network.
@@ -43,6 +44,7 @@ pub enum Access {
 #[derive(Debug)]
 pub struct Token {
     digest: [u8; 32],
+    id: TokenId,
     /// What it allows.
     scope: Who,
     /// Who is said to have asked.
@@ -123,11 +125,7 @@ impl Access {
             Ok(bytes) if bytes.trim_ascii().is_empty() => Ok(Vec::new()),
             _ => read_tokens(&owned).map_err(|error| error.to_string()),
         };
-        let file = Arc::new(CredentialFile::new(
-            vec![path.to_owned()],
-            read_tokens(path)?,
-            reload,
-        ));
+        let file = CredentialFile::new(vec![path.to_owned()], read_tokens(path)?, reload);
         for token in &mut tokens {
             token.file = Some(Arc::clone(&file));
         }
@@ -273,7 +271,11 @@ pub(crate) fn given_token(headers: &HeaderMap) -> Option<&str> {
 fn find<'a>(tokens: &'a [Token], given: &str) -> Option<&'a Token> {
     let digest = digest(given);
     let fits = |token: &&Token| verify_slices_are_equal(&token.digest, &digest).is_ok();
-    tokens.iter().filter(fits).max_by_key(|token| token.scope)
+    tokens
+        .iter()
+        .filter(fits)
+        .filter(|token| !token.id.is_retired())
+        .max_by_key(|token| token.scope)
 }
 
 fn parse_token(line: &str, number: usize) -> Result<Token, String> {
@@ -315,6 +317,7 @@ fn parse_token(line: &str, number: usize) -> Result<Token, String> {
     };
     Ok(Token {
         digest: digest(token),
+        id: TokenId::of_line(line),
         scope,
         holder,
         file: None,

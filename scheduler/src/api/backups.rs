@@ -12,6 +12,7 @@ use etcd_api::asks::{CommandId, arg};
 use etcd_api::backups::RestoreCheck;
 use etcd_backup::BackupError;
 use etcd_backup::unpacking::Unpacker;
+use etcd_planner::changes::restore::disk_space::Flags;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
@@ -21,7 +22,7 @@ use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer, asking, orders};
 use crate::controllers::workers::Upload;
-use crate::state::commands::Actor;
+use crate::state::commands::{Actor, Command};
 
 /// Takes as long as the client needs.
 pub(crate) const IMPORT: &str = "/v1/backups/import";
@@ -124,22 +125,27 @@ async fn check(
             .boxed();
         checker.check_upload(Upload { data, length: None }).await?
     };
-    let remarks = asking::preview(
-        &state,
-        by,
-        orders::command(&given).map_err(Refused::bad_request)?,
-    )
-    .await?;
-    checker
-        .check_disks(
-            asked_at,
-            checked.database_bytes,
-            given.is_set(arg::DELETE_OLD_DATA),
-        )
-        .await
-        .map_err(|why| Refusal::NotNow(format!("Cannot restore data: {why}")))?;
-    if given.is_set(arg::DELETE_OLD_DATA) {
-        checker.check_can_save().await?;
+    let command = orders::command(&given).map_err(Refused::bad_request)?;
+    let remarks = asking::preview(&state, by, command.clone()).await?;
+    if let Command::Restore {
+        deletes_old,
+        without_saving,
+        ref fenced,
+        ..
+    } = command
+    {
+        let flags = Flags {
+            fenced,
+            deletes_old,
+            without_saving,
+        };
+        checker
+            .check_disks(asked_at, checked.database_bytes, flags)
+            .await
+            .map_err(|why| Refusal::NotNow(format!("Cannot restore data: {why}")))?;
+        if deletes_old && !without_saving {
+            checker.check_can_save().await?;
+        }
     }
     Ok(answer::ok(&RestoreCheck { remarks, ..checked }))
 }

@@ -58,6 +58,8 @@ struct SchedulerFacts {
     reported: Vec<Condition>,
 }
 
+pub(super) const STORE_NOT_IN_FILE: &str = "Write the new backup.store into the options file and your copy of it, or a rebuild starts from the former store";
+
 /// Every condition that holds, the most urgent first.
 pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let backups = &state.backups;
@@ -94,10 +96,8 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             .zookeeper()
             .and_then(ZooKeeper::credentials_condition),
         mesos::credential::condition(),
-        backups
-            .secrets
-            .get()
-            .and_then(|secrets| secrets.condition()),
+        backups.repository.moved_condition(),
+        backups::newer_data(state, published),
         super::migration::condition(state),
         backups.repository.config().settings.condition(),
         notice(Code::TokensUnchecked, state.access.warning()),
@@ -108,6 +108,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         ),
         notice(Code::PartialRestore, backups.partial_restore_warning()),
     ];
+    let outdated_files = backups.context.findings.borrow().outdated_files.clone();
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
 
     let catalog = backups.repository.catalog();
@@ -138,7 +139,12 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             last_verification: catalog.last_verification(),
             unencrypted_backups: catalog.unencrypted(),
             rebuild: rebuild::RebuildFacts::of(state),
-            reported: reported.into_iter().flatten().collect(),
+            reported: reported
+                .into_iter()
+                .flatten()
+                .chain(outdated_files)
+                .chain(backups.context.jobs.overdue())
+                .collect(),
         },
     })
 }

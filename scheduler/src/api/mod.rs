@@ -50,7 +50,7 @@ mod reservations;
 pub(crate) mod routes;
 pub mod snapshot;
 mod state;
-mod state_copies;
+pub(crate) mod state_copies;
 pub(crate) mod status;
 mod token_keys;
 mod v2_keys;

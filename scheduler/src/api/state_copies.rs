@@ -1,5 +1,7 @@
 //! `/v1/state/restore`, `ignore` and `kept`.
 
+use std::sync::Arc;
+
 use axum::extract::{Extension, Query, State};
 use etcd_api::state_copy::StateRestore;
 use etcd_api::{Message, What};
@@ -12,6 +14,7 @@ use super::routes::Routes;
 use super::{ApiState, answer, from_store};
 use crate::controllers::options::options_in_use::{Proposal, propose_restored};
 use crate::controllers::options::{binaries, brought};
+use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::{StateCopies, StateCopy, StateCopyError};
 use crate::state::clock;
 use crate::state::commands::Actor;
@@ -35,12 +38,17 @@ fn refusal(why: impl std::fmt::Display) -> Refused {
     Refusal::NotNow(format!("Refused: {why}.")).into()
 }
 
-fn copies(state: &ApiState) -> Result<&StateCopies, StateCopyError> {
-    Ok(state
-        .backups
-        .state_copies
-        .get()
-        .ok_or(StateCopyError::NotConfigured)?)
+/// The controllers behind these routes. A router without a state store has none.
+#[derive(Clone)]
+pub(crate) struct StateOwners {
+    pub(crate) secrets: Arc<SecretWatcher>,
+    pub(crate) copies: Arc<StateCopies>,
+}
+
+type Owners = Option<Extension<StateOwners>>;
+
+fn copies(owners: &Owners) -> Result<&StateCopies, StateCopyError> {
+    Ok(&owners.as_ref().ok_or(StateCopyError::NotConfigured)?.copies)
 }
 
 fn announce(state: &ApiState, by: Actor, request: String) {
@@ -62,11 +70,12 @@ struct RestoreQuery {
 
 async fn restore(
     State(state): State<ApiState>,
+    owners: Owners,
     Extension(by): Extension<Actor>,
     Query(query): Query<RestoreQuery>,
 ) -> Answer {
     let is_dry_run = query.dry_run.is_some_and(|value| value != "false");
-    let (copies, published) = (copies(&state)?, state.published());
+    let (copies, published) = (copies(&owners)?, state.published());
     copies.validate_waiting()?;
     let (copy, mut warnings) = copies.find(query.id.as_deref()).await?;
     let proposal = Box::pin(propose(
@@ -155,9 +164,10 @@ async fn propose(
 
 async fn ignore(
     State(state): State<ApiState>,
+    owners: Owners,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    copies(&state)?.ignore().await?;
+    copies(&owners)?.ignore().await?;
     announce(&state, by, "start without a copy of the state".to_owned());
     Ok(answer::ok(&Message {
         message: "The scheduler continues with the CAs and options that it has."
@@ -165,8 +175,12 @@ async fn ignore(
     }))
 }
 
-async fn kept(State(state): State<ApiState>, Extension(by): Extension<Actor>) -> Answer {
-    if let Some(secrets) = state.backups.secrets.get() {
+async fn kept(
+    State(state): State<ApiState>,
+    owners: Owners,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    if let Some(Extension(StateOwners { secrets, .. })) = owners {
         let watcher = secrets.clone();
         from_store(&state, move |_| watcher.read_files()).await?;
         secrets.mark_kept().await;

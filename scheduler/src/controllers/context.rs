@@ -7,18 +7,20 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use etcd_api::What;
+use etcd_conditions::Condition;
 use etcd_config::Options;
 use etcd_keys::Scratch;
 use etcd_planner::Event;
 use etcd_planner::alarms::megabytes;
 use etcd_planner::record::RestoreStage;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
-use crate::state::clock;
+use crate::controllers::jobs::Jobs;
+use crate::state::clock::Clock;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::{EventLog, NewEvent};
 use crate::told::metrics::Metrics;
@@ -26,6 +28,18 @@ use crate::told::metrics::Metrics;
 /// Disk space that a backup leaves free, because the scheduler still writes its state store and
 /// program copies.
 pub(crate) const STAYS_FREE_BYTES: u64 = 128 << 20;
+
+/// What controllers publish for `status`. Each field has one writer.
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub(crate) outdated_files: Vec<Condition>,
+    /// The options whose files have changed since the operator copied them.
+    pub(crate) changed_since_kept: Vec<String>,
+    /// Why the backup store may lack the current CAs and options.
+    pub(crate) state_copy_failure: Option<String>,
+    /// It is persisted.
+    pub(crate) is_migration_incomplete: bool,
+}
 
 #[derive(Clone)]
 pub(crate) struct Context {
@@ -36,6 +50,9 @@ pub(crate) struct Context {
     pub(crate) events: Arc<EventLog>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) fence: Fence,
+    pub(crate) clock: Clock,
+    pub(crate) jobs: Arc<Jobs>,
+    pub(crate) findings: watch::Sender<Findings>,
     /// In the state directory.
     pub(crate) scratch: Scratch,
     /// `scheduler.disk` in bytes.
@@ -63,6 +80,9 @@ impl Context {
             events,
             metrics,
             fence: Fence::default(),
+            clock: Clock::system(),
+            jobs: Arc::default(),
+            findings: watch::Sender::default(),
             save_requests: OnceLock::new(),
             scratch: Scratch {
                 directory,
@@ -104,7 +124,19 @@ impl Context {
 
     pub(crate) fn announce(&self, what: What, why: &str) {
         let event = NewEvent::of_service(what).because(Some(why.to_owned()));
-        self.events.add(vec![event], clock::now());
+        self.events.add(vec![event], self.clock.now());
+    }
+
+    /// [`Self::check_space`] on another thread, since a store may be a network mount that hangs.
+    pub(crate) async fn check_store_space(
+        self: &Arc<Self>,
+        directory: &Path,
+        bytes: u64,
+    ) -> Result<(), NoBackup> {
+        let (context, directory) = (Arc::clone(self), directory.to_owned());
+        let checked =
+            tokio::task::spawn_blocking(move || context.check_space(&directory, bytes));
+        checked.await.unwrap_or(Err(NoBackup::Crashed))
     }
 
     /// Checks the free space, and within the state directory `scheduler.disk`, beyond which Mesos would

@@ -4,6 +4,7 @@ mod backups;
 pub mod certificates;
 mod context;
 mod errors;
+pub(crate) mod jobs;
 mod keyspace;
 pub mod options;
 mod prefix_restore;

@@ -1,8 +1,10 @@
 //! Wires the workers for backups, prefix restores and key scans. The public methods only delegate.
 
 mod persisted;
+#[cfg(test)]
+mod tests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_api::backups::{Backup, BackupList, BackupState};
@@ -28,12 +30,11 @@ use crate::controllers::backups::retention::Retention;
 use crate::controllers::backups::schedule::BackupSchedule;
 use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::backups::verification::Verifier;
+use crate::controllers::jobs::JobKind;
 use crate::controllers::keyspace::KeyReader;
 use crate::controllers::keyspace::comparing::MemberComparison;
 use crate::controllers::keyspace::usage::UsageMeter;
 use crate::controllers::prefix_restore::PrefixRestore;
-use crate::controllers::secrets::SecretWatcher;
-use crate::controllers::state_copies::StateCopies;
 use crate::state::commands::Actor;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::EventLog;
@@ -42,6 +43,7 @@ use crate::told::metrics::Metrics;
 pub use etcd_api::backup_id::LATEST;
 
 pub use super::backups::full::importing::Upload;
+pub(crate) use super::backups::repository::Moved;
 pub(crate) use super::backups::settings::read as read_store_settings;
 pub(crate) use super::backups::stores::{probe_store, validate_store};
 pub(crate) use super::context::Context;
@@ -65,12 +67,8 @@ pub struct Backups {
     pub(crate) comparison: MemberComparison,
     prefix_restore: Arc<PrefixRestore>,
     usage: Arc<UsageMeter>,
-    pub(crate) is_migration_incomplete: std::sync::atomic::AtomicBool,
-    /// When `migrate` last said that it runs, in milliseconds since 1970. 0 once it has ended.
-    pub(crate) migration_heard_at: std::sync::atomic::AtomicU64,
-    /// Unset without a state store.
-    pub(crate) secrets: OnceLock<Arc<SecretWatcher>>,
-    pub(crate) state_copies: OnceLock<Arc<StateCopies>>,
+    /// Held while the options change.
+    reconfiguring: tokio::sync::Mutex<()>,
     persisted: Option<Entry<persisted::Persisted>>,
 }
 
@@ -142,10 +140,7 @@ impl Backups {
                 full.clone(),
             )),
             usage: Arc::new(UsageMeter::new(keys.clone())),
-            is_migration_incomplete: false.into(),
-            migration_heard_at: 0.into(),
-            secrets: OnceLock::new(),
-            state_copies: OnceLock::new(),
+            reconfiguring: tokio::sync::Mutex::default(),
             persisted: None,
             context,
             keys,
@@ -168,11 +163,23 @@ impl Backups {
         running.map_or(Ok(()), |it| Err(NoBackup::Busy(it.id)))
     }
 
-    pub(crate) fn reconfigure(&self, options: &Options) {
+    pub(crate) async fn reconfigure(&self, options: &Options) {
+        let _alone = self.reconfiguring.lock().await;
+        let old = self.repository.config();
+        if old.options == options.backup {
+            return;
+        }
+        if old.options.store != options.backup.store {
+            tokio::join!(
+                self.recorder.flush_before_leaving(),
+                self.repository.forward_to(&options.backup)
+            );
+        }
         if self.repository.reconfigure(&options.backup) {
             self.recorder.reset(Progress::default());
             self.verifier.set_comparison(None);
         }
+        self.context.jobs.cancel_overdue();
     }
 
     /// Applies each new target, also one whose request was interrupted after the event loop had taken it.
@@ -187,7 +194,7 @@ impl Backups {
                 && let Ok(Ok(Some(options))) =
                     tokio::task::spawn_blocking(move || store.options(&key)).await
             {
-                self.reconfigure(&options);
+                self.reconfigure(&options).await;
                 applied = id;
             }
         }
@@ -286,9 +293,8 @@ impl Backups {
         must_save: bool,
         without_saving: bool,
     ) -> Result<(RestoreSource, bool), NoBackup> {
-        self.restore
-            .prepare_restore(id, must_save, without_saving)
-            .await
+        let check = self.restore.prepare_restore(id, must_save, without_saving);
+        self.context.jobs.run(JobKind::RestoreCheck, check).await?
     }
 
     /// The id of the cluster. Empty before there is one.

@@ -531,7 +531,7 @@ async fn ask(
         Effect::SwitchAuthentication {
             password, revokes, ..
         } => {
-            let password = secrets::root_password(password.as_deref()).await;
+            let password = secrets::root_password_to_set(password.as_deref()).await;
             let password = password.map_err(|why| why.to_string())?;
             // Nobody knows the next one, so only certificates are left.
             let random = revokes.then(|| uuid::Uuid::new_v4().to_string());

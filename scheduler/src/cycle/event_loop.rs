@@ -30,6 +30,7 @@ use crate::adapters::mesos::translate::operations::Feedback;
 use crate::adapters::mesos::translate::tasks::LaunchFrame;
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::{Certificates, Refusals};
+use crate::controllers::jobs::JobKind;
 use crate::controllers::workers::Backups;
 use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
 use crate::state::clock;
@@ -321,6 +322,19 @@ impl EventLoop {
             return self.wait_for_store(error);
         }
         cycle::carry_out(self, &turn_at(now)).await?;
+        if self
+            .model
+            .record
+            .restore
+            .as_ref()
+            .is_none_or(|restore| !restore.is_under_way())
+        {
+            self.wiring
+                .backups
+                .context
+                .jobs
+                .cancel(&JobKind::RestoreCheck);
+        }
         let early = self.give_back_early_offers(now);
         let (waiting, service_waiting) = std::mem::take(&mut self.waiting);
         self.answer_inverse_offers();
@@ -350,22 +364,6 @@ impl EventLoop {
             tokio::spawn(effects::ask_backups(id, effect, backups, results, metrics));
             return;
         }
-        let secrets = self.wiring.backups.secrets.get();
-        let effect = match effect {
-            // Without a password, `root` keeps its current one.
-            Effect::SwitchAuthentication {
-                on,
-                password: Some(_),
-                ..
-            } if secrets.is_some_and(|secrets| secrets.is_password_stale()) => {
-                Effect::SwitchAuthentication {
-                    on,
-                    password: None,
-                    revokes: false,
-                }
-            }
-            effect => effect,
-        };
         let urls = self.client_urls(&effect);
         let delay = self.drain_before(&effect).unwrap_or_default();
         let backups = Arc::clone(&self.wiring.backups);
@@ -482,6 +480,9 @@ impl Shell for EventLoop {
             debug!(%effect, "issued");
         }
         self.wiring.metrics.note_effect_issued(&effect);
+        self.wiring
+            .journal
+            .note_effect(&effect, &self.model.record, clock::now());
         let feedback = self.feedback_on(&effect);
         let (frame, files) = (&self.wiring.frame, &self.wiring.files);
         match effects::mesos_call(&effect, frame, files, feedback) {

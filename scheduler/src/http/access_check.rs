@@ -93,8 +93,9 @@ fn end_with(
 }
 
 async fn revoked(access: Arc<Access>, needed: Who, token: String) {
+    let mut changes = credential_file::Changes::subscribe();
     while access.judge(needed, "", Some(&token)).await.is_ok() {
-        credential_file::next_check().await;
+        changes.next().await;
     }
 }
 

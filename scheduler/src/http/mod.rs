@@ -86,12 +86,28 @@ pub async fn serve(
     tls: Option<Arc<Tls>>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> std::io::Result<()> {
-    let access = Arc::clone(&state.access);
+    serve_api(
+        listener,
+        Arc::clone(&state.access),
+        router(state),
+        tls,
+        stop,
+    )
+    .await
+}
+
+pub(crate) async fn serve_api(
+    listener: TcpListener,
+    access: Arc<access::Access>,
+    router: axum::Router,
+    tls: Option<Arc<Tls>>,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> std::io::Result<()> {
     tokio::spawn(async move { access.announce().await });
     let address = listener.local_addr()?;
     tracing::info!(%address, "the API listens");
     let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();
-    let server = server::serve(listener, router(state), tls, async move {
+    let server = server::serve(listener, router, tls, async move {
         stop.await;
         // The receiver is gone if the server ended by itself.
         let _ = stopping.send(());

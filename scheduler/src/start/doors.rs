@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::{StartError, stopped};
+use crate::api::state_copies::StateOwners;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::http::{self, ApiState};
 
@@ -68,13 +69,16 @@ impl Doors {
     pub(super) fn serve(
         self,
         api: &ApiState,
+        owners: StateOwners,
         shutdown: watch::Receiver<bool>,
     ) -> (String, JoinHandle<io::Result<()>>) {
         if let Some(listener) = self.programs {
             tokio::spawn(http::serve_programs(listener, api.clone()));
         }
         let stop = stopped(shutdown);
-        let server = http::serve(self.api, api.clone(), self.tls, stop);
+        let router = http::router(api.clone()).layer(axum::Extension(owners));
+        let server =
+            http::serve_api(self.api, Arc::clone(&api.access), router, self.tls, stop);
         (
             api.artifacts.key.add_to(&self.base_url),
             tokio::spawn(server),

@@ -34,6 +34,7 @@ use crate::adapters::mesos::framework;
 use crate::adapters::secrets;
 use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
 use crate::adapters::store::Store;
+use crate::api::state_copies::StateOwners;
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
@@ -134,32 +135,32 @@ async fn run_active(
     tokio::spawn(Arc::clone(&api.backups).follow_options(Arc::clone(&api.store)));
     tokio::spawn(Arc::clone(&api.backups.repository).watch_settings());
     tokio::spawn(Arc::clone(&api.certificates).watch_key());
-    let secret_watcher = Arc::new(SecretWatcher::open(
-        Arc::clone(&api.backups.context),
-        &api.store,
-        &options,
-    )?);
-    tokio::spawn(Arc::clone(api.backups.secrets.get_or_init(|| secret_watcher)).run());
-    let copies = StateCopies::open(
-        &api.backups.repository,
-        &api.certificates,
-        &api.store,
-        &options,
-    )?;
-    tokio::spawn(
-        Arc::clone(api.backups.state_copies.get_or_init(|| Arc::new(copies))).run(),
-    );
+    let owners = StateOwners {
+        secrets: Arc::new(SecretWatcher::open(
+            Arc::clone(&api.backups.context),
+            &api.store,
+            &options,
+        )?),
+        copies: Arc::new(StateCopies::open(
+            &api.backups.repository,
+            &api.certificates,
+            &api.store,
+            &options,
+        )?),
+    };
+    tokio::spawn(Arc::clone(&owners.secrets).run());
+    tokio::spawn(Arc::clone(&owners.copies).run());
     let past = keeper(&api);
     tokio::spawn(past.clone().keep());
     let web_url = doors.web_url.clone();
-    let (base_url, server) = doors.serve(&api, shutdown.clone());
+    let (base_url, server) = doors.serve(&api, owners.clone(), shutdown.clone());
     if let Some(to) = api.started.marathon.statsd.clone() {
         let metrics = Arc::clone(&api.metrics);
         tokio::spawn(statsd::send(to, metrics, api.published.clone()));
     }
     let subscribed = subscribe(
         &api,
-        &options,
+        owners.copies.lost_state(),
         credentials.mesos,
         web_url,
         &model,
@@ -198,7 +199,11 @@ async fn run_active(
         .with_executor_tls(masters::executor_tls(&options)?);
     event_loop.run(shutdown).await?;
     // First, because the process may be killed soon.
-    let _ = tokio::time::timeout(PAST_WRITTEN_WITHIN, past.end()).await;
+    let _ = tokio::join!(
+        tokio::time::timeout(PAST_WRITTEN_WITHIN, past.end()),
+        tokio::time::timeout(PAST_WRITTEN_WITHIN, owners.secrets.refresh()),
+        api.backups.recorder.flush_before_leaving(),
+    );
     api.backups.persist().await;
     // Requests under way are still answered.
     let _ = server.await;
@@ -371,14 +376,7 @@ fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
         published.clone(),
         results.clone(),
     ));
-    let secret_watcher = api.backups.secrets.get().cloned();
-    let is_stale = move || {
-        secret_watcher
-            .as_deref()
-            .is_some_and(SecretWatcher::is_password_stale)
-    };
-    tokio::spawn(users::watch_password_unless(
-        is_stale,
+    tokio::spawn(users::watch_password_with(
         client.clone(),
         published.clone(),
         results.clone(),

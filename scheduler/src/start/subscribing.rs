@@ -8,7 +8,7 @@ use mesos_v1::{
     Access, ClientSetupError, Credential, OperatorClient, SchedulerSession,
     SessionConfig, SessionEvent, v1,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::adapters::mesos::adoption::{self, Looker};
 use crate::adapters::mesos::agents;
@@ -24,13 +24,14 @@ use crate::start::{StartError, masters, service_account};
 /// whether the service runs already.
 pub(super) async fn subscribe(
     api: &ApiState,
-    options: &Options,
+    lost_state: watch::Receiver<adoption::LostState>,
     credential: Option<Credential>,
     web_url: String,
     model: &Model,
     results: &mpsc::Sender<Event>,
     jobs: mpsc::Receiver<MesosJob>,
 ) -> Result<mpsc::Receiver<SessionEvent>, StartError> {
+    let options = &*api.options;
     if is_removed(model) {
         // A framework that subscribes would exist again.
         return Ok(mpsc::channel(1).1);
@@ -76,12 +77,10 @@ pub(super) async fn subscribe(
         tokio::spawn(effects::send_to_master(handle, jobs, results, metrics));
         Ok::<_, ClientSetupError>(session)
     };
-    Ok(match api.backups.state_copies.get() {
-        _ if model.record.has_begun() => subscribe(&model.record)?,
-        Some(copies) => {
-            adoption::look_and_subscribe_after(copies.lost_state(), looker, subscribe)
-        }
-        None => adoption::look_and_subscribe(looker, subscribe),
+    Ok(if model.record.has_begun() {
+        subscribe(&model.record)?
+    } else {
+        adoption::look_and_subscribe_after(lost_state, looker, subscribe)
     })
 }
 

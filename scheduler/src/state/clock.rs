@@ -1,6 +1,6 @@
 //! The scheduler's two clocks.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use etcd_planner::Timestamp;
@@ -9,6 +9,20 @@ use rustix::time::{ClockId, clock_gettime};
 /// The calendar, for what is stored or shown, and for certificates and backups. It can step either way.
 pub fn now() -> Timestamp {
     Timestamp::default().plus(since_epoch())
+}
+
+/// The calendar of the controllers, which tests replace. Their durations come from tokio's clock.
+#[derive(Clone)]
+pub(crate) struct Clock(pub(crate) Arc<dyn Fn() -> Timestamp + Send + Sync>);
+
+impl Clock {
+    pub(crate) fn system() -> Self {
+        Clock(Arc::new(now))
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        (self.0)()
+    }
 }
 
 /// The planner's time, which never steps. It equals the calendar at the first call, so that it continues the times

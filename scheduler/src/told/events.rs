@@ -17,12 +17,15 @@ pub(crate) mod narrator;
 mod narrator_tests;
 mod requests;
 
+use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::events::{Event, What};
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
+use etcd_planner::offer::ReservationId;
+use etcd_planner::{Effect, Record, release_ground};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::state::commands::{Actor, Taken};
@@ -351,6 +354,8 @@ pub struct Journal {
     log: Arc<EventLog>,
     narrator: Narrator,
     requests: Requests,
+    /// The reservations whose destruction has had its event. Mesos may refuse it many times.
+    destroyed: BTreeSet<ReservationId>,
 }
 
 impl Journal {
@@ -365,6 +370,7 @@ impl Journal {
             log,
             narrator: Narrator::default(),
             requests,
+            destroyed: BTreeSet::new(),
         }
     }
 
@@ -400,6 +406,36 @@ impl Journal {
             follows: None,
         };
         self.log.number(vec![told], at)
+    }
+
+    /// Records the destruction of a volume, with its ground.
+    pub(crate) fn note_effect(
+        &mut self,
+        effect: &Effect,
+        record: &Record,
+        now: Timestamp,
+    ) {
+        if let Effect::Release {
+            pod,
+            placement,
+            has_volume: true,
+            ..
+        } = effect
+            && self.destroyed.insert(placement.reservation_id.clone())
+        {
+            let what = What::PlacementLost {
+                agent_id: placement.agent_id.0.clone(),
+                host: placement.hostname.0.clone(),
+            };
+            let why = release_ground(record, &placement.reservation_id).map(|ground| {
+                format!(
+                    "volume {} is destroyed, since {ground}",
+                    placement.volume_id
+                )
+            });
+            self.log
+                .add(vec![NewEvent::of_pod(*pod, what).because(why)], now);
+        }
     }
 
     /// Records that an executor restarts its etcd by itself.

@@ -215,6 +215,64 @@ async fn each_secret_is_changed_on_one_host_and_taken_back() {
 }
 
 #[tokio::test]
+async fn what_is_revoked_on_one_host_stays_revoked() {
+    let mut site = Site::start(&programs::own_directory().unwrap()).await;
+    // On the active scheduler's host, then on the standby's.
+    for host in [0, 1] {
+        let tokens = ["read", "operate", "write"]
+            .map(|scope| (scope, format!("leaked-{scope}-token-{host}")));
+        for (scope, token) in &tokens {
+            site.shell.run(&format!(
+                "echo {scope}:{token} | tee -a {{0,1}}/scheduler.token_file"
+            ));
+            site.shell
+                .run(&format!("ETCDFW_TOKEN={token} dcos-etcd pod list"));
+        }
+        assert_eq!(site.settled().await, 0);
+        site.shell.run(&format!("sed -i /leaked/d {host}/scheduler.token_file; echo password-{host} >{host}/etcd.root_password"));
+        if host == 0 {
+            site.wait_for_password_of("0");
+        }
+        for next in [1, 0] {
+            site.stop(1 - next).await;
+            site.shell.healthy(1);
+            if next != host {
+                site.shell.run(&format!("touch {next}/*"));
+                site.assert_warning("has revoked tokens");
+                site.assert_warning("has an earlier password");
+                // Each switch sets the password, if there is one to set.
+                for enabled in [false, true] {
+                    site.shell.run(&format!(
+                        "dcos-etcd update start --set etcd.auth_enabled={enabled} --wait"
+                    ));
+                }
+            }
+            site.wait_for_password_of(&host.to_string());
+            for (_, token) in &tokens {
+                let url = site.schedulers[next].address();
+                let code = site.shell.run(&format!("curl -so /dev/null -w '%{{http_code}}' -H 'Authorization: Bearer {token}' {url}/v1/pod"));
+                assert_eq!(code, "401");
+            }
+            site.schedulers[1 - next].start_scheduler(None).unwrap();
+        }
+        site.shell.run(&format!("cp {host}/* {}", 1 - host));
+    }
+
+    // With no token left, the log has to name the file.
+    assert_eq!(site.settled().await, 0);
+    site.shell
+        .run("etcd-scheduler secret >0/scheduler.token_file");
+    site.stop(0).await;
+    let log = format!(
+        "grep 'only revoked tokens' '{}'",
+        site.schedulers[1].scheduler_log().display()
+    );
+    site.shell
+        .wait_for(&log, |line| line.contains("etc/scheduler.token_file"));
+    site.shell.run("! dcos-etcd pod list && cp 0/scheduler.token_file 1 && ETCDFW_TOKEN=$(cat 1/scheduler.token_file) dcos-etcd pod list");
+}
+
+#[tokio::test]
 async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
     let mut site = Site::start(&programs::own_directory().unwrap()).await;
     assert_eq!(site.settled().await, 0);
@@ -243,7 +301,11 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
     site.shell.healthy(1);
     site.shell
         .run("dcos-etcd backup create; etcdctl --user root:newer get key");
-    site.shell.run("touch 1/etcd.root_password");
+    site.shell.run("cp 0/etcd.root_password 1");
+    site.shell.wait_for("dcos-etcd status", |status| {
+        status.contains("etcd-0") && !status.contains("earlier password")
+    });
+    site.shell.run("cp kept/etcd.root_password 1");
     site.wait_for_password_of("kept");
     site.shell
         .run("dcos-etcd events --json | grep 'an earlier secret is in use again'");

@@ -262,4 +262,4 @@ pub(super) fn answer_of_other_cluster(error: &EtcdError) -> Option<MemberAnswer>
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -26,27 +26,27 @@ impl Client {
 /// read once: they may count requests. Also reads back what etcd has.
 pub async fn watch_password(published: PublishedReceiver, results: mpsc::Sender<Event>) {
     let client = Client::without_store(&published, &results);
-    watch_password_unless(|| false, client, published, results).await;
+    watch_password_with(client, published, results).await;
 }
 
-/// The same. While `is_stale`, the password is neither set nor compared.
-pub(crate) async fn watch_password_unless(
-    is_stale: impl Fn() -> bool,
+/// The same. A retired password is neither set nor compared.
+pub(crate) async fn watch_password_with(
     client: Client,
     published: PublishedReceiver,
     results: mpsc::Sender<Event>,
 ) {
     let mut known = None::<(String, String)>;
     let mut reader = AuthReader::default();
+    let mut changes = credential_file::Changes::subscribe();
     while !results.is_closed() {
         let now = published.borrow().clone();
         let place = now.target.root_password.as_deref();
-        let place = place.filter(|_| now.record.authentication && !is_stale());
+        let place = place.filter(|_| now.record.authentication);
         let known_of = |it: &str| known.as_ref().is_some_and(|(place, _)| place == it);
         if let Some(place) = place.filter(|it| it.starts_with('/') || !known_of(it))
-            && let Ok(Some(password)) = secrets::root_password(Some(place)).await
+            && let Ok(password) = secrets::root_password_to_set(Some(place)).await
         {
-            let read = Some((place.to_owned(), password));
+            let read = password.map(|password| (place.to_owned(), password));
             if read != known {
                 known = read;
                 // Fails only when the event loop is gone.
@@ -65,6 +65,6 @@ pub(crate) async fn watch_password_unless(
         {
             let _ = results.send(Event::AuthenticationRead { at, state }).await;
         }
-        credential_file::next_check().await;
+        changes.next_or_retry().await;
     }
 }

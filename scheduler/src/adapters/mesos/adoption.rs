@@ -253,6 +253,12 @@ impl Looker {
         };
         if let Some(connected) = frameworks.iter().find(|it| it.connected) {
             let id = FrameworkId(id(&connected.framework_info));
+            let why = format!(
+                "its scheduler is connected from host {}",
+                connected.framework_info.hostname()
+            );
+            // Fails only when the event loop is gone.
+            let _ = self.results.send(Event::Disconnected { why }).await;
             return Ok(Look::NotYet(NotAdopted::HasScheduler(id)));
         }
         let all = self.master.get_tasks().await?;

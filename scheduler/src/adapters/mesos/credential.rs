@@ -1,17 +1,17 @@
 //! The file of `scheduler.mesos_credential`.
 
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use etcd_conditions::Condition;
 use etcd_config::load::json_text;
 use etcd_config::text_file;
 use mesos_v1::Credential;
 
-use crate::adapters::credential_file::{self, CredentialFile};
+use crate::adapters::credential_file::{Changes, CredentialFile};
 use crate::adapters::secrets::Unusable;
 
-static FILE: OnceLock<CredentialFile<Vec<Credential>>> = OnceLock::new();
+static FILE: OnceLock<Arc<CredentialFile<Vec<Credential>>>> = OnceLock::new();
 
 /// A credential that follows the file for as long as the runtime runs.
 pub(crate) fn follow(path: &Path, principal: String) -> Result<Credential, Unusable> {
@@ -22,10 +22,10 @@ pub(crate) fn follow(path: &Path, principal: String) -> Result<Credential, Unusa
     let reload = move || read(&owned, &principal).map_err(|error| error.to_string());
     let file =
         FILE.get_or_init(|| CredentialFile::new(vec![path.to_owned()], initial, reload));
-    let shared = credential.clone();
+    let (shared, mut changes) = (credential.clone(), Changes::subscribe());
     tokio::spawn(async move {
         loop {
-            credential_file::next_check().await;
+            changes.next().await;
             shared.replace_with(&file.current());
         }
     });

@@ -1,9 +1,13 @@
 //! Whether the data would survive the loss of all members.
 
-use etcd_backup::catalog::Warning;
+use etcd_api::keys::PartialState;
+use etcd_backup::catalog::{BackupKind, Warning};
 use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
+use etcd_planner::changes::restore::notices;
 
-use super::{Facts, risk};
+use super::{Facts, STORE_NOT_IN_FILE, risk};
+use crate::api::ApiState;
+use crate::state::published::Published;
 
 pub(super) fn setup(facts: &Facts<'_>) -> Vec<Condition> {
     let backup = &facts.options.backup;
@@ -94,7 +98,11 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
                     .with([new_backup.clone()])
             }
             Warning::StoreChanged { .. } => {
-                Condition::of_service(Code::BackupStoreChanged, warning.to_string())
+                Condition::of_service(Code::BackupStoreChanged, warning.to_string()).with(
+                    (facts.scheduler.rebuild.is_store_overridden
+                        && !facts.scheduler.is_on_dcos)
+                        .then(|| Remedy::manual(STORE_NOT_IN_FILE)),
+                )
             }
             _ => Condition::of_service(Code::BackupTrouble, warning.to_string()),
         }
@@ -125,4 +133,44 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
         },
     );
     conditions
+}
+
+/// Names the safety backup that has newer data than a recovery began with, until its keys have been restored.
+pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Condition> {
+    let restore = published
+        .record
+        .restore
+        .as_ref()
+        .filter(|restore| restore.saved_newer_data_at.is_some())?;
+    let (catalog, cluster_id) = (
+        state.backups.repository.catalog(),
+        state.backups.cluster_id(),
+    );
+    let manifests = catalog
+        .listing()
+        .backups
+        .iter()
+        .map(|entry| &entry.manifest);
+    let safety = manifests
+        .filter(|backup| {
+            BackupKind::of(backup) == BackupKind::Safety
+                && backup.cluster_id != cluster_id
+                && backup.ended_at_ms >= restore.since.0
+        })
+        .max_by_key(|backup| backup.revision)?;
+    let mut others = catalog
+        .listing()
+        .backups
+        .iter()
+        .map(|entry| &entry.manifest);
+    let is_repeat = others.any(|other| {
+        other.cluster_id == safety.cluster_id
+            && other.ended_at_ms < restore.since.0
+            && other.revision >= safety.revision
+    });
+    let is_merged = state.backups.partial_restore().is_ok_and(|merge| {
+        merge.state == PartialState::Complete && merge.order.backup == safety.id
+    });
+    notices::newer_data(&published.record, published.at, &safety.id)
+        .filter(|_| !is_repeat && !is_merged)
 }

@@ -20,17 +20,11 @@ impl RebuildFacts {
     pub(super) fn of(state: &ApiState) -> Self {
         let (workers, in_file) = (&state.backups, &state.started.options.backup);
         let in_use = &workers.repository.config().options;
+        let findings = workers.context.findings.borrow();
         RebuildFacts {
             has_key: state.certificates.has_provided_key(),
-            copy_failure: workers
-                .state_copies
-                .get()
-                .and_then(|copies| copies.failure()),
-            changed_files: workers
-                .secrets
-                .get()
-                .map(|secrets| secrets.changed_since_kept())
-                .unwrap_or_default(),
+            copy_failure: findings.state_copy_failure.clone(),
+            changed_files: findings.changed_since_kept.clone(),
             is_store_overridden: (&in_use.store, &in_use.credentials)
                 != (&in_file.store, &in_file.credentials),
         }

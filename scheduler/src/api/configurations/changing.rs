@@ -157,6 +157,18 @@ pub(crate) async fn change(
                 .change_cost(&options.backup, version)
                 .await,
         );
+        let known_stores = [
+            &state.backups.repository.config().options.store,
+            &state.started.options.backup.store,
+        ]
+        .map(Clone::clone);
+        if state.started.marathon.app.is_none()
+            && !known_stores.contains(&options.backup.store)
+        {
+            change
+                .warnings
+                .push(crate::api::conditions::STORE_NOT_IN_FILE.to_owned());
+        }
         let names: Vec<&str> = change
             .changes
             .iter()
@@ -378,7 +390,7 @@ pub(crate) async fn take(
     state
         .events
         .note_options(&proposal.changes, Some(by.clone()), clock::now());
-    state.backups.reconfigure(&proposal.options()?);
+    state.backups.reconfigure(&proposal.options()?).await;
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();
     let note = move |store: &Store| {

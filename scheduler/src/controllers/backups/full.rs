@@ -22,11 +22,9 @@ use super::retention::Retention;
 use super::verification::Verifier;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::jobs::{self, JobKind};
 use crate::state::clock;
 use crate::told::events::NewEvent;
-
-/// A slow line takes some minutes for one part of an archive.
-const STILL_FOR: Duration = Duration::from_secs(1800);
 
 /// How long a copy may go on when nobody wants it any more.
 const CANCELED_WITHIN: Duration = Duration::from_secs(20);
@@ -35,8 +33,6 @@ const CANCELED_WITHIN: Duration = Duration::from_secs(20);
 #[derive(Default)]
 pub(crate) struct Attempt {
     backup: Option<Backup>,
-    /// Whether an operator does not want it any more.
-    is_canceled: bool,
     /// When the last one was begun.
     begun_at_ms: u64,
     /// The previous scheduler's, until the store shows whether it is complete.
@@ -81,6 +77,7 @@ impl FullBackups {
     /// If another one is under way.
     pub(crate) fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
         self.context.readers.client.breaker.reset();
+        self.context.jobs.cancel_overdue();
         self.start(by)
     }
 
@@ -160,8 +157,12 @@ impl FullBackups {
         backup: &Backup,
         copy: impl Future<Output = Result<Manifest, NoBackup>>,
     ) -> Result<Manifest, NoBackup> {
+        let copy = self.context.jobs.run(
+            JobKind::Backup(backup.id.clone()),
+            self.context.fence.run(copy),
+        );
         self.context.persist().await;
-        let copied = caught(async { self.context.fence.run(copy).await? }).await;
+        let copied = caught(async { copy.await?? }).await;
         let id = backup.id.clone();
         let event = match &copied {
             Ok(manifest) => {
@@ -181,7 +182,9 @@ impl FullBackups {
                 self.failure_event(id, why)
             }
         };
-        self.context.events.add(vec![event], clock::now());
+        self.context
+            .events
+            .add(vec![event], self.context.clock.now());
         self.repository.notify();
         self.context.persist().await;
         copied
@@ -195,6 +198,7 @@ impl FullBackups {
 
     /// Notes how much was copied.
     pub(crate) fn note_progress(&self, copied: u64, length: u64) {
+        jobs::progress();
         self.attempt.send_if_modified(|attempt| {
             if let Some(backup) = &mut attempt.backup {
                 (backup.copied_bytes, backup.database_bytes) = (copied, length);
@@ -202,41 +206,6 @@ impl FullBackups {
             // Nobody waits for it.
             false
         });
-    }
-
-    /// Ends a part of a copy that stands still, or that nobody wants any more.
-    pub(crate) async fn in_time<T>(
-        &self,
-        part: impl Future<Output = Result<T, NoBackup>>,
-    ) -> Result<T, NoBackup> {
-        let mut attempt = self.attempt.subscribe();
-        let canceled = async {
-            // Never fails: the sender is ours.
-            let _ = attempt.wait_for(|it| it.is_canceled).await;
-        };
-        let copied = || self.attempt().map(|it| it.copied_bytes);
-        let stands_still = async {
-            let mut before = None;
-            while copied() != before {
-                before = copied();
-                tokio::time::sleep(STILL_FOR).await;
-            }
-        };
-        let why = || format!("nothing was copied within {STILL_FOR:?}");
-        tokio::select! {
-            done = part => done,
-            () = canceled => Err(NoBackup::Canceled),
-            () = stands_still => Err(NoBackup::BrokenOff(why())),
-        }
-    }
-
-    /// Ends a backup that is under way. Returns whether it was.
-    pub(crate) fn cancel(&self, id: &str) -> bool {
-        self.attempt.send_if_modified(|attempt| {
-            let is_meant = attempt.backup.as_ref().is_some_and(|it| it.id == id);
-            attempt.is_canceled |= is_meant;
-            is_meant
-        })
     }
 
     /// Forgets a backup that is complete, or has failed.
@@ -251,7 +220,7 @@ impl FullBackups {
         let runs = |it: &Backup| it.id == id && it.state == BackupState::Running;
         let mut attempt = self.attempt.subscribe();
         let ended = attempt.wait_for(|it| !it.backup.as_ref().is_some_and(runs));
-        let ended = ended.await.ok()?;
+        let ended = jobs::behind_another(ended).await.ok()?;
         ended.backup.clone().filter(|it| it.id == id)
     }
 
@@ -259,8 +228,9 @@ impl FullBackups {
     pub(crate) fn enter(&self, by: &str) -> Result<Backup, NoBackup> {
         let catalog = self.repository.catalog();
         let mut entered = Err(NoBackup::Crashed);
-        self.attempt
-            .send_modify(|attempt| entered = attempt.enter(by, &catalog));
+        self.attempt.send_modify(|attempt| {
+            entered = attempt.enter(by, &catalog, self.context.clock.now().0)
+        });
         entered
     }
 
@@ -290,9 +260,12 @@ impl FullBackups {
 
     /// Cancels or forgets the attempt with this ID, and returns it. `None` if the backup is complete.
     pub(crate) async fn abort(&self, id: &str) -> Result<Option<Backup>, NoBackup> {
-        if !self.cancel(id) {
+        if self.attempt().is_none_or(|attempt| attempt.id != id) {
             return Ok(None);
         }
+        // The task of a backup that has just begun registers its job first.
+        tokio::task::yield_now().await;
+        self.context.jobs.cancel(&JobKind::Backup(id.to_owned()));
         let failed = timeout(CANCELED_WITHIN, self.copy_ended(id))
             .await
             .map_err(|_| NoBackup::Busy(id.to_owned()))?;
@@ -340,7 +313,7 @@ impl FullBackups {
             );
             self.context.events.add(
                 vec![self.failure_event(backup.id.clone(), &error)],
-                clock::now(),
+                self.context.clock.now(),
             );
             self.resume(Backup {
                 state: BackupState::Failed,
@@ -352,14 +325,18 @@ impl FullBackups {
 }
 
 impl Attempt {
-    fn enter(&mut self, by: &str, catalog: &Catalog) -> Result<Backup, NoBackup> {
+    fn enter(
+        &mut self,
+        by: &str,
+        catalog: &Catalog,
+        now_ms: u64,
+    ) -> Result<Backup, NoBackup> {
         if let Some(last) = &self.backup
             && last.state == BackupState::Running
         {
             return Err(NoBackup::Busy(last.id.clone()));
         }
         // IDs have whole seconds. The clock may have been ahead for the last one.
-        let now_ms = clock::now().0;
         let mut begun_at_ms = if order::is_ahead(self.begun_at_ms, now_ms) {
             now_ms
         } else {
@@ -369,7 +346,7 @@ impl Attempt {
             begun_at_ms += 1000;
         }
         self.begun_at_ms = begun_at_ms;
-        self.is_canceled = false;
+
         let backup = Backup {
             id: store::id(begun_at_ms),
             by: by.to_owned(),

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupList};
 use etcd_backup::catalog::{Catalog, Latest, Warning};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::full::FullBackups;
 use super::recorder::{Recorder, RecorderStatus};
@@ -130,9 +130,15 @@ impl Monitor {
             notes,
             ..
         } = self.snapshots.resolve(id).await?;
+        let moved = self
+            .repository
+            .moved()
+            .filter(|moved| moved.cluster_id == manifest.cluster_id);
         let backup = self
             .repository
             .describe(manifest, &self.repository.store().await?);
+
+        let skips_store = moved.is_some() && id == etcd_api::backup_id::LATEST;
         let id = backup.id.clone();
         let deletion_cost = self
             .repository
@@ -153,8 +159,11 @@ impl Monitor {
             is_being_verified: being_verified.as_ref() == Some(&backup.id),
             verified_moment: self.verifier.verified_moment(&backup.id),
             deletion_cost: deletion_cost.map(|cost| cost.to_string()),
-            notes: skips.chain(notes).collect(),
-            skips_recoverable_data: Latest::obstacle(&skipped).is_some(),
+            notes: skips
+                .chain(notes)
+                .chain(moved.map(|moved| format!("{moved}.")))
+                .collect(),
+            skips_recoverable_data: skips_store || Latest::obstacle(&skipped).is_some(),
             ..backup
         })
     }

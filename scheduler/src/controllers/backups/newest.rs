@@ -15,6 +15,7 @@ use super::recorder::{Recorder, RecorderStatus};
 use super::repository::Repository;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::jobs::{self, JobKind};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -44,7 +45,12 @@ impl NewestFinder {
             sleep(POLL_INTERVAL).await;
             let is_needed = has_no_quorum(&published.borrow().service_waiting);
             let newest = if is_needed {
-                let read = Box::pin(caught(self.read_newest(&last))).await;
+                let read = self
+                    .context
+                    .jobs
+                    .run(JobKind::NewestBackup, caught(self.read_newest(&last)))
+                    .await
+                    .flatten();
                 read.unwrap_or_else(|why| NewestBackup::Unreadable(why.to_string()))
             } else {
                 NewestBackup::Pending
@@ -115,6 +121,7 @@ impl NewestFinder {
         ));
         while let Some((_, batch)) = batches.next().await {
             let batch = batch?;
+            jobs::progress();
             term = batch.raft_term.max(term);
             index = batch.raft_index.max(index);
         }

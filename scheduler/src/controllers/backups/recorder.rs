@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use etcd_admin::watching::AuthStatus;
 use etcd_api::What;
+use etcd_backup::catalog::View;
 use etcd_backup::manifest::Auth;
 use etcd_backup::timeline::Due;
 use serde::{Deserialize, Serialize};
@@ -26,9 +27,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::repository::Repository;
+use super::repository::{LEAVE_WITHIN, Repository};
 use crate::controllers::context::Context;
-use crate::state::clock;
 
 /// A client waits for the answer.
 pub(crate) const FLUSHED_WITHIN: Duration = Duration::from_secs(5);
@@ -129,8 +129,28 @@ impl Recorder {
     /// Waits until every write that has been acknowledged is in the store, or that time is up.
     pub(crate) async fn flush_changes(&self, within: Duration) {
         if self.repository.config().options.continuous {
-            let (now, mut stored) = (clock::now().0, self.stored_ms.subscribe());
+            let (now, mut stored) =
+                (self.context.clock.now().0, self.stored_ms.subscribe());
             let _ = timeout(within, stored.wait_for(|it| *it >= now)).await;
+        }
+    }
+
+    /// Stores what is pending before the scheduler stops or gets another store. A dead store delays that only briefly.
+    pub(crate) async fn flush_before_leaving(&self) {
+        if matches!(self.status(), RecorderStatus::Stopped(_)) {
+            return;
+        }
+        let began_ms = self.context.clock.now().0;
+        self.flush_changes(LEAVE_WITHIN).await;
+        if *self.stored_ms.borrow() < began_ms {
+            let catalog = self.repository.catalog();
+            let end = catalog
+                .timeline(&self.context.cluster_id(), View::Stored)
+                .end();
+            warn!(
+                last_stored_revision = end.map(|end| end.revision),
+                "the newest changes could not be written to the backup store"
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! Access to the stores, and what is known about them.
 
 mod archives;
+mod forwarding;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +9,7 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_api::backup_id;
 use etcd_api::backup_id::LATEST;
@@ -22,17 +23,18 @@ use etcd_launch::write_private;
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{RestoreSource, RestoreStage};
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::config::{Config, OWN_DIRECTORY, own_url};
 use super::settings;
 use super::stores::{Found, Stores};
-use crate::adapters::credential_file::{self, Version};
+use crate::adapters::credential_file::Changes;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::state::clock;
+use crate::controllers::jobs::JobKind;
 use crate::state::published::Published;
+pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
 const FILE: &str = "backup-manifests.json";
@@ -76,6 +78,9 @@ struct State {
     /// The checksum of the last archive that this scheduler has written, from a snapshot that it had checked.
     last_written: Option<String>,
     holds: Vec<Weak<str>>,
+    /// The former stores in which this scheduler has left a note.
+    forwarded: BTreeSet<String>,
+    moved: Option<Moved>,
 }
 
 /// What a scheduler on another host cannot find out from the stores.
@@ -95,7 +100,7 @@ impl Repository {
         let mut stores = Stores::read(directory);
         if options.store.is_some() && directory.join(OWN_DIRECTORY).is_dir() {
             // Backups from before the first store was set.
-            stores.note(&own_url(directory), Found::Backups, clock::now().0);
+            stores.note(&own_url(directory), Found::Backups, context.clock.now().0);
         }
         Repository {
             config: watch::Sender::new(Arc::new(Config::new(options, directory))),
@@ -146,10 +151,12 @@ impl Repository {
                 .iter()
                 .any(|entry| entry.location == Location::Current)
             {
-                self.stores().note(&old.url, Found::Backups, clock::now().0);
+                self.stores()
+                    .note(&old.url, Found::Backups, self.context.clock.now().0);
             }
             state.listing.change_store(&old.url, &new.url);
             state.segments = segments::Findings::default();
+            state.moved = None;
         }
         state.listed_at = None;
         self.config.send_replace(Arc::new(new));
@@ -175,7 +182,7 @@ impl Repository {
         };
         let policy = self.config().policy();
         drop(state);
-        Catalog::new(listing, service, policy, clock::now().0)
+        Catalog::new(listing, service, policy, self.context.clock.now().0)
     }
 
     /// Asks the catalog on another thread. With many files, some answers take long enough to stall the probes.
@@ -289,15 +296,7 @@ impl Repository {
     /// Opened for each use, so that changed credentials need no restart.
     pub(crate) async fn store(&self) -> Result<Store, NoBackup> {
         let settings = self.settings().await?;
-        let open = |url: &str| {
-            let fence = self.context.fence.clone();
-            let store = Store::open(url, settings.clone(), &self.context.service)?;
-            Ok(store.fenced(move || {
-                fence
-                    .check()
-                    .map_err(|error| BackupError::Store(error.to_string()))
-            }))
-        };
+        let open = |url: &str| self.open_fenced(url, settings.clone());
         let mut store = open(&self.config().url)?.knowing(&self.manifests);
         self.state().keys = store.key_ids();
         let (has_backups, earlier) = {
@@ -327,6 +326,20 @@ impl Repository {
                 .into_iter()
                 .fold(store, Store::with_cache),
         )
+    }
+
+    fn open_fenced(
+        &self,
+        url: &str,
+        settings: Vec<(String, String)>,
+    ) -> Result<Store, BackupError> {
+        let fence = self.context.fence.clone();
+        let store = Store::open(url, settings, &self.context.service)?;
+        Ok(store.fenced(move || {
+            fence
+                .check()
+                .map_err(|error| BackupError::Store(error.to_string()))
+        }))
     }
 
     /// The settings in `backup.credentials`, or the last ones with which the store could be opened.
@@ -364,22 +377,18 @@ impl Repository {
 
     /// Notices an unusable file before the next backup is due.
     pub(crate) async fn watch_settings(self: Arc<Self>) {
-        let mut version = None;
+        let mut changes = Changes::subscribe();
         loop {
-            let config = self.config();
-            if let Some(file) = config
+            if self
+                .config()
                 .credentials
                 .as_ref()
-                .filter(|place| place.starts_with('/'))
+                .is_some_and(|place| place.starts_with('/'))
             {
-                let current = Some((config.options.clone(), Version::of(&[file.into()])));
-                if current != version || config.settings.failure().is_some() {
-                    version = current;
-                    // The result is kept in `config.settings`.
-                    let _ = self.settings().await;
-                }
+                // The result is kept in `config.settings`.
+                let _ = self.settings().await;
             }
-            credential_file::next_check().await;
+            changes.next().await;
         }
     }
 
@@ -429,15 +438,20 @@ impl Repository {
         let begun = Instant::now();
         let listed = caught(async {
             let url = self.config().url.clone();
-            let listed = self.store().await?.look().await;
+            let listed = self.list_store().await;
             // An operator may have set another store meanwhile.
             if self.config().url == url {
-                Ok(listed?)
+                listed
             } else {
-                Ok(self.store().await?.look().await?)
+                self.list_store().await
             }
-        })
-        .await;
+        });
+        let listed = self
+            .context
+            .jobs
+            .run(JobKind::Listing, listed)
+            .await
+            .flatten();
         if let Some(text) = self.manifests.changed()
             && let Err(error) =
                 write_private(&self.context.scratch.directory.join(FILE), &text)
@@ -452,8 +466,8 @@ impl Repository {
             unread,
             halves,
         } = listed?;
-        self.note_stores(&manifests, &unread, clock::now().0);
-        state.set_backups(manifests);
+        self.note_stores(&manifests, &unread, self.context.clock.now().0);
+        state.set_backups(manifests, self.context.clock.now().0);
         state.listing.has_backups_listed = true;
         state.listing.unreadable_stores = unread;
         state.halves = halves;
@@ -461,6 +475,13 @@ impl Repository {
         self.record_timeline();
         self.notify();
         Ok(())
+    }
+
+    async fn list_store(&self) -> Result<Listed, NoBackup> {
+        let store = self.store().await?;
+        let listed = store.look().await?;
+        self.read_forwarding(&store, &listed.manifests).await;
+        Ok(listed)
     }
 
     /// Notes which stores have backups.
@@ -497,7 +518,7 @@ impl Repository {
                 let store = self.store().await?;
                 let mut state = self.state();
                 if !state.listing.has_backups_listed {
-                    state.set_backups(store.remembered(&[]));
+                    state.set_backups(store.remembered(&[]), self.context.clock.now().0);
                 }
                 if state.listing.backups.is_empty() {
                     return Err(NoBackup::StillReading(self.config().url.clone()));
@@ -535,8 +556,11 @@ impl Repository {
 
     /// Records a backup that has just been written.
     pub(crate) fn add(&self, manifest: Manifest) {
-        self.stores()
-            .note(&self.config().url, Found::Backups, clock::now().0);
+        self.stores().note(
+            &self.config().url,
+            Found::Backups,
+            self.context.clock.now().0,
+        );
         let mut state = self.state();
         let others = state
             .listing
@@ -546,7 +570,7 @@ impl Repository {
         let mut manifests: Vec<_> = others.map(|entry| entry.manifest.clone()).collect();
         state.last_written = Some(manifest.archive_sha256.clone());
         manifests.push(manifest);
-        state.set_backups(manifests);
+        state.set_backups(manifests, self.context.clock.now().0);
         state.listing.error = None;
     }
 
@@ -588,8 +612,8 @@ impl Repository {
 }
 
 impl State {
-    fn set_backups(&mut self, mut manifests: Vec<Manifest>) {
-        order::sort(&mut manifests, clock::now().0);
+    fn set_backups(&mut self, mut manifests: Vec<Manifest>, now_ms: u64) {
+        order::sort(&mut manifests, now_ms);
         manifests
             .iter_mut()
             .for_each(|manifest| self.add_unsaved_result(manifest));

@@ -33,7 +33,6 @@ use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
 use crate::controllers::keyspace::aside;
 use crate::controllers::options::etcd_choice;
-use crate::state::clock;
 use crate::told::events::NewEvent;
 use crate::told::history::largest_database;
 
@@ -95,7 +94,9 @@ impl RestoreChecker {
             id: manifest.id.clone(),
         };
         let chosen = NewEvent::of_service(chosen).because(passed_over);
-        self.context.events.add(vec![chosen], clock::now());
+        self.context
+            .events
+            .add(vec![chosen], self.context.clock.now());
         let announced = self.candidate().filter(
             |source| matches!(source, RestoreSource::Backup { id, .. } if *id == manifest.id),
         );
@@ -134,6 +135,7 @@ impl RestoreChecker {
             ..Contents::default()
         };
         let is_usable = resolved.skipped.is_empty()
+            && self.repository.moved().is_none()
             && self.repository.catalog().defect(&manifest).is_none()
             && self
                 .validate(&manifest.etcd_version, Some(&at_most))
@@ -146,7 +148,7 @@ impl RestoreChecker {
         &self,
         asked_at: Timestamp,
         bytes: u64,
-        deletes_old: bool,
+        flags: disk_space::Flags<'_>,
     ) -> Result<(), String> {
         let mut published = self.context.published.clone();
         let are_fresh = published.wait_for(|published| {
@@ -160,13 +162,19 @@ impl RestoreChecker {
         drop(timeout(PUBLISHED_WITHIN, are_fresh).await);
         let published = published.borrow();
         let is_served = !published.healthy.is_empty();
-        let mut disks = published
+        let is_there = |pod| {
+            published
+                .record
+                .seats
+                .get(pod)
+                .is_some_and(|seat| !seat.notes().host_gone)
+        };
+        let disks = published
             .disk_room
             .iter()
-            .filter(|_| is_served || !deletes_old);
-        disks.try_for_each(|(pod, disk)| {
-            disk_space::validate(*pod, disk, bytes, deletes_old)
-        })
+            .map(|(pod, disk)| (*pod, *disk))
+            .filter(|(pod, _)| is_there(*pod));
+        disk_space::validate_all(disks, bytes, flags, is_served)
     }
 
     fn source(
@@ -216,7 +224,7 @@ impl RestoreChecker {
         let store = self.repository.store().await?;
         if let Some(directory) = store.directory() {
             let largest = largest_database(&self.context.published.borrow());
-            self.context.check_space(directory, largest)?;
+            self.context.check_store_space(directory, largest).await?;
         }
         store
             .try_writing()
@@ -286,6 +294,20 @@ impl RestoreChecker {
             }
             intact => intact?,
         };
+        if let Some(moved) = self
+            .repository
+            .moved()
+            .filter(|moved| id == LATEST && moved.cluster_id == manifest.cluster_id)
+        {
+            let why = format!(
+                "{moved}. To restore older data, type `restore {}`",
+                manifest.id
+            );
+            return Err(NoBackup::Damaged {
+                id: id.to_owned(),
+                why,
+            });
+        }
         if let Some((newer, defect)) = Latest::obstacle(&skipped) {
             let why = format!(
                 "{defect}. To restore older data, type `restore {}`",

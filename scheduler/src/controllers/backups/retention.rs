@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::repository::Repository;
 use super::verification::Verifier;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::state::clock;
+use crate::controllers::jobs::{self, JobKind};
 
 const DELETED_AT_ONCE: usize = 8;
 
@@ -42,7 +42,15 @@ impl Retention {
     }
 
     pub(crate) async fn delete_old(&self, keep: Keep) {
-        match caught(self.try_delete_old(keep)).await {
+        let deletion = caught(self.try_delete_old(keep));
+        match self
+            .repository
+            .context
+            .jobs
+            .run(JobKind::Retention, deletion)
+            .await
+            .flatten()
+        {
             Ok(errors) => {
                 let warning = errors.first().map(|error| Warning::NotDeleted {
                     count: errors.len(),
@@ -87,7 +95,11 @@ impl Retention {
         let mut halves = self.repository.take_halves();
         halves.retain(|half| catalog.manages(half.cluster_id()));
         for deleted in store
-            .delete_halves(&halves, clock::now().0, &mut halves_seen)
+            .delete_halves(
+                &halves,
+                self.repository.context.clock.now().0,
+                &mut halves_seen,
+            )
             .await
         {
             match deleted {
@@ -147,6 +159,7 @@ impl Retention {
     }
 
     fn report(&self, id: &str, reason: &str) {
+        jobs::progress();
         self.repository
             .context
             .announce(What::BackupDeleted { id: id.to_owned() }, reason);

@@ -1,12 +1,12 @@
 //! Takes backups when they are due, and again when they have failed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_api::What;
 use etcd_backoff::Backoff;
 use etcd_backup::catalog::Catalog;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::full::FullBackups;
@@ -17,7 +17,7 @@ use super::verification::Verifier;
 use crate::adapters::members::snapshots::{Donors, can_be_taken};
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::state::clock;
+use crate::controllers::jobs::JobKind;
 
 /// Each look at a store on the network is some requests.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
@@ -175,15 +175,27 @@ impl BackupSchedule {
             LOOK_EVERY
         };
         let age = repository.listing_age();
-        if age.is_none_or(|age| age >= interval) || repository.store().await.is_err() {
+        let opens = async {
+            self.context
+                .jobs
+                .run(JobKind::Listing, repository.store())
+                .await
+                .flatten()
+                .is_ok()
+        };
+        if age.is_none_or(|age| age >= interval) || !opens.await {
             repository.look().await?;
+            repository.forward_earlier_stores().await;
         }
         if age.is_none()
             && let Some(newest) = repository.catalog().newest_backup()
         {
             self.verifier.resume_verification(newest);
         }
-        repository.know_segments().await
+        self.context
+            .jobs
+            .run(JobKind::Listing, repository.know_segments())
+            .await?
     }
 
     fn moment(&self) -> Moment {
@@ -192,7 +204,7 @@ impl BackupSchedule {
             last_ended,
         } = *self.state();
         Moment {
-            now_ms: clock::now().0,
+            now_ms: self.context.clock.now().0,
             due_ms: next_scheduled_ms(&self.repository, &self.repository.catalog()),
             failures,
             since_last: last_ended.map(|ended| ended.elapsed()),

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{Read, Seek};
 use std::pin::pin;
 use std::sync::{Arc, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aws_lc_rs::digest;
 use aws_lc_rs::digest::SHA256;
@@ -22,6 +22,7 @@ use etcd_keys::{Database, Wanted, rewriting};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 use self::resolution::Resolved;
 use super::recorder::Recorder;

@@ -29,8 +29,8 @@ use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
+use crate::controllers::jobs::JobKind;
 use crate::controllers::keyspace::{Doing, KeyReader, aside};
-use crate::state::clock;
 
 /// How long an agent with enough resources is looked for.
 const BEGUN_WITHIN: Duration = Duration::from_secs(600);
@@ -130,7 +130,7 @@ impl Verifier {
             .take_if(|retry| retry.backup == manifest.id);
         let failures = retry.map_or(0, |retry| retry.failures);
         let (this, manifest) = (Arc::clone(self), manifest.clone());
-        let started_ms = clock::now().0;
+        let started_ms = self.context.clock.now().0;
         tokio::spawn(async move {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let followed = async {
@@ -142,7 +142,8 @@ impl Verifier {
                 }
                 Ok(outcome)
             };
-            let outcome = caught(followed).await;
+            let job = JobKind::Verification(id.clone());
+            let outcome = this.context.jobs.run(job, caught(followed)).await.flatten();
             if let Err(why) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
                 this.repository.note_unverified(&id, &why);
                 this.retry_later(id, failures + 1);
@@ -367,7 +368,7 @@ impl Verifier {
             Err(why) => (None, Some(why.to_string())),
         };
         let verified = VerifiedMoment {
-            at_ms: clock::now().0,
+            at_ms: self.context.clock.now().0,
             revision,
             error,
         };

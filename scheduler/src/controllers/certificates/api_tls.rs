@@ -27,7 +27,7 @@ const CLIENT_CA: &str = "scheduler.client_ca";
 /// The certificate of the API, and its key.
 pub struct Tls {
     certificate: PathBuf,
-    files: CredentialFile<Loaded>,
+    files: Arc<CredentialFile<Loaded>>,
 }
 
 struct Loaded {
@@ -102,8 +102,9 @@ impl Tls {
         let Some((leaf, intermediates)) = chain.split_first() else {
             return std::future::pending().await;
         };
+        let mut changes = credential_file::Changes::subscribe();
         loop {
-            credential_file::next_check().await;
+            changes.next_or_retry().await;
             let loaded = self.files.current();
             if loaded
                 .verifier

@@ -12,8 +12,9 @@ use crate::adapters::store::StandbyReport;
 impl Certificates {
     pub(crate) async fn watch_key(self: Arc<Self>) {
         let mut reloads = credential_file::reloads();
+        let mut changes = credential_file::Changes::subscribe();
         loop {
-            credential_file::next_check().await;
+            changes.next_or_retry().await;
             // A URL may count requests, so it is fetched again only on a reload.
             if std::mem::replace(&mut reloads, credential_file::reloads()) != reloads {
                 self.sealing.fetch().await;

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::{Doing, KeyReader, aside};
 use crate::adapters::members::hashing::fit_in_memory;
 use crate::controllers::context::Context;
+use crate::controllers::jobs::JobKind;
 use crate::state::clock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -63,7 +64,12 @@ impl MemberComparison {
     }
 
     pub(crate) async fn run_round(&self) -> Result<HashRound, String> {
-        let round = Box::pin(self.compare()).await;
+        let round = self
+            .context
+            .jobs
+            .run(JobKind::Comparison, self.compare())
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()));
         self.error.send_replace(round.as_ref().err().cloned());
         round
     }

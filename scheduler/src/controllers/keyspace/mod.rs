@@ -19,6 +19,7 @@ use crate::adapters::members::snapshots;
 use crate::adapters::members::snapshots::{Donors, Source};
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::jobs;
 
 /// The network and the reader work side by side.
 const PIECES_AHEAD: usize = 8;
@@ -154,6 +155,7 @@ impl KeyReader {
         );
         let mut received = 0;
         while let Some(piece) = coming.pieces.try_next().await? {
+            jobs::progress();
             received += piece.len() as u64;
             let percent = (received * 100 / coming.bytes.max(1)).min(100);
             doing.set(format!("reading {}: {percent} %", coming.name));

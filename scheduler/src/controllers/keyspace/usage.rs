@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::{Doing, KeyReader, aside};
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoKeys;
+use crate::controllers::jobs::JobKind;
 use crate::state::clock;
 use crate::state::published::Published;
 
@@ -214,8 +215,12 @@ impl UsageMeter {
                 continue;
             };
             if fill.needs_measuring(self.state().of_full.as_ref()) {
-                let measured = self.measure("", &Doing::default()).await;
-                self.state().of_full = Some((measured, fill));
+                let measured = self
+                    .context
+                    .jobs
+                    .run(JobKind::Usage, self.measure("", &Doing::default()))
+                    .await;
+                self.state().of_full = measured.ok().zip(Some(fill));
             }
         }
     }

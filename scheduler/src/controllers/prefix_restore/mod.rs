@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use etcd_api::What;
 use etcd_api::keys::{PartialRestore, PartialState, PrefixOrder};
 use etcd_backoff::Backoff;
+use etcd_backup::catalog::Warning;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -20,6 +21,7 @@ use crate::controllers::backups::repository::Repository;
 use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
+use crate::controllers::jobs::JobKind;
 use crate::controllers::keyspace::{Doing, KeyReader, aside};
 use crate::state::clock;
 use crate::state::commands::Actor;
@@ -214,7 +216,11 @@ impl PrefixRestore {
         let (this, store) = (Arc::clone(self), Arc::clone(store));
         tokio::spawn(async move {
             let mut is_stopped = this.is_stopped.subscribe();
-            let work = caught(async { Ok(this.try_until_written(&store).await) });
+            let work = caught(
+                this.context
+                    .jobs
+                    .run(JobKind::PrefixRestore, this.try_until_written(&store)),
+            );
             let (state, why) = tokio::select! {
                 ended = Box::pin(work) => match ended.unwrap_or_else(|why| Err(why.into())) {
                     Ok(()) => (PartialState::Complete, None),
@@ -229,7 +235,20 @@ impl PrefixRestore {
                 ..before
             };
             drop(hold);
+            let is_complete = ended.state == PartialState::Complete;
             this.end_partial(&store, ended).await;
+            // Only a newer backup ends the advice to restore.
+            let warnings = this.repository.catalog().warnings(None, None);
+            if is_complete
+                && warnings
+                    .iter()
+                    .any(|warning| matches!(warning, Warning::Worse { .. }))
+                && let Ok(backup) =
+                    this.full.enter_next("the end of a prefix restore").await
+            {
+                // A failure is an event and a warning.
+                let _ = this.full.take_and_verify(&backup).await;
+            }
         });
     }
 

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
 use crate::controllers::errors::NoKeys;
+use crate::controllers::jobs;
 use crate::controllers::keyspace::usage::Fill;
 use crate::controllers::keyspace::{Doing, aside};
 
@@ -155,6 +156,7 @@ impl PrefixRestore {
             }
         });
         while let Some((writes, reply)) = batches.recv().await {
+            jobs::progress();
             self.doing.set(format!("writing to {}", source.pod));
             self.judge_cluster(order)?;
             // Clients write, too.

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
-use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use etcd_config::{Options, Value, option_table, text_file};
 use serde::{Deserialize, Serialize};
 
+use crate::adapters::retired_secrets::{PASSWORD_ITERATIONS, TokenId, digest};
+
+pub(super) const TOKENS: &str = "scheduler.token_file";
 pub(super) const ROOT_PASSWORD: &str = "etcd.root_password";
 
 /// Any other option with a path is a credential file, so a new one cannot be forgotten.
@@ -24,8 +26,15 @@ const NO_CREDENTIALS: [&str; 9] = [
     "etcd.tls_key",
 ];
 
-/// People choose the password of `root`, so guesses must be slow.
-const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).unwrap();
+/// Besides that of `root`, these files have passwords that people may have chosen.
+const WITH_PASSWORDS: [&str; 3] = [
+    "backup.credentials",
+    "scheduler.mesos_credential",
+    "scheduler.zookeeper_credentials",
+];
+
+/// Begins a digest that was stretched.
+const STRETCHED: char = 's';
 
 /// The credential files, by option.
 pub(crate) fn files(options: &Options) -> BTreeMap<&'static str, PathBuf> {
@@ -53,35 +62,73 @@ pub(super) fn is_host_specific(option: &str) -> bool {
 /// One line, certificate or key of a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Secret {
-    digest: String,
+    pub(super) digest: String,
     /// Otherwise any secret will do that its peer accepts, which a standby tries.
     pub(super) is_required: bool,
+}
+
+impl Secret {
+    /// Makes guesses slow. It starts from the digest that 1.4.0 has stored, so it needs no secret.
+    pub(super) fn stretched(mut self, option: &str, key: &str) -> Self {
+        if WITH_PASSWORDS.contains(&option)
+            && !self.is_required
+            && !self.digest.starts_with(STRETCHED)
+        {
+            self.digest = format!(
+                "{STRETCHED}{}",
+                digest(self.digest.as_bytes(), key, PASSWORD_ITERATIONS)
+            );
+        }
+        self
+    }
 }
 
 /// By option.
 pub(super) type Digests = BTreeMap<String, BTreeSet<Secret>>;
 
-/// Leaves out the files that cannot be read. Their users report that.
-pub(super) fn read(options: &Options, key: &str) -> Digests {
-    let read = |(option, path): (&str, PathBuf)| {
-        Some((
-            option.to_owned(),
-            of(option, &std::fs::read(path).ok()?, key),
-        ))
-    };
-    // A pipe can be read only once.
-    files(options)
-        .into_iter()
-        .filter(|(_, path)| path.is_file())
-        .filter_map(read)
-        .collect()
+/// All credential files at one moment.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Snapshot {
+    pub(super) digests: Digests,
+    /// The digest of each line's [`TokenId`], by that of the line.
+    pub(super) token_ids: BTreeMap<String, String>,
 }
 
-pub(super) fn of(option: &str, content: &[u8], key: &str) -> BTreeSet<Secret> {
+impl Snapshot {
+    /// Leaves out the files that cannot be read. Their users report that.
+    pub(super) fn read(files: &BTreeMap<&'static str, PathBuf>, key: &str) -> Self {
+        let mut snapshot = Snapshot::default();
+        // A pipe can be read only once.
+        for (option, path) in files.iter().filter(|(_, path)| path.is_file()) {
+            if let Ok(content) = std::fs::read(path) {
+                snapshot.add(option, &content, key);
+            }
+        }
+        snapshot
+    }
+
+    pub(super) fn add(&mut self, option: &str, content: &[u8], key: &str) {
+        // A file is empty for a moment while it is rewritten. Only the token file may stay so.
+        if option != TOKENS && content.trim_ascii().is_empty() {
+            return;
+        }
+        let secrets = self.digests.entry(option.to_owned()).or_default();
+        for part in parts(option, content) {
+            let secret = secret(option, &part, key);
+            if option == TOKENS {
+                self.token_ids
+                    .insert(secret.digest.clone(), TokenId::of_line(&part).digest(key));
+            }
+            secrets.insert(secret);
+        }
+    }
+}
+
+fn parts(option: &str, content: &[u8]) -> Vec<String> {
     let text =
         text_file::decode(content).unwrap_or_else(|_| hex::encode(content.trim_ascii()));
     let blocks = pem::parse_many(&text).unwrap_or_default();
-    let parts: Vec<String> = if option == ROOT_PASSWORD {
+    if option == ROOT_PASSWORD {
         vec![text.trim().to_owned()]
     } else if blocks.is_empty() || option == "scheduler.ca_key_file" {
         text.lines()
@@ -91,34 +138,25 @@ pub(super) fn of(option: &str, content: &[u8], key: &str) -> BTreeSet<Secret> {
             .collect()
     } else {
         blocks.iter().map(pem::encode).collect()
-    };
+    }
+}
+
+fn secret(option: &str, part: &str, key: &str) -> Secret {
     let iterations = if option == ROOT_PASSWORD {
         PASSWORD_ITERATIONS
     } else {
         NonZeroU32::MIN
     };
-    parts
-        .iter()
-        .map(|part| {
-            let mut digest = [0; 8];
-            pbkdf2::derive(
-                PBKDF2_HMAC_SHA256,
-                iterations,
-                key.as_bytes(),
-                part.as_bytes(),
-                &mut digest,
-            );
-            let is_required = match option {
-                "scheduler.ca_key_file"
-                | "scheduler.zookeeper_credentials"
-                | "scheduler.mesos_credential" => false,
-                "backup.credentials" => part.contains("AGE_SECRET_KEY"),
-                _ => true,
-            };
-            Secret {
-                digest: hex::encode(digest),
-                is_required,
-            }
-        })
-        .collect()
+    let is_required = match option {
+        "scheduler.ca_key_file"
+        | "scheduler.zookeeper_credentials"
+        | "scheduler.mesos_credential" => false,
+        "backup.credentials" => part.contains("AGE_SECRET_KEY"),
+        _ => true,
+    };
+    Secret {
+        digest: digest(part.as_bytes(), key, iterations),
+        is_required,
+    }
+    .stretched(option, key)
 }

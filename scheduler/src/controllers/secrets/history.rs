@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::digests::{Digests, Secret, is_host_specific};
+use super::digests::{Digests, ROOT_PASSWORD, Secret, TOKENS, is_host_specific};
 
 /// For each option. The state store limits the size of an entry.
 const RETIRED_LIMIT: usize = 100;
@@ -23,7 +23,12 @@ pub(super) struct History {
     retired: BTreeMap<String, Vec<Secret>>,
     /// What the operator's copy of the files has, as far as that is known.
     kept: Option<Digests>,
+    /// As in a snapshot, for the current and retired lines. 1.4.0 has stored none.
+    pub(super) token_ids: BTreeMap<String, String>,
 }
+
+/// A retired secret of these options is not used. Another file's may still be needed, as to decrypt a backup.
+pub(super) const FILTERED: [&str; 2] = [TOKENS, ROOT_PASSWORD];
 
 /// How a standby's files differ from those of the active scheduler.
 #[derive(Debug, Default, PartialEq)]
@@ -35,7 +40,82 @@ pub(crate) struct Comparison {
 }
 
 impl History {
-    pub(super) fn has_retired(&self, option: &str, secrets: &BTreeSet<Secret>) -> bool {
+    /// Migrates what 1.4.0 has stored.
+    pub(super) fn stretch_digests(&mut self) {
+        let key = &self.key;
+        for (option, secrets) in self
+            .current
+            .iter_mut()
+            .chain(self.kept.iter_mut().flatten())
+        {
+            *secrets = std::mem::take(secrets)
+                .into_iter()
+                .map(|secret| secret.stretched(option, key))
+                .collect();
+        }
+        for (option, secrets) in &mut self.retired {
+            *secrets = secrets
+                .drain(..)
+                .map(|secret| secret.stretched(option, key))
+                .collect();
+        }
+    }
+
+    /// The same for all lines with one token and scope.
+    pub(super) fn id_of<'a>(&'a self, secret: &'a Secret) -> &'a String {
+        self.token_ids.get(&secret.digest).unwrap_or(&secret.digest)
+    }
+
+    pub(super) fn retired_ids(&self, option: &str) -> BTreeSet<String> {
+        let current: BTreeSet<&String> = self
+            .current
+            .get(option)
+            .into_iter()
+            .flatten()
+            .map(|secret| self.id_of(secret))
+            .collect();
+        let retired = self
+            .retired
+            .get(option)
+            .into_iter()
+            .flatten()
+            .map(|secret| self.id_of(secret));
+        retired
+            .filter(|id| !current.contains(id))
+            .cloned()
+            .collect()
+    }
+
+    /// The options whose files, on another host than the last, have a retired secret or lack a required one.
+    pub(super) fn outdated_at_takeover(
+        &self,
+        host: &str,
+        files: &Digests,
+    ) -> Vec<String> {
+        let is_outdated = |option: &str, own| {
+            self.host != host
+                && !is_host_specific(option)
+                && self.problem(option, own).is_some()
+        };
+        files
+            .iter()
+            .filter(|(option, own)| is_outdated(option, own))
+            .map(|(option, _)| option.clone())
+            .collect()
+    }
+
+    fn problem(&self, option: &str, own: &BTreeSet<Secret>) -> Option<&'static str> {
+        let mut missing = self.current.get(option)?.difference(own);
+        if self.has_retired(option, own) {
+            Some("has a secret that was removed on the active scheduler's host")
+        } else {
+            missing
+                .any(|secret| secret.is_required)
+                .then_some("lacks a secret that the active scheduler uses")
+        }
+    }
+
+    fn has_retired(&self, option: &str, secrets: &BTreeSet<Secret>) -> bool {
         self.retired
             .get(option)
             .into_iter()
@@ -78,12 +158,21 @@ impl History {
             retired.retain(|secret| !secrets.contains(secret));
             if is_takeover {
                 how += "; the scheduler that took over has another file";
-            } else {
+            }
+            if !is_takeover || FILTERED.contains(&option.as_str()) {
                 retired.extend(old.difference(&secrets).cloned());
                 retired.drain(..retired.len().saturating_sub(RETIRED_LIMIT));
             }
             changes.push((option, how));
         }
+        let lines = self
+            .current
+            .get(TOKENS)
+            .into_iter()
+            .flatten()
+            .chain(self.retired.get(TOKENS).into_iter().flatten());
+        let known: BTreeSet<&String> = lines.map(|line| &line.digest).collect();
+        self.token_ids.retain(|line, _| known.contains(line));
         if self.kept.is_none() {
             self.mark_kept();
         }
@@ -110,17 +199,9 @@ impl History {
             .iter()
             .filter(|(option, _)| !is_host_specific(option))
         {
-            let Some(active) = self.current.get(option).filter(|active| *active != own)
-            else {
-                continue;
-            };
-            if self.has_retired(option, own) {
-                comparison.problems.push(format!("its {option} has a secret that was removed on the active scheduler's host"));
-            } else if active.difference(own).any(|secret| secret.is_required) {
-                comparison.problems.push(format!(
-                    "its {option} lacks a secret that the active scheduler uses"
-                ));
-            } else {
+            if let Some(problem) = self.problem(option, own) {
+                comparison.problems.push(format!("its {option} {problem}"));
+            } else if self.current.get(option).is_some_and(|active| active != own) {
                 comparison.differences.push(option.clone());
             }
         }
@@ -133,14 +214,10 @@ mod tests {
     use super::*;
     use crate::controllers::secrets::digests;
 
-    const TOKENS: &str = "scheduler.token_file";
-
     fn file(option: &str, text: &str) -> Digests {
-        [(
-            option.to_owned(),
-            digests::of(option, text.as_bytes(), "key"),
-        )]
-        .into()
+        let mut snapshot = digests::Snapshot::default();
+        snapshot.add(option, text.as_bytes(), "key");
+        snapshot.digests
     }
 
     #[test]
@@ -198,6 +275,23 @@ mod tests {
             []
         );
         assert!(history.changed_since_kept().is_empty());
+    }
+
+    #[test]
+    fn the_quick_digest_of_a_password_is_replaced_by_a_slow_one() {
+        const OPTION: &str = "scheduler.mesos_credential";
+        let files = serde_json::json!({OPTION: [{"digest": "ffab61b68fa3be93", "is_required": false}]});
+        let sample = serde_json::json!({"key": "key", "current": files, "kept": files, "retired": files});
+        let mut history: History = serde_json::from_value(sample).unwrap();
+        for _ in 0..2 {
+            history.stretch_digests();
+            assert_eq!(history.current, file(OPTION, "secret"));
+            assert!(
+                !serde_json::to_string(&history)
+                    .unwrap()
+                    .contains("ffab61b68fa3be93")
+            );
+        }
     }
 
     #[test]

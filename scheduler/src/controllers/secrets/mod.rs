@@ -1,23 +1,27 @@
-//! Follows all credential files. Each change is an event, standbys compare their files with the active scheduler's,
-//! and `doctor` knows when the operator's copy is outdated.
+//! Follows all credential files. Each change is an event, revocations outlast a takeover, standbys compare their files
+//! with the active scheduler's, and `doctor` knows when the operator's copy is outdated.
 
 mod digests;
 mod history;
+mod revocation;
 
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::What;
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_config::Options;
+use etcd_planner::record::TargetId;
+use tracing::warn;
 
 use super::context::Context;
-use crate::adapters::credential_file::{self, Version};
+use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::store::{Entry, Store, StoreError, this_scheduler};
-use digests::ROOT_PASSWORD;
 pub(crate) use digests::files;
+use digests::{ROOT_PASSWORD, Snapshot};
 use history::{Comparison, History};
+use revocation::{Outdated, Revocations};
 
 const KEY: &str = "secret-digests";
 
@@ -37,7 +41,9 @@ impl ActiveSecrets {
     }
 
     pub(crate) fn compare(&self, standby: &Options) -> Comparison {
-        self.0.compare(&digests::read(standby, &self.0.key))
+        let mut history = self.0.clone();
+        history.stretch_digests();
+        history.compare(&Snapshot::read(&files(standby), &history.key).digests)
     }
 }
 
@@ -45,25 +51,37 @@ pub(crate) struct SecretWatcher {
     context: Arc<Context>,
     store: Arc<Store>,
     entry: Entry<History>,
-    state: Mutex<State>,
-}
-
-struct State {
-    history: History,
     options: Options,
-    /// The file of `etcd.root_password`, if it had a retired password at the start and is unchanged since.
-    stale_password: Option<FileStamp>,
+    /// Held during a read, so that no earlier snapshot follows a later one.
+    watched: Mutex<WatchedFiles>,
+    revocations: Mutex<Revocations>,
 }
 
-type FileStamp = (PathBuf, i64, i64);
+/// The files that the options of one target name.
+struct WatchedFiles {
+    target: TargetId,
+    paths: BTreeMap<&'static str, PathBuf>,
+    snapshot: Arc<CredentialFile<Snapshot>>,
+}
 
-fn password_stamp(options: &Options) -> Option<FileStamp> {
-    let path = files(options).remove(ROOT_PASSWORD)?;
-    let file = path.metadata().ok()?;
-    Some((path, file.ctime(), file.ctime_nsec()))
+impl WatchedFiles {
+    fn new(target: TargetId, options: &Options, key: String) -> Self {
+        let (paths, to_read) = (files(options), files(options));
+        let read = move || Ok(Snapshot::read(&to_read, &key));
+        WatchedFiles {
+            target,
+            snapshot: CredentialFile::new(
+                paths.values().cloned().collect(),
+                Snapshot::default(),
+                read,
+            ),
+            paths,
+        }
+    }
 }
 
 impl SecretWatcher {
+    /// Retired secrets are filtered when this returns, so it has to precede the API and the event loop.
     pub(crate) fn open(
         context: Arc<Context>,
         store: &Arc<Store>,
@@ -74,119 +92,138 @@ impl SecretWatcher {
             history.key = uuid::Uuid::new_v4().to_string();
         }
         history.scheduler = this_scheduler();
-        let password = digests::read(options, &history.key)
-            .remove(ROOT_PASSWORD)
-            .unwrap_or_default();
-        let stale_password = password_stamp(options)
-            .filter(|_| history.has_retired(ROOT_PASSWORD, &password));
-        let state = Mutex::new(State {
-            history,
-            options: options.clone(),
-            stale_password,
-        });
-        Ok(SecretWatcher {
+        history.stretch_digests();
+        let target = context.published.borrow().target_id.clone();
+        let watched = WatchedFiles::new(target, options, history.key.clone());
+        let watcher = SecretWatcher {
             context,
             store: Arc::clone(store),
             entry,
-            state,
-        })
+            options: options.clone(),
+            revocations: Mutex::new(Revocations::new(
+                history,
+                &watched.snapshot.current(),
+            )),
+            watched: Mutex::new(watched),
+        };
+        watcher.read_files()?;
+        Ok(watcher)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn revocations(&self) -> MutexGuard<'_, Revocations> {
+        self.revocations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs as long as the event loop.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut seen = None;
+        let mut changes = credential_file::Changes::subscribe();
         while !self.context.results.is_closed() {
-            let target = self.context.published.borrow().target_id.clone();
-            let paths = Vec::from_iter(files(&self.state().options).into_values());
-            let inputs = Some((target, Version::of(&paths)));
-            let watcher = Arc::clone(&self);
-            if inputs != seen
-                && let Ok(Ok(())) =
-                    tokio::task::spawn_blocking(move || watcher.read_files()).await
-            {
-                seen = inputs;
-            }
-            self.entry.save(|| self.state().history.clone()).await;
-            credential_file::next_check().await;
+            self.refresh().await;
+            changes.next_or_retry().await;
         }
+    }
+
+    /// Records what the files have now. After a failure, the next call tries again.
+    pub(crate) async fn refresh(self: &Arc<Self>) {
+        let watcher = Arc::clone(self);
+        let _ = tokio::task::spawn_blocking(move || watcher.read_files()).await;
+        self.entry.save(|| self.revocations().history.clone()).await;
     }
 
     /// It blocks.
     pub(crate) fn read_files(&self) -> Result<(), StoreError> {
+        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         let target = self.context.published.borrow().target_id.clone();
-        let stored = self.store.options(&target)?;
-        let options = self.state().options.clone();
-        let options = stored
-            .map(|stored| stored.in_process_of(&options))
-            .unwrap_or(options);
-        let key = self.state().history.key.clone();
-        let (mut new, stamp, named) = (
-            digests::read(&options, &key),
-            password_stamp(&options),
-            files(&options),
-        );
+        if target != watched.target
+            && let Some(stored) = self.store.options(&target)?
+        {
+            let key = self.revocations().history.key.clone();
+            *watched =
+                WatchedFiles::new(target, &stored.in_process_of(&self.options), key);
+        }
+        let snapshot = watched.snapshot.current();
         let host = format!(
             "{} {}",
             rustix::system::uname().nodename().to_string_lossy(),
-            options.scheduler.listen
+            self.options.scheduler.listen
         );
 
-        let mut state = self.state();
-        state
-            .stale_password
-            .take_if(|stale| Some(&*stale) != stamp.as_ref());
-        if state.stale_password.is_some() {
-            new.remove(ROOT_PASSWORD);
-        }
-        state.options = options;
-        state
+        let mut revocations = self.revocations();
+        revocations
             .history
             .current
-            .retain(|option, _| named.contains_key(option.as_str()));
-        for (option, how) in state.history.update(&host, new) {
+            .retain(|option, _| watched.paths.contains_key(option.as_str()));
+        let changes = revocations.update(&host, &snapshot);
+        revocations.retired_secrets().publish();
+        for (option, how) in changes {
             self.context.announce(What::SecretChanged { option }, &how);
         }
+        let outdated: Vec<Condition> = watched
+            .paths
+            .iter()
+            .filter_map(|(option, path)| {
+                Some(condition(option, path, *revocations.outdated.get(*option)?))
+            })
+            .collect();
+        self.context.findings.send_modify(|findings| {
+            // Without a token, nobody can read `status`.
+            for new in outdated
+                .iter()
+                .filter(|new| !findings.outdated_files.contains(new))
+            {
+                warn!("{new}");
+            }
+            findings.outdated_files = outdated;
+            findings.changed_since_kept = revocations
+                .history
+                .changed_since_kept()
+                .into_iter()
+                .map(str::to_owned)
+                .collect();
+        });
         Ok(())
     }
 
-    pub(crate) fn is_password_stale(&self) -> bool {
-        self.state().stale_password.is_some()
-    }
-
     /// Records that the operator has copied the files as they were read last.
-    pub(crate) async fn mark_kept(&self) {
-        self.state().history.mark_kept();
-        self.entry.save(|| self.state().history.clone()).await;
+    pub(crate) async fn mark_kept(self: &Arc<Self>) {
+        self.revocations().history.mark_kept();
+        self.refresh().await;
     }
+}
 
-    /// The options whose files have changed since then.
-    pub(crate) fn changed_since_kept(&self) -> Vec<String> {
-        self.state()
-            .history
-            .changed_since_kept()
-            .into_iter()
-            .map(str::to_owned)
-            .collect()
-    }
-
-    pub(crate) fn condition(&self) -> Option<Condition> {
-        let (path, ..) = self.state().stale_password.clone()?;
-        let cause = format!(
-            "{ROOT_PASSWORD} of {} has an earlier password, so etcd keeps its current one",
-            this_scheduler()
-        );
-        Some(
-            Condition::of_service(Code::CredentialsUnusable, cause).with([
-                Remedy::manual(format!(
-                    "Put the current password into {}",
-                    path.display()
-                )),
-                Remedy::manual("To set the earlier one again, touch that file"),
-            ]),
-        )
-    }
+fn condition(option: &str, path: &Path, outdated: Outdated) -> Condition {
+    const FOR_TOKENS: &str = "To allow a revoked token again, save that file with other tokens only, wait 5 s, and add it";
+    let (code, problem, content, alternative) = match outdated {
+        Outdated::Unfiltered => (
+            Code::SecretsDiffer,
+            "may be outdated, since it differs from the previous scheduler's",
+            "content",
+            "If that file is right, restart this scheduler",
+        ),
+        _ if option == ROOT_PASSWORD => (
+            Code::CredentialsUnusable,
+            "has an earlier password, so etcd keeps its current one",
+            "password",
+            "To set the earlier one again, write it 5 s after that",
+        ),
+        Outdated::SomeRetired => (
+            Code::CredentialsUnusable,
+            "has revoked tokens, which stay rejected",
+            "tokens",
+            FOR_TOKENS,
+        ),
+        Outdated::AllRetired => (
+            Code::CredentialsUnusable,
+            "has only revoked tokens, so the API accepts none",
+            "tokens",
+            FOR_TOKENS,
+        ),
+    };
+    Condition::of_service(code, format!("{option} of {} {problem}", this_scheduler()))
+        .with([
+            Remedy::manual(format!("Put the current {content} into {}", path.display())),
+            Remedy::manual(alternative),
+        ])
 }

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use super::backups::repository::Repository;
 use super::certificates::{self, CertificateError, Certificates};
 use super::errors::NoBackup;
+use super::jobs::JobKind;
 use crate::adapters::credential_file;
 use crate::adapters::mesos::adoption::LostState;
 use crate::adapters::store::{Entry, Store, StoreError};
@@ -47,7 +48,11 @@ pub(crate) enum StateCopyError {
     )]
     NotConfigured,
     #[error(
-        "this scheduler has a state of its own, or is still looking for an earlier service"
+        "this scheduler already has a state, so nothing is left to restore or ignore. See `status`"
+    )]
+    HasState,
+    #[error(
+        "this scheduler needs no decision now: it is looking for the members of an earlier service. See `status`"
     )]
     NotWaiting,
     #[error(
@@ -79,7 +84,6 @@ pub(crate) struct StateCopies {
     /// Held during a decision about the lost state.
     installation: tokio::sync::Mutex<Installation>,
     lost: watch::Sender<LostState>,
-    failure: watch::Sender<Option<String>>,
 }
 
 impl StateCopies {
@@ -98,7 +102,6 @@ impl StateCopies {
             entry,
             installation: tokio::sync::Mutex::new(installation),
             lost: watch::Sender::new(LostState::Undecided(None)),
-            failure: watch::Sender::default(),
         })
     }
 
@@ -110,12 +113,11 @@ impl StateCopies {
         self.certificates.has_provided_key() && !self.repository.config().is_own_disk
     }
 
-    /// Why the backup store may lack the current state.
-    pub(crate) fn failure(&self) -> Option<String> {
-        self.failure
-            .borrow()
-            .clone()
-            .filter(|_| self.is_configured())
+    fn report(&self, failure: Option<String>) {
+        self.repository
+            .context
+            .findings
+            .send_modify(|findings| findings.state_copy_failure = failure);
     }
 
     /// Runs as long as the event loop.
@@ -131,6 +133,7 @@ impl StateCopies {
         };
         let mut updates = self.repository.context.published.clone();
         let (mut attempted, mut due) = (None, Instant::now());
+        let mut changes = credential_file::Changes::subscribe();
         while !self.repository.context.results.is_closed() {
             let published = self.published();
             if !published.record.has_begun() {
@@ -142,9 +145,14 @@ impl StateCopies {
                     self.certificates.keys_for_writing().ok(),
                 ));
                 if inputs != attempted || Instant::now() >= due {
-                    let failure = self
-                        .save(&published)
-                        .await
+                    let saved = self
+                        .repository
+                        .context
+                        .jobs
+                        .run(JobKind::StateCopy, self.save(&published))
+                        .await;
+                    let failure = saved
+                        .unwrap_or_else(|error| Err(error.into()))
                         .err()
                         .map(|error| error.to_string());
                     due = Instant::now()
@@ -152,11 +160,14 @@ impl StateCopies {
                             .as_ref()
                             .map_or(READ_BACK_INTERVAL, |_| RETRY_INTERVAL);
                     attempted = inputs;
-                    self.failure.send_replace(failure);
+                    self.report(failure);
                 }
+            } else {
+                attempted = None;
+                self.report(None);
             }
             tokio::select! {
-                () = credential_file::next_check() => {}
+                () = changes.next_or_retry() => {}
                 _ = updates.wait_for(|newer| version(newer) != version(&published)) => {}
             }
         }

@@ -120,7 +120,10 @@ impl StateCopies {
                 ));
             }
         };
-        let mut warnings = Vec::new();
+        // The listing's error is in `status`.
+        let _ = self.repository.listed().await;
+        let mut warnings =
+            Vec::from_iter(self.repository.moved().map(|moved| format!("{moved}.")));
         if let Some(newest) = ids
             .iter()
             .rfind(|id| id.installation == chosen.id.installation && **id > chosen.id)
@@ -151,7 +154,9 @@ impl StateCopies {
             published.service_waiting,
             Some(WaitingReason::NotAdopted { .. })
         ) || matches!(*self.lost.borrow(), LostState::Undecided(_));
-        if is_waiting && !published.record.has_begun() {
+        if published.record.has_begun() {
+            Err(StateCopyError::HasState)
+        } else if is_waiting {
             Ok(())
         } else {
             Err(StateCopyError::NotWaiting)
@@ -176,6 +181,7 @@ impl StateCopies {
     ) -> Result<(), E> {
         let mut installation = self.installation.lock().await;
         self.validate_waiting()?;
+        let is_newest = self.is_newest(&copy.id).await?;
         *installation = Installation::default();
         self.lost
             .send_replace(LostState::Undecided(Some(NotAdopted::StateCopyFound)));
@@ -184,8 +190,8 @@ impl StateCopies {
             self.restore_cas(copy).await?;
         }
         set_options.await?;
-        // On other masters, the copy's installation may still run.
-        let name = if copy.state.masters == self.masters {
+        // On other masters, the copy's installation may still run. And an outdated copy must not become its newest.
+        let name = if copy.state.masters == self.masters && is_newest {
             copy.id.installation.clone()
         } else {
             random_name()
@@ -197,6 +203,13 @@ impl StateCopies {
         self.entry.save(|| installation.clone()).await;
         self.lost.send_replace(installation.lost_state());
         Ok(())
+    }
+
+    async fn is_newest(&self, id: &StateCopyId) -> Result<bool, StateCopyError> {
+        let all = self.repository.store().await?.state_copies().await?;
+        Ok(all
+            .iter()
+            .all(|other| other.installation != id.installation || other <= id))
     }
 
     /// The numbers come first, since CAs that the persisted state does not name are dropped.

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_api::backups::{Backup, VerifiedMoment};
@@ -61,9 +60,12 @@ impl Backups {
     ) -> Result<Self, StoreError> {
         let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
         context.fence = store.fence();
+        context.findings.send_modify(|findings| {
+            findings.is_migration_incomplete = saved.is_migration_incomplete
+        });
         let backups = Backups {
             persisted: Some(entry),
-            is_migration_incomplete: saved.is_migration_incomplete.into(),
+
             ..Backups::with_context(options, context)
         };
         if saved.store != backups.repository.config().url {
@@ -119,7 +121,11 @@ impl Backups {
             stores,
             history,
             not_verified,
-            is_migration_incomplete: self.is_migration_incomplete.load(Ordering::Relaxed),
+            is_migration_incomplete: self
+                .context
+                .findings
+                .borrow()
+                .is_migration_incomplete,
             attempt: self.full.export(),
             store: self.repository.config().url.clone(),
             continuous: Continuous {

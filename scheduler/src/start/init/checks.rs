@@ -89,6 +89,7 @@ pub(super) async fn run(options: &Options, files: &Files) -> Result<Checked, Ini
                 });
             }
             EarlierBackups::Unreadable(why) => backups = Err(why.to_owned()),
+            EarlierBackups::Moved(moved) => backups = Err(moved.to_string()),
         }
     }
     let have_passed = [
@@ -208,6 +209,12 @@ fn capacity(options: &Options, agents: &[Agent]) -> Outcome {
     );
     if suitable >= needed {
         return Ok(summary);
+    }
+    if agents.len() < needed && lacking.is_empty() {
+        return Err(format!(
+            "{summary}, and {needed} are needed. Wait until more agents have registered, which takes minutes after a restart of \
+             the masters or ZooKeeper, or add agents"
+        ));
     }
     let examples: String = lacking
         .iter()

@@ -17,15 +17,15 @@ use crate::samples;
 
 const POD: PodIndex = PodIndex(0);
 
-struct Etcd {
-    port: u16,
-    client: MemberClient,
+pub(crate) struct Etcd {
+    pub(crate) port: u16,
+    pub(crate) client: MemberClient,
     _process: Child,
     _directory: TempDir,
 }
 
 impl Etcd {
-    async fn start(token: &str) -> Self {
+    pub(crate) async fn start(token: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let port = TcpListener::bind("127.0.0.1:0")
             .await

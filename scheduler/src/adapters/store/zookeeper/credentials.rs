@@ -30,7 +30,7 @@ const OPTION: &str = "scheduler.zookeeper_credentials";
 pub(super) type Line = String;
 
 pub(super) struct Credentials {
-    file: CredentialFile<Vec<Line>>,
+    file: Arc<CredentialFile<Vec<Line>>>,
     seen: Mutex<BTreeSet<Line>>,
     /// By session. The client keeps each login, and repeats all of them at a reconnect.
     logins: tokio::sync::Mutex<BTreeSet<(i64, Line)>>,
@@ -184,6 +184,7 @@ impl ZooKeeper {
 /// Runs while the store is open.
 pub(super) async fn follow(place: ZooKeeperPlace, lock: Arc<Lock>) {
     let mut settled = Arc::<Vec<Line>>::default();
+    let mut changes = credential_file::Changes::subscribe();
     loop {
         let lines = place.lines();
         if lines != settled && lock.is_leader() {
@@ -201,7 +202,7 @@ pub(super) async fn follow(place: ZooKeeperPlace, lock: Arc<Lock>) {
         {
             lock_of(&lock.0).other_users = users;
         }
-        credential_file::next_check().await;
+        changes.next_or_retry().await;
     }
 }
 

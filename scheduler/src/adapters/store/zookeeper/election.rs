@@ -208,10 +208,11 @@ async fn queue(
     let options = LockOptions::new(Acls::new(&acl));
     let mut lock = std::pin::pin!(client.lock(prefix, holder.as_bytes(), options));
     let (started, mut logged) = (Instant::now(), None);
+    let mut changes = credential_file::Changes::subscribe();
     loop {
         tokio::select! {
             lock = &mut lock => return Ok(lock?.into_owned()),
-            () = credential_file::next_check() => {}
+            () = changes.next_or_retry() => {}
         }
         // The next check tries again, and the wait itself reports a lost session.
         let _ = credentials::authenticate(client, place).await;
@@ -237,6 +238,7 @@ async fn contend(
     locks: &str,
     readiness: watch::Receiver<Readiness>,
 ) -> Result<OwnedLockClient, Trouble> {
+    let mut changes = credential_file::Changes::subscribe();
     loop {
         let lock = queue(client, place, locks, None).await?;
         let since = Instant::now();
@@ -255,7 +257,7 @@ async fn contend(
         tracing::warn!("this standby is not ready, and leaves the lock to one that is");
         within(client.delete(lock.lock_path(), None)).await?;
         if *readiness.borrow() == Readiness::Rejected {
-            credential_file::next_check().await;
+            changes.next_or_retry().await;
         }
     }
 }

@@ -22,8 +22,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::FullBackups;
 use crate::controllers::errors::NoBackup;
+use crate::controllers::jobs;
 use crate::controllers::keyspace::spawn_parser;
-use crate::state::clock;
 
 /// Data of a client, and how many bytes it has if that was said.
 pub struct Upload {
@@ -249,7 +249,7 @@ impl FullBackups {
                     let opened = open_url(&url).await;
                     opened.map_err(|why| broken(why.without_url()))
                 };
-                let upload = this.in_time(upload).await?;
+                let upload = jobs::interruptible(upload).await?;
                 this.copy(&backup, upload, false, imported()).await
             };
             this.follow_copy(&backup, Box::pin(copy)).await
@@ -261,7 +261,9 @@ impl FullBackups {
     pub(crate) async fn inspect(&self, upload: Upload) -> Result<Scanned, NoBackup> {
         let source = Source::open(upload, false).await?;
         if let Some(directory) = self.repository.store().await?.directory() {
-            self.context.check_space(directory, source.length)?;
+            self.context
+                .check_store_space(directory, source.length)
+                .await?;
         }
         self.scan(source, Some(Wanted::default()), None).await
     }
@@ -318,10 +320,10 @@ impl FullBackups {
         known: Manifest,
     ) -> Result<Manifest, NoBackup> {
         let store = self.repository.store().await?;
-        let source = self.in_time(Source::open(upload, is_plain_copy)).await?;
+        let source = jobs::interruptible(Source::open(upload, is_plain_copy)).await?;
         let length = source.length;
         if let Some(directory) = store.directory() {
-            self.context.check_space(directory, length)?;
+            self.context.check_store_space(directory, length).await?;
         }
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         // No key is empty, so this finds only the revision.
@@ -329,7 +331,7 @@ impl FullBackups {
         let copied = self.scan(source, wanted, Some(&mut writing));
         let Scanned {
             contents, database, ..
-        } = match self.in_time(copied).await {
+        } = match jobs::interruptible(copied).await {
             Ok(scanned) => scanned,
             Err(why) => {
                 writing.abort().await;
@@ -346,7 +348,7 @@ impl FullBackups {
             },
             by: backup.by.clone(),
             begun_at_ms: backup.begun_at_ms,
-            ended_at_ms: clock::now().0,
+            ended_at_ms: self.context.clock.now().0,
             revision: database.map_or(known.revision, |database| database.revision),
             database_bytes: length,
             ..known

@@ -55,7 +55,7 @@ impl FullBackups {
                     BackupKind::SAFETY_PREFIX,
                     data.replaced_by
                         .as_deref()
-                        .unwrap_or("other data, which found this on a volume")
+                        .unwrap_or("a member's data (a reseed or rollback)")
                 ),
                 ..Manifest::default()
             },

@@ -18,7 +18,7 @@ use crate::adapters::members::snapshots;
 use crate::adapters::members::snapshots::{Begun, Donors, Source};
 use crate::controllers::backups::recorder::{FLUSHED_WITHIN, auth_of};
 use crate::controllers::errors::NoBackup;
-use crate::state::clock;
+use crate::controllers::jobs;
 use crate::state::published::Published;
 
 /// Takes a backup.
@@ -44,7 +44,10 @@ pub(crate) async fn take(
     let begun = snapshots::begin_any(&published, &backups.context.readers, donors).await;
     let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
     if let Some(directory) = store.directory()
-        && let Err(full) = backups.context.check_space(directory, begun.length)
+        && let Err(full) = backups
+            .context
+            .check_store_space(directory, begun.length)
+            .await
     {
         let keep = backups
             .repository
@@ -52,7 +55,10 @@ pub(crate) async fn take(
             .keep_to_make_room()
             .ok_or(full)?;
         backups.retention.delete_old(keep).await;
-        backups.context.check_space(directory, begun.length)?;
+        backups
+            .context
+            .check_store_space(directory, begun.length)
+            .await?;
     }
     let cluster_id = source.cluster_id.to_string();
     let manifest = Manifest {
@@ -72,7 +78,7 @@ pub(crate) async fn take(
         ..Manifest::default()
     };
     let mut writing = store.begin(&cluster_id, backup.begun_at_ms, begun.length)?;
-    let copy = backups.in_time(copy(backups, begun, &mut writing));
+    let copy = jobs::interruptible(copy(backups, begun, &mut writing));
     let content = content(backups, &published, &source, manifest.revision);
     let (copied, content) = tokio::join!(copy, content);
     if let Err(why) = copied {
@@ -80,7 +86,7 @@ pub(crate) async fn take(
         return Err(why);
     }
     let mut manifest = Manifest {
-        ended_at_ms: clock::now().0,
+        ended_at_ms: backups.context.clock.now().0,
         content,
         ..manifest
     };

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use super::Recorder;
 use super::buffer::SegmentBuffer;
 use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::jobs::JobKind;
 use crate::controllers::keyspace::aside;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,7 +51,9 @@ impl Recorder {
                 attempts_left,
                 ..
             } = skip;
-            match aside(move || Ok(this.backfill(&runtime, &skip, &backup)?)).await {
+            let backfill = aside(move || Ok(this.backfill(&runtime, &skip, &backup)?));
+            let ended = self.context.jobs.run(JobKind::Backfill, backfill).await;
+            match ended.unwrap_or_else(|error| Err(error.into())) {
                 Ok(()) => info!("closed the gap of the continuous backup"),
                 Err(error)
                     if attempts_left > 0

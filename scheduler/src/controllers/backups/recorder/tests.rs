@@ -12,6 +12,7 @@ use super::*;
 use crate::controllers::keyspace::Doing;
 use crate::controllers::workers::Backups;
 use crate::samples;
+use crate::state::clock;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Format 1: revision 5 puts `k=v` with lease 7 of 30 s, late; revision 6 deletes it.

@@ -9,7 +9,7 @@ use super::buffer::{SegmentBuffer, Unstored};
 use super::watching::{CHECKPOINT_EVERY, RETRY_STORE_AFTER, Session};
 use super::{Recorder, leases};
 use crate::controllers::errors::NoBackup;
-use crate::state::clock;
+use crate::controllers::jobs::JobKind;
 
 impl Session<'_> {
     /// Stores each segment when it is due, until the watch has ended.
@@ -19,7 +19,8 @@ impl Session<'_> {
         while changes.changed().await.is_ok() {
             let (head, has_ended, is_due) = {
                 let buffer = changes.borrow_and_update();
-                let is_due = buffer.is_due(clock::now().0) || buffer.open.is_none();
+                let is_due = buffer.is_due(self.recorder.context.clock.now().0)
+                    || buffer.open.is_none();
                 (buffer.head, buffer.has_ended, is_due)
             };
             if !is_due && self.recorder.stored_ms.receiver_count() == 0 {
@@ -86,7 +87,14 @@ impl Session<'_> {
         F: Future<Output = Result<T, NoBackup>>,
     {
         while self.recorder.repository.config().url == self.config.url {
-            let why = match attempt().await {
+            let why = match self
+                .recorder
+                .context
+                .jobs
+                .run(JobKind::SegmentUpload, attempt())
+                .await
+                .flatten()
+            {
                 Ok(result) => return Some(result),
                 Err(why) => why.to_string(),
             };

@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_admin::EtcdError;
 use etcd_admin::watching::{Watch, WatchError};
@@ -11,7 +11,7 @@ use etcd_backup::catalog::View;
 use etcd_backup::timeline::Head;
 use etcd_launch::{LogPosition, PodIndex};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::backfill::{ATTEMPTS, Skip};
@@ -24,7 +24,6 @@ use crate::adapters::members::client::Connection;
 use crate::adapters::members::snapshots;
 use crate::controllers::backups::config::Config;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::state::clock;
 
 pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
 const ASK_AUTH_EVERY: Duration = Duration::from_secs(10);
@@ -103,7 +102,9 @@ impl Recorder {
             {
                 let mut index = self.state();
                 (index.is_recording, index.auth) = (false, None);
-                if index.failure.replace(why.clone()).as_ref() != Some(&why) {
+                if index.failure.replace(why.clone()).as_ref() != Some(&why)
+                    && !self.context.results.is_closed()
+                {
                     info!(why, "the continuous backup is interrupted");
                 }
             }
@@ -269,7 +270,7 @@ impl Session<'_> {
                 // Before 3.5.16, a compaction drops the deletions of its own revision silently.
                 self.client.check_retained(head).await?;
             }
-            let now_ms = clock::now().0;
+            let now_ms = self.recorder.context.clock.now().0;
             let mut added = Ok(());
             let is_full = buffer.send_if_modified(|buffer| {
                 added = revisions
@@ -318,7 +319,7 @@ impl Session<'_> {
 
     async fn checkpoint(&self) -> Result<Checkpoint, Ended> {
         let status = self.client.status().await?;
-        let at_ms = clock::now().0;
+        let at_ms = self.recorder.context.clock.now().0;
         Ok(Checkpoint {
             at_ms,
             revision: self.client.linearizable_read().await?,

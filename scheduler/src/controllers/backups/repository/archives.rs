@@ -23,8 +23,8 @@ use tracing::{info, warn};
 use super::Repository;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::errors::NoKeys;
+use crate::controllers::jobs;
 use crate::controllers::keyspace::{aside, spawn_parser};
-use crate::state::clock;
 use crate::told::events::NewEvent;
 
 impl Repository {
@@ -128,13 +128,13 @@ impl Repository {
         };
         self.context.events.add(
             vec![NewEvent::of_service(what).because(error.clone())],
-            clock::now(),
+            self.context.clock.now(),
         );
         self.state().not_verified = error
             .as_ref()
             .map(|error| (id.clone(), format!("cannot be restored: {error}")));
         let result = manifest::Verified {
-            at_ms: clock::now().0,
+            at_ms: self.context.clock.now().0,
             error,
         };
         self.state()
@@ -228,6 +228,7 @@ async fn unpack(
     let (mut pieces, mut unpacker) =
         (store.read(manifest, 0).await?, Unpacker::default());
     while let Some(piece) = pieces.try_next().await? {
+        jobs::progress();
         file.write_all(&unpacker.unpack(&piece)?)?;
     }
     Ok(file.write_all(&unpacker.finish()?)?)
@@ -266,6 +267,7 @@ async fn check(
     });
     loop {
         let piece = pieces.try_next().await.map_err(not_read)?;
+        jobs::progress();
         let data = match &piece {
             Some(piece) => unpacker.unpack(piece),
             None => unpacker.finish(),

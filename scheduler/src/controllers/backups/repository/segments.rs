@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_backup::catalog::TimelineId;
 use etcd_backup::store::{PackedSegment, Segment};
@@ -11,6 +11,7 @@ use etcd_backup::timeline::Head;
 use etcd_backup::{BackupError, Store};
 use etcd_keys::changes::Batch;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::Repository;
@@ -153,7 +154,9 @@ impl Repository {
         let config = self.config();
         let store = self.store().await?;
         if let Some(directory) = store.segment_directory() {
-            self.context.check_space(&directory, packed.segment.bytes)?;
+            self.context
+                .check_store_space(&directory, packed.segment.bytes)
+                .await?;
         }
         store.put_segment(cluster_id, packed).await?;
         self.note_for(&config.url, |state| {

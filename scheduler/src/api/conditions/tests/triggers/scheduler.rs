@@ -4,7 +4,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::Duration;
 
 use axum::Router;
@@ -152,8 +152,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::MigrationIncomplete, |scheduler| {
         let backups = &scheduler.state.backups;
         backups
-            .is_migration_incomplete
-            .store(true, Ordering::Relaxed);
+            .context
+            .findings
+            .send_modify(|findings| findings.is_migration_incomplete = true);
     }),
     (Code::DatabaseFillsUp, |scheduler| {
         let mut scenario = Scenario::healthy();

@@ -1,0 +1,87 @@
+//! The tokens and passwords that this process must not use, although its files have them.
+//!
+//! They are checked where a token is accepted and where the password is set, so no later read of a file gets around that.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+use std::sync::{PoisonError, RwLock};
+
+use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use sha2::{Digest, Sha256};
+
+/// People choose passwords, so guesses must be slow.
+pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).unwrap();
+
+static PUBLISHED: RwLock<Option<RetiredSecrets>> = RwLock::new(None);
+
+/// Digests with one key.
+#[derive(Debug)]
+pub(crate) struct RetiredSecrets {
+    pub(crate) key: String,
+    pub(crate) tokens: BTreeSet<String>,
+    pub(crate) passwords: BTreeSet<String>,
+}
+
+impl RetiredSecrets {
+    pub(crate) fn publish(self) {
+        *PUBLISHED.write().unwrap_or_else(PoisonError::into_inner) = Some(self);
+    }
+
+    pub(crate) fn has_token(&self, token: TokenId) -> bool {
+        self.tokens.contains(&token.digest(&self.key))
+    }
+
+    pub(crate) fn has_password(&self, password: &str) -> bool {
+        !self.passwords.is_empty()
+            && self.passwords.contains(&digest(
+                password.as_bytes(),
+                &self.key,
+                PASSWORD_ITERATIONS,
+            ))
+    }
+}
+
+fn is_published(has: impl FnOnce(&RetiredSecrets) -> bool) -> bool {
+    PUBLISHED
+        .read()
+        .unwrap_or_else(PoisonError::into_inner)
+        .as_ref()
+        .is_some_and(has)
+}
+
+/// A token with its scope, however its line is written and whoever it names.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TokenId([u8; 32]);
+
+impl TokenId {
+    pub(crate) fn of_line(line: &str) -> Self {
+        let (scope, rest) = line.split_once(':').unwrap_or(("write", line));
+        let token = rest.split_whitespace().next().unwrap_or_default();
+        TokenId(Sha256::digest(format!("{scope}:{token}")).into())
+    }
+
+    pub(crate) fn digest(self, key: &str) -> String {
+        digest(&self.0, key, NonZeroU32::MIN)
+    }
+
+    pub(crate) fn is_retired(self) -> bool {
+        is_published(|retired| retired.has_token(self))
+    }
+}
+
+/// `source` is the value of `etcd.root_password`. Only a file can differ between the schedulers.
+pub(crate) fn is_password_retired(source: &str, password: &str) -> bool {
+    source.starts_with('/') && is_published(|retired| retired.has_password(password))
+}
+
+pub(crate) fn digest(secret: &[u8], key: &str, iterations: NonZeroU32) -> String {
+    let mut digest = [0; 8];
+    pbkdf2::derive(
+        PBKDF2_HMAC_SHA256,
+        iterations,
+        key.as_bytes(),
+        secret,
+        &mut digest,
+    );
+    hex::encode(digest)
+}

@@ -1,0 +1,235 @@
+//! Decides which tokens and passwords stay revoked while one scheduler is active.
+//!
+//! What was retired before it took over stays retired, until it has seen the file without the secret and then with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::digests::{Digests, ROOT_PASSWORD, Snapshot, TOKENS};
+use super::history::{FILTERED, History};
+use crate::adapters::retired_secrets::RetiredSecrets;
+
+/// How a file of the active scheduler is outdated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outdated {
+    SomeRetired,
+    AllRetired,
+    /// It differs from the previous scheduler's, and is used as it is.
+    Unfiltered,
+}
+
+pub(super) struct Revocations {
+    pub(super) history: History,
+    /// By option.
+    pub(super) outdated: BTreeMap<String, Outdated>,
+    /// The IDs that are filtered, by option.
+    revoked: BTreeMap<&'static str, BTreeSet<String>>,
+    /// Those among them that a file has lacked.
+    seen_absent: BTreeSet<String>,
+    /// The files as they were last read.
+    previous: Digests,
+}
+
+impl Revocations {
+    pub(super) fn new(mut history: History, files: &Snapshot) -> Self {
+        history.token_ids.extend(files.token_ids.clone());
+        Revocations {
+            revoked: FILTERED
+                .map(|option| (option, history.retired_ids(option)))
+                .into(),
+            history,
+            outdated: BTreeMap::new(),
+            seen_absent: BTreeSet::new(),
+            previous: Digests::new(),
+        }
+    }
+
+    pub(super) fn retired_secrets(&self) -> RetiredSecrets {
+        RetiredSecrets {
+            key: self.history.key.clone(),
+            tokens: self.revoked[TOKENS].clone(),
+            passwords: self.revoked[ROOT_PASSWORD].clone(),
+        }
+    }
+
+    /// Returns each option whose secrets have changed, and how.
+    pub(super) fn update(
+        &mut self,
+        host: &str,
+        files: &Snapshot,
+    ) -> Vec<(String, String)> {
+        self.history.token_ids.extend(files.token_ids.clone());
+        self.outdated
+            .retain(|option, _| self.previous.get(option) == files.digests.get(option));
+        for option in self.history.outdated_at_takeover(host, &files.digests) {
+            self.outdated.insert(option, Outdated::Unfiltered);
+        }
+        let mut in_force = files.digests.clone();
+        for option in FILTERED {
+            self.filter(option, &mut in_force);
+        }
+        self.previous.extend(files.digests.clone());
+        self.history.update(host, in_force)
+    }
+
+    fn filter(&mut self, option: &'static str, files: &mut Digests) {
+        self.outdated.remove(option);
+        let (Some(secrets), Some(revoked)) =
+            (files.get_mut(option), self.revoked.get_mut(option))
+        else {
+            return;
+        };
+        let ids: BTreeSet<String> = secrets
+            .iter()
+            .map(|secret| self.history.id_of(secret).clone())
+            .collect();
+        revoked.retain(|id| !(ids.contains(id) && self.seen_absent.contains(id)));
+        // An empty file may be one that is being rewritten with the same content.
+        if !ids.is_empty() {
+            self.seen_absent.extend(revoked.difference(&ids).cloned());
+        }
+        if revoked.is_disjoint(&ids) {
+            return;
+        }
+        secrets.retain(|secret| !revoked.contains(self.history.id_of(secret)));
+        let how = if secrets.is_empty() {
+            Outdated::AllRetired
+        } else {
+            Outdated::SomeRetired
+        };
+        self.outdated.insert(option.to_owned(), how);
+        // What an outdated file has never had was not removed from it.
+        let previous = self.previous.get(option);
+        let current = self.history.current.get(option).into_iter().flatten();
+        secrets.extend(
+            current
+                .filter(|secret| {
+                    previous.is_none_or(|previous| !previous.contains(secret))
+                })
+                .cloned(),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::adapters::retired_secrets::TokenId;
+
+    /// Each step is a host and its file. Another host than before takes over.
+    fn after(option: &str, steps: &[(&str, &str)]) -> Revocations {
+        let mut active = (
+            None,
+            Revocations::new(History::default(), &Snapshot::default()),
+        );
+        for (host, content) in steps {
+            let mut files = Snapshot::default();
+            files.add(option, content.as_bytes(), "");
+            if active.0 != Some(host) {
+                let stored = serde_json::to_string(&active.1.history).unwrap();
+                active = (
+                    Some(host),
+                    Revocations::new(serde_json::from_str(&stored).unwrap(), &files),
+                );
+            }
+            active.1.update(host, &files);
+        }
+        active.1
+    }
+
+    #[test]
+    fn a_secret_returns_only_if_the_active_scheduler_sees_it_come_back() {
+        for (option, old, new) in [
+            (TOKENS, "read:old", "read:new"),
+            (TOKENS, "operate:old", "operate:new"),
+            (TOKENS, "write:old", "write:new"),
+            (ROOT_PASSWORD, "old", "new"),
+        ] {
+            for (steps, expected) in [
+                (&[("a", old), ("a", new), ("b", old)][..], [true, false]),
+                (
+                    &[("a", old), ("a", new), ("b", old), ("b", ""), ("b", old)],
+                    [true, false],
+                ),
+                (
+                    &[("a", old), ("a", new), ("b", old), ("a", new), ("b", old)],
+                    [true, false],
+                ),
+                (&[("a", old), ("b", new), ("a", old)], [true, false]),
+                (&[("a", old), ("a", new), ("a", old)], [false, false]),
+                (
+                    &[("a", old), ("b", new), ("a", old), ("a", new), ("a", old)],
+                    [false, false],
+                ),
+                (
+                    &[("a", old), ("b", new), ("a", new), ("a", old), ("b", new)],
+                    [false, true],
+                ),
+            ] {
+                let retired = after(option, steps).retired_secrets();
+                let found = [old, new].map(|secret| {
+                    retired.has_token(TokenId::of_line(secret))
+                        || retired.has_password(secret)
+                });
+                assert_eq!(found, expected, "{steps:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_outdated_file_is_reported_until_it_is_corrected() {
+        const KEYS: &str = "backup.credentials";
+        for (option, steps, expected) in [
+            (
+                TOKENS,
+                &[("a", "t alice"), ("a", "t bob"), ("b", "t alice")][..],
+                None,
+            ),
+            (
+                TOKENS,
+                &[("a", "t alice"), ("a", "u"), ("b", "write:t bob")],
+                Some(Outdated::AllRetired),
+            ),
+            (
+                TOKENS,
+                &[("a", "t\nu"), ("a", "read:t\nu"), ("b", "t\nu")],
+                Some(Outdated::SomeRetired),
+            ),
+            (
+                TOKENS,
+                &[("a", "t\nu"), ("a", "u"), ("b", "t\nu"), ("b", "u")],
+                None,
+            ),
+            (
+                TOKENS,
+                &[
+                    ("a", "t\nu"),
+                    ("a", "u"),
+                    ("b", "t\nu"),
+                    ("b", "t"),
+                    ("a", "u"),
+                ],
+                Some(Outdated::AllRetired),
+            ),
+            (
+                KEYS,
+                &[("a", "AGE_SECRET_KEY=k"), ("b", "AGE_SECRET_KEY=j")],
+                Some(Outdated::Unfiltered),
+            ),
+            (
+                KEYS,
+                &[
+                    ("a", "AGE_SECRET_KEY=k"),
+                    ("b", "AGE_SECRET_KEY=j"),
+                    ("b", "AGE_SECRET_KEY=k"),
+                ],
+                None,
+            ),
+        ] {
+            assert_eq!(
+                after(option, steps).outdated.get(option).copied(),
+                expected,
+                "{steps:?}"
+            );
+        }
+    }
+}
