@@ -231,7 +231,8 @@ impl Client {
     }
 
     fn may_repeat(&self, request: &Request, failure: &Failure) -> bool {
-        if !request.changes_nothing() {
+        // A dry run is the first step of a change.
+        if request.method != reqwest::Method::GET {
             return failure.has_not_arrived(request.replaces_data());
         }
         if !self.standbys.is_empty() {

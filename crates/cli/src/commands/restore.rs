@@ -365,7 +365,7 @@ pub(crate) async fn reseed(
         let status: ServiceStatus = client.read(&status_request()).await?;
         let advice = status.waiting.map(|it| format!("\nStatus: {}", it.text));
         let loses = loses + &advice.unwrap_or_default();
-        confirm(&loses, &format!("Restore {pod}?"))?;
+        confirm(&loses, &format!("Reseed from {pod}?"))?;
     }
     let told: Message = client.read(&Request::of(given)).await?;
     output.data(&told, |_| {

@@ -177,6 +177,14 @@ fn newest_backup(status: &ServiceStatus) -> String {
     let Some(at) = status.newest_backup_at_ms else {
         let since = if status.was_restored() {
             " since the restore"
+        } else if status.plans.iter().any(|plan| {
+            plan.name == "restore"
+                && plan
+                    .operation
+                    .as_ref()
+                    .is_some_and(|requests| requests != "0")
+        }) {
+            " of this cluster; `backup list` has the earlier ones"
         } else {
             ""
         };
