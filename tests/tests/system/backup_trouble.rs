@@ -187,3 +187,21 @@ async fn a_backup_from_the_future_holds_up_no_schedule() {
         .unwrap();
     assert!(!ids(&operator).await.contains(&ID.to_owned()));
 }
+
+#[tokio::test]
+async fn the_advice_to_restore_ends_once_it_is_followed() {
+    let mut service = Service::on_agents(1).await.unwrap();
+    let shell = crate::shell::Shell::for_service(&service, "");
+    service.set_option("node", "count", json!(1));
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None).unwrap();
+    let url = shell.healthy(1).pods.remove(0).client_url.unwrap();
+    shell.run(&format!(
+"export ETCDCTL_ENDPOINTS={url}; for set in a b c; do (echo; seq -f \"put /app/$set%g v\" 100; echo; echo) | etcdctl txn; done; \
+         dcos-etcd backup create; etcdctl del --prefix /app/; dcos-etcd backup create"
+));
+    let advice = "dcos-etcd status --json | grep -om1 'restore [0-9-]* --all-keys --only-missing' | head -1";
+    shell.wait_for(advice, |advice| !advice.is_empty());
+    shell.run(&format!("dcos-etcd $({advice}) --yes"));
+    shell.wait_for(advice, str::is_empty);
+}

@@ -180,3 +180,59 @@ async fn nearly_full_disks_keep_serving() {
     shell.run(&format!("dcos-etcd restore {id} --yes --wait"));
     drop(disks);
 }
+
+/// Returns a deployed service whose volumes have file systems of their own, and the ID of Monday's backup.
+async fn on_own_disks() -> (Service, Shell, String, Vec<LoopDisk>) {
+    let mut service = Service::on_agents(3).await.unwrap();
+    let shell = Shell::for_service(&service, "");
+    let mut disks = Vec::new();
+    for (number, agent) in service.cluster.agents().iter().enumerate() {
+        let volumes = agent.work_dir().join("volumes");
+        shell.run(&format!("ln -s '{}' disk-{number}", volumes.display()));
+        disks.push(LoopDisk::mount(&shell, volumes));
+    }
+    let (service, _, (id, _)) = deploy(service, &shell).await;
+    (service, shell, id, disks)
+}
+
+fn leave_free(shell: &Shell, megabytes: u32) {
+    shell.run(&format!(
+"for disk in disk-?; do fallocate -l $(($(df -m --output=avail $disk/ | tail -1) - {megabytes}))M $disk/filler-{megabytes}; done"
+));
+}
+
+#[tokio::test]
+async fn disks_that_fill_up_during_the_switch_allow_the_rollback() {
+    let (mut service, shell, id, _disks) = on_own_disks().await;
+    leave_free(&shell, 200);
+    service.kill_scheduler().unwrap();
+    service.start_scheduler(Some("before-launch")).unwrap();
+    shell.healthy(3);
+    shell.output(&format!("timeout 15 dcos-etcd restore {id} --yes"));
+    service.wait_until_crash("before-launch").await.unwrap();
+    leave_free(&shell, 10);
+    service.start_scheduler(None).unwrap();
+    let serves = |status: &ServiceStatus| status.pods.iter().any(|pod| pod.healthy);
+    service
+        .wait_for("the rollback serves", serves)
+        .await
+        .unwrap();
+    shell.run("dcos-etcd plan status restore 2>&1 | grep 'MB free'; rm disk-?/filler-*");
+    let status = shell.healthy(3);
+    assert_eq!(
+        etcd::get(&status, "/app/x").await.unwrap().as_deref(),
+        Some("tuesday")
+    );
+}
+
+#[tokio::test]
+async fn without_space_beside_the_new_data_the_safety_backup_comes_first() {
+    let (_service, shell, id, _disks) = on_own_disks().await;
+    leave_free(&shell, 140);
+    let refusal = shell.run(&format!("! dcos-etcd restore {id} --dry-run 2>&1"));
+    assert!(refusal.contains("--delete-old-data"), "{refusal}");
+    shell.run(&format!(
+        "dcos-etcd restore {id} --delete-old-data --yes --wait"
+    ));
+    shell.run("dcos-etcd backup get $(dcos-etcd backup list --json | jq -r '.backups[-1].id') /app/y | grep tuesday");
+}

@@ -191,7 +191,7 @@ impl LoopDisk {
     pub(crate) fn mount(shell: &Shell, directory: PathBuf) -> Self {
         let path = directory.display();
         shell.run(&format!(
-            "PATH=$PATH:/usr/sbin; mkdir -p {path}; truncate -s 1G {path}.image; mkfs.ext4 -q {path}.image; \
+            "PATH=$PATH:/usr/sbin; mkdir -p {path}; truncate -s 1G {path}.image; mkfs.ext4 -q -m 0 {path}.image; \
              mount -o loop {path}.image {path}"
         ));
         LoopDisk(directory)

@@ -1,0 +1,174 @@
+//! The manual's restore and reseed with hosts that are off, and that return.
+
+use etcd_api::ServiceStatus;
+use etcd_conditions::Code;
+use etcd_tests::service::member_ids;
+use etcd_tests::{Service, etcd};
+use serde_json::json;
+
+use crate::shell::Shell;
+
+const MANUAL: &str = include_str!("../../../docs/recovery/quorum-loss.md");
+
+struct Site {
+    service: Service,
+    shell: Shell,
+    before: ServiceStatus,
+}
+
+impl Site {
+    /// `/key` is `monday` in the backup, and `tuesday` in the cluster.
+    async fn start(agents: u8) -> Self {
+        let mut service = Service::on_agents(agents).await.unwrap();
+        let shell = Shell::for_service(&service, "");
+        service.set_option("backup", "verify", json!(false));
+        service.start_scheduler(None).unwrap();
+        let before = service.wait_until_healthy().await.unwrap();
+        etcd::put(&before, "/key", "monday").await.unwrap();
+        shell.run("dcos-etcd backup create");
+        etcd::put(&before, "/key", "tuesday").await.unwrap();
+        Site {
+            service,
+            shell,
+            before,
+        }
+    }
+
+    fn set_power(&mut self, pods: &[&str], is_on: bool) {
+        for pod in pods {
+            let number = self.service.agent_of(&self.before, pod).unwrap();
+            let agent = &mut self.service.cluster.agents()[number];
+            if is_on {
+                agent.start_again().unwrap();
+            } else {
+                agent.host_reboot().unwrap();
+            }
+        }
+    }
+
+    async fn wait_for_conditions(&mut self, code: Code, count: usize) {
+        let holds = |status: &ServiceStatus| {
+            status
+                .all_conditions()
+                .iter()
+                .filter(|condition| condition.code == code)
+                .count()
+                == count
+        };
+        self.service.wait_for(code.name(), holds).await.unwrap();
+    }
+
+    async fn value(&self) -> String {
+        etcd::get(&self.shell.healthy(3), "/key")
+            .await
+            .unwrap()
+            .unwrap()
+    }
+}
+
+fn from_manual(beginning: &str) -> &'static str {
+    MANUAL
+        .lines()
+        .find(|line| line.starts_with(beginning))
+        .unwrap()
+}
+
+#[tokio::test]
+async fn a_fenced_restore_works_at_the_first_attempt() {
+    for agents in [3, 4] {
+        let mut site = Site::start(agents).await;
+        site.set_power(&["etcd-2"], false);
+        site.wait_for_conditions(Code::AgentUnreachable, 1).await;
+        let restore = from_manual("dcos-etcd restore latest --fenced etcd-2");
+        let preview = site.shell.run(&format!("{restore} --dry-run"));
+        assert!(!preview.contains("is staged while"), "{preview}");
+        site.shell.run(&format!("{restore} --yes"));
+        let url = site.before.pods[0].client_url.clone().unwrap();
+        site.shell
+            .wait_for(&format!("etcdctl --endpoints {url} get /key"), |value| {
+                value.contains("monday")
+            });
+
+        site.set_power(&["etcd-2"], true);
+        assert_eq!(site.value().await, "monday");
+        let safety_backup = "dcos-etcd backup get $(dcos-etcd backup list --json | jq -r '.backups[-1].id') /key";
+        site.shell
+            .wait_for(safety_backup, |value| value.contains("tuesday"));
+    }
+}
+
+#[tokio::test]
+async fn the_newer_data_of_fenced_hosts_outlasts_a_reseed() {
+    const FENCED: [&str; 2] = ["etcd-1", "etcd-2"];
+    for agents in [3, 5] {
+        let mut site = Site::start(agents).await;
+        site.set_power(&["etcd-0"], false);
+        let url = site.before.pods[1].client_url.clone().unwrap();
+        site.shell.wait_for(
+            &format!("etcdctl --endpoints {url} put /newest wednesday"),
+            |answer| answer == "OK\n",
+        );
+        site.set_power(&FENCED, false);
+        site.set_power(&["etcd-0"], true);
+        let reseed = from_manual("dcos-etcd reseed etcd-0 --fenced");
+        site.shell.wait_for(&format!("{reseed} --yes"), |answer| {
+            answer.contains("has started")
+        });
+        site.service
+            .wait_for("the survivor serves", |status| status.pods[0].healthy)
+            .await
+            .unwrap();
+
+        if agents == 5 {
+            site.shell.healthy(3);
+            site.set_power(&FENCED, true);
+            site.wait_for_conditions(Code::VolumeUnread, 2).await;
+            let number = site.service.agent_of(&site.before, "etcd-1").unwrap();
+            let volumes = site.service.cluster.agents()[number]
+                .work_dir()
+                .join("volumes");
+            site.shell
+                .run(&format!("grep -rqa wednesday '{}'", volumes.display()));
+            site.shell.run("dcos-etcd plan resume decommission etcd-1");
+            site.shell.wait_for("dcos-etcd events --json", |events| {
+                events.contains("is destroyed, since")
+            });
+        } else {
+            site.set_power(&FENCED, true);
+            let advice = "dcos-etcd status --json | grep -om1 'restore [0-9-]* --all-keys --only-missing' | head -1";
+            site.shell.wait_for(advice, |advice| !advice.is_empty());
+            let status = site.shell.healthy(3);
+            site.shell.run(&format!("dcos-etcd $({advice}) --yes"));
+            assert_eq!(
+                etcd::get(&status, "/newest").await.unwrap().as_deref(),
+                Some("wednesday")
+            );
+            site.shell.wait_for(advice, str::is_empty);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_host_that_dies_during_the_switch_does_not_hold_up_the_rollback() {
+    let mut site = Site::start(3).await;
+    site.service.kill_scheduler().unwrap();
+    site.service.start_scheduler(Some("before-kill")).unwrap();
+    site.shell.healthy(3);
+    site.shell
+        .output("timeout 15 dcos-etcd restore latest --yes");
+    site.service.wait_until_crash("before-kill").await.unwrap();
+    site.set_power(&["etcd-2"], false);
+    site.service.start_scheduler(None).unwrap();
+    site.shell.wait_for("dcos-etcd status --json", |status| {
+        status.contains("`plan stop restore`")
+    });
+
+    site.shell.run("dcos-etcd plan stop restore");
+    let url = site.before.pods[0].client_url.clone().unwrap();
+    site.shell
+        .wait_for(&format!("etcdctl --endpoints {url} get /key"), |value| {
+            value.contains("tuesday")
+        });
+    site.set_power(&["etcd-2"], true);
+    assert_eq!(member_ids(&site.shell.healthy(3)), member_ids(&site.before));
+}
