@@ -16,7 +16,12 @@ use crate::status::{ClusterState, PlanSummary, PodStatus, Role, ServiceStatus, W
 const LONGEST_REASON: usize = 100;
 
 /// Conditions of the service that say all: the count of healthy voters would mislead.
-const SAYS_ALL: [Code; 3] = [Code::CertificateExpired, Code::UsersAreOn, Code::ShutOut];
+const SAYS_ALL: [Code; 4] = [
+    Code::NotManaged,
+    Code::CertificateExpired,
+    Code::UsersAreOn,
+    Code::ShutOut,
+];
 
 /// The old member of a pod that is being replaced has this suffix.
 const LEAVING: &str = "-leaving";

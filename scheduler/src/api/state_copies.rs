@@ -106,7 +106,7 @@ async fn restore(
                 Some(_) => Err(Refused::from(Refusal::TargetContested)),
             }
         };
-        copies.restore(&copy, set_options).await?;
+        Box::pin(copies.restore(&copy, set_options)).await?;
         announce(
             &state,
             by,

@@ -10,6 +10,9 @@ use crate::shell::Shell;
 
 const MANUAL: &str = include_str!("../../../docs/recovery/quorum-loss.md");
 
+const GET_FROM_LAST_BACKUP: &str =
+    "dcos-etcd backup get $(dcos-etcd backup list --json | jq -r '.backups[-1].id')";
+
 struct Site {
     service: Service,
     shell: Shell,
@@ -91,9 +94,10 @@ async fn a_fenced_restore_works_at_the_first_attempt() {
 
         site.set_power(&["etcd-2"], true);
         assert_eq!(site.value().await, "monday");
-        let safety_backup = "dcos-etcd backup get $(dcos-etcd backup list --json | jq -r '.backups[-1].id') /key";
         site.shell
-            .wait_for(safety_backup, |value| value.contains("tuesday"));
+            .wait_for(&format!("{GET_FROM_LAST_BACKUP} /key"), |value| {
+                value.contains("tuesday")
+            });
     }
 }
 
@@ -123,12 +127,29 @@ async fn the_newer_data_of_fenced_hosts_outlasts_a_reseed() {
             site.shell.healthy(3);
             site.set_power(&FENCED, true);
             site.wait_for_conditions(Code::VolumeUnread, 2).await;
-            let number = site.service.agent_of(&site.before, "etcd-1").unwrap();
-            let volumes = site.service.cluster.agents()[number]
-                .work_dir()
-                .join("volumes");
+            let [member, old] = ["etcd-0", "etcd-1"].map(|pod| {
+                let number = site.service.agent_of(&site.before, pod).unwrap();
+                site.service.cluster.agents()[number]
+                    .work_dir()
+                    .join("volumes/roles/*/*")
+            });
+            let recipe = include_str!("../../../docs/operations/replace.md")
+                .split("```")
+                .find_map(|block| {
+                    block
+                        .strip_prefix("sh\n")
+                        .filter(|lines| lines.contains("$OLD"))
+                })
+                .unwrap();
+            site.shell.run(&format!(
+                "set -e; OLD=$(echo {}); cd {}\n{recipe}",
+                old.display(),
+                member.display()
+            ));
             site.shell
-                .run(&format!("grep -rqa wednesday '{}'", volumes.display()));
+                .wait_for(&format!("{GET_FROM_LAST_BACKUP} /newest"), |value| {
+                    value.contains("wednesday")
+                });
             site.shell.run("dcos-etcd plan resume decommission etcd-1");
             site.shell.wait_for("dcos-etcd events --json", |events| {
                 events.contains("is destroyed, since")

@@ -108,6 +108,12 @@ mod tests {
     use crate::status::{Role, Waiting};
     use crate::summary::tests::status;
 
+    #[test]
+    fn members_that_are_not_managed_come_before_a_count_of_voters() {
+        let conditions = [Condition::of_service(Code::NotManaged, "they may serve")];
+        assert_eq!(outage(&conditions), conditions.first());
+    }
+
     fn of_pod(code: Code, impact: Verdict) -> Condition {
         let pod = Pod::try_from("etcd-0".to_owned()).unwrap();
         let mut condition = Condition::new(code, pod.0, "the pod's cause");

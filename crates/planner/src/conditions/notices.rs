@@ -125,7 +125,9 @@ fn volumes(model: &Model) -> Vec<Condition> {
         .map(|old| {
             let what_follows = if record.is_unwritable(&old.placement) {
                 "The volume is unwritable, and is kept until you release it."
-            } else if record.protection(&old.placement.reservation_id).is_some() {
+            } else if old.absent_since.is_some() {
+                "The agent no longer offers the volume."
+} else if record.protection(&old.placement.reservation_id).is_some() {
                 "The volume may have data from before a restore, and is kept until that is saved or you release it."
 } else if old.fate == Fate::GiveBack {
                 "The volume is deleted when the agent offers it."

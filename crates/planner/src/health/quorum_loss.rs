@@ -428,7 +428,8 @@ impl<'a> Observation<'a> {
                     Remedy::manual(format!(
                         "Agent {host} no longer knows the reservation of {pod}. The data may still be in \
                          WORK_DIR/volumes/roles/{role}/{} there. Start etcd with `--force-new-cluster` on a copy \
-                         of each member's, and restore the snapshot with the highest revision",
+                         of each member's, and restore the snapshot with the highest revision. Keep the \
+                         originals, since that drops the last writes that a member did not know as committed",
                         placement.volume_id
                     )),
                     repair("If only a disk is missing, mount it"),

@@ -22,10 +22,13 @@ pub(crate) fn conditions(record: &Record) -> impl Iterator<Item = Condition> {
                 "a former volume of {pod} on agent {host} may have data from before a restore that is in no backup"
             );
             let save = Remedy::manual(format!(
-                "To save it, copy the volume {} there: see \"Retained volumes\" in the manual",
+                "To save the former volume {} on agent {host}, follow \"Retained volumes\" in the manual",
                 place.placement.volume_id
             ));
-            let remedy = Remedy::command("To delete the volume, run", release);
+            let remedy = match record.kept_for_operator().filter(|other| other.pod == pod).count() {
+                1 => Remedy::command("To delete the volume, run", release),
+                count => Remedy::command(format!("To delete ALL {count} retained volumes of {pod}, run"), release),
+            };
             Condition::new(Code::VolumeUnread, pod, cause).with([save, remedy.only_if(Precondition::DataNotNeeded)])
         } else {
             let release = Action::plan(PlanCommand::Resume, plan);

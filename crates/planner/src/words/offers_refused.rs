@@ -117,7 +117,9 @@ impl PortCause {
                 awaits_approval: true,
                 pod,
             } => deleting(
-                "To delete old volumes and free their ports, run".to_owned(),
+                format!(
+                    "To delete all retained volumes of {pod}, also those with unsaved data, and free their ports, run"
+                ),
                 PlanPart::phase(
                     PlanName::Decommission,
                     PhaseName::of(PlanName::Decommission, *pod),

@@ -38,8 +38,7 @@ impl fmt::Display for Moved {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
-            "NEWER BACKUPS ARE IN ANOTHER STORE: cluster {} changed to {}. To get its newest data, set backup.store to that URL before you restore",
-            self.cluster_id,
+            "NEWER BACKUPS ARE IN ANOTHER STORE, to which the service had changed. To get its newest data, first set backup.store={}, in the options file or with `update start --set`",
             self.to.escape_debug()
         )
     }

@@ -269,6 +269,10 @@ fn search_all(step: Step) -> Result<(), String> {
             .all(|end| *end == 1 || ends.contains(&(end - 1)))
         {
             for fault in [Fault::Fenced, Fault::None, Fault::LacksWal, Fault::Corrupt] {
+                // For these it only matters whether another copy is older, the same or newer.
+                if matches!(fault, Fault::Fenced | Fault::Corrupt) && ends.contains(&3) {
+                    continue;
+                }
                 Disks {
                     committed: ends,
                     fault,
