@@ -6,14 +6,13 @@
 
 use std::time::{Duration, Instant};
 
+use etcd_launch::DRAIN_EXPIRES_AFTER;
 use etcd_launch::Phase;
 use etcd_launch::status_labels::RESTART_REASON;
 use mesos_v1::v1;
 
 /// A single failed check can come from a leader election, which all members see at once.
 const UNHEALTHY_AFTER_FAILURES: u32 = 2;
-/// A member that still runs this long after a drain was not removed after all.
-const DRAIN_EXPIRES_AFTER: Duration = Duration::from_secs(20);
 
 /// The health of a member's task. Its methods return the status update to send, if any.
 #[derive(Debug, Default)]

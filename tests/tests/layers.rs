@@ -197,3 +197,83 @@ fn no_message_is_split() {
         }
     }
 }
+
+/// These fields are public, so the compiler cannot restrict who writes them.
+#[test]
+fn the_planners_state_has_one_writer() {
+    const HISTORY: &[&str] = &["health/history.rs"];
+    // Decoding an older format, and converting times between the clocks, change no state.
+    const OWNERS: [(&str, &[&str]); 6] = [
+        (
+            "duty",
+            &[
+                "replacement/state.rs",
+                "record/formats.rs",
+                "record/times.rs",
+            ],
+        ),
+        ("down_since", &["health/history.rs", "record/times.rs"]),
+        ("answering_since", HISTORY),
+        ("healthy_since", HISTORY),
+        ("silent_since", HISTORY),
+        ("unavailable_since", HISTORY),
+    ];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let files = ["crates/planner/src", "scheduler/src"]
+        .map(|part| sources(root.join(part)))
+        .concat();
+    for file in files {
+        if file
+            .strip_prefix(&root)
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .contains("tests")
+        {
+            continue;
+        }
+        let text = String::from_utf8_lossy(&fs::read(&file).unwrap()).into_owned();
+        let code: String = text
+            .split("mod tests {")
+            .next()
+            .unwrap()
+            .split_whitespace()
+            .collect();
+        for (field, owners) in OWNERS {
+            let is_owner = owners.iter().any(|owner| file.ends_with(owner));
+            assert_eq!(
+                writes(&code, field),
+                is_owner,
+                "{field} in {}",
+                file.display()
+            );
+        }
+    }
+}
+
+/// Whether code without white space assigns to a field, borrows it mutably, or calls a method that changes it.
+fn writes(code: &str, field: &str) -> bool {
+    const METHODS: [&str; 7] = [
+        ".choose(",
+        ".clone_from(",
+        ".take",
+        ".get_or_insert",
+        ".insert(",
+        ".replace(",
+        ".as_mut(",
+    ];
+    code.match_indices(&format!(".{field}")).any(|(at, name)| {
+        let (before, after) = (&code[..at], &code[at + name.len()..]);
+        let receiver = before.rsplit([';', ',', '{', '=']).next().unwrap();
+        let after_tuple = after.trim_start_matches(|next: char| {
+            next.is_alphanumeric() || ",._".contains(next)
+        });
+        let is_assigned = |rest: &str| {
+            rest.starts_with('=') && !rest.starts_with("==") && !rest.starts_with("=>")
+        };
+        receiver.contains("&mut")
+            || is_assigned(after)
+            || after_tuple.strip_prefix(')').is_some_and(is_assigned)
+            || METHODS.iter().any(|method| after.starts_with(method))
+    })
+}

@@ -62,6 +62,9 @@ pub const INITIALIZED_MARKER: &str = "initialized";
 /// How long a member is unhealthy before a planned stop. dcos-net polls its agent every 2 s.
 pub const DRAIN_TIME: std::time::Duration = std::time::Duration::from_secs(3);
 
+/// A member that still runs this long after a drain was not removed after all, and is healthy again.
+pub const DRAIN_EXPIRES_AFTER: std::time::Duration = std::time::Duration::from_secs(20);
+
 /// In an executor's environment, if the masters have TLS: the certificates of `scheduler.mesos_ca`, in PEM format.
 pub const MESOS_CA_VARIABLE: &str = "FRAMEWORK_MESOS_CA";
 

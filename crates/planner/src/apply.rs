@@ -3,19 +3,16 @@
 use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
-use crate::changes::restart;
 use crate::changes::{
-    agents, authentication, defragment, pause, replace, restore, stuck_learner,
-    uninstall, verification,
+    agents, authentication, defragment, pause, replacement, restart, restore, uninstall,
+    verification,
 };
-use crate::commands::client_impact;
-use crate::commands::plan_commands;
-use crate::health::{answers, member_status, quorum, tracking};
+use crate::commands::{client_impact, plan_commands};
+use crate::health::{answers, history, quorum};
 use crate::members::{adoption, reached};
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
 use crate::model::event::{Event, OperationStatus, OperationVerdict};
-use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::{MesosLink, OfferStream, Probe, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::record::{Record, ReplaceCause, Resize, ResizeStage, Seat, TargetId};
@@ -98,7 +95,7 @@ impl Model {
             // What members, their executors and the scheduler's other parts say.
             Event::Probed { pod, probe } => self.note_probe(pod, probe),
             Event::ClientChecked { pod, result } => {
-                tracking::record_client_check(self, pod, result)
+                history::record_client_check(self, pod, result)
             }
             Event::RevisionRead { revision } => reached::record_revision(self, revision),
             Event::AuthenticationRead { at, state } => {
@@ -158,9 +155,9 @@ impl Model {
             Event::RestartAsked { pod } => restart::request(self, pod, false),
             Event::ForcedRestartAsked { pod } => restart::request(self, pod, true),
             Event::ReplaceAsked { pod, how } => self.change_seat(pod, |seat| {
-                seat.ask_to_replace(how, ReplaceCause::Operator, now);
+                replacement::request(seat, how, ReplaceCause::Operator, now);
             }),
-            Event::ReplaceCanceled { pod } => replace::cancel(&mut self.record, pod),
+            Event::ReplaceCanceled { pod } => replacement::cancel(&mut self.record, pod),
             Event::AgentGone { host } => agents::note_gone(&mut self.record, &host),
             Event::AgentDrained { host, by } => agents::drain(self, &host, &by, now),
             Event::PauseAsked { pod, by } => {
@@ -197,8 +194,8 @@ impl Model {
         }
         client_impact::note_addresses(&mut self.record);
         self.give_up_fenced(now);
-        stuck_learner::note_progress(self, now);
-        replace::hand_over(self);
+        replacement::stuck_learner::note_progress(self, now);
+        replacement::update_slots(self);
     }
 
     fn change_seat(&mut self, pod: PodIndex, change: impl FnOnce(&mut Seat)) {
@@ -266,43 +263,12 @@ impl Model {
             return;
         }
         answers::validate(self, index, &mut probe);
-        self.observed.without_quorum_since.get_or_insert(probe.at);
         if let Ok(answer) = &probe.answer {
-            if answer.linearizable && answer.leader.is_some() {
-                self.observed.without_quorum_since = None;
-            }
             reached::note_answer(self, index, answer, self.clock);
             self.record.set_volume_fault(index, None);
             self.change_seat(index, |seat| seat.note(|it| it.host_gone = false));
         }
-        let at = probe.at;
-        let before = self.seen(index).probe.as_ref();
-        let applied_before =
-            before.and_then(|probe| Some(probe.answer.as_ref().ok()?.raft_applied_index));
-        self.see(index, |seen| {
-            if let Ok(answer) = &probe.answer {
-                let in_use = answer.db_size_in_use_bytes;
-                seen.silent_since = None;
-                seen.answering_since.get_or_insert(at);
-                seen.in_use.take_if(|(before, _)| *before != in_use);
-                seen.in_use.get_or_insert((in_use, at));
-            } else {
-                seen.silent_since.get_or_insert(at);
-                seen.answering_since = None;
-            }
-            seen.probe = Some(probe);
-        });
-        tracking::record_probe(self, index, applied_before);
-        match member_status::of(self, index) {
-            MemberStatus::Serving => {
-                self.see(index, |it| it.healthy_since = it.healthy_since.or(Some(at)));
-            }
-            MemberStatus::Unobserved {
-                gap: Gap::MissedProbe,
-                ..
-            } => {}
-            _ => self.see(index, |it| it.healthy_since = None),
-        }
+        history::record_probe(self, index, probe);
         self.forget_leader_moves();
     }
 
@@ -480,8 +446,8 @@ impl Model {
         decision: Decision,
         now: Timestamp,
     ) -> Vec<(EffectId, Effect)> {
-        tracking::record_lost_voters(self, &decision.record);
-        tracking::record_member_list(self, &decision.record);
+        history::record_lost_voters(self, &decision.record);
+        history::record_member_list(self, &decision.record);
         self.record = decision.record;
         self.observed.refusals = decision.refusals;
         self.observed.volumes_seen = decision.volumes_seen;
@@ -496,7 +462,7 @@ impl Model {
         };
         self.observed.seats.retain(|id, _| is_of_seat(id));
         self.observed.volumes_seen.retain(|id, _| is_of_seat(id));
-        tracking::record_pass(self);
+        history::record_pass(self);
         deadlines::record_pass(self, decision.waiting, decision.service_waiting);
         retries::forget_finished(self);
         decision

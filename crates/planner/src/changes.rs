@@ -11,12 +11,12 @@ pub(crate) mod downgrade;
 pub mod pause;
 pub mod planned_maintenance;
 pub mod replace;
+pub(crate) mod replacement;
 pub(crate) mod resize;
 pub mod restart;
 pub mod restore;
 pub(crate) mod rolling_restart;
 pub(crate) mod rotate_ca;
-pub(crate) mod stuck_learner;
 pub(crate) mod switch_tls;
 pub(crate) mod uninstall;
 pub(crate) mod update;
@@ -25,7 +25,7 @@ pub mod verification;
 
 use etcd_launch::PodIndex;
 
-use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::record::Record;
 use crate::procedure::Procedure;
@@ -49,7 +49,7 @@ pub(crate) fn of(plan: PlanName) -> &'static dyn Procedure {
 
 /// Whether a pod must be restarted for this plan, whatever other plans want of it.
 pub(crate) fn is_due(
-    model: &Model,
+    model: &Assessment<'_>,
     record: &Record,
     plan: PlanName,
     index: PodIndex,
@@ -77,7 +77,7 @@ pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
 /// Whether a pod is through with a plan that restarts one member after the other. What an
 /// operator said about its step can then be forgotten.
 pub(crate) fn is_done(
-    model: &Model,
+    model: &Assessment<'_>,
     record: &Record,
     plan: PlanName,
     index: PodIndex,

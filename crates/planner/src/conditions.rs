@@ -18,10 +18,10 @@ use etcd_launch::PodIndex;
 use crate::changes::corruption;
 use crate::changes::restore::sources;
 use crate::commands::judging::Command;
-use crate::health::quorum_loss::Observation;
-use crate::health::{alarms, clocks, planned};
+use crate::health::{alarms, assess, clocks, planned, quorum_loss};
 use crate::model::Model;
 use crate::model::adoption::NotAdopted;
+use crate::model::assessment::Assessment;
 use crate::model::observed::MesosLink;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -44,6 +44,7 @@ pub fn all(
     service_waiting: Option<&WaitingReason>,
     plans: &[PlanView],
 ) -> Vec<Condition> {
+    let model = &assess(model);
     let mut conditions = Vec::from_iter(match service_waiting {
         Some(reason)
             if reason.condition_code() == Code::NotConnected
@@ -140,11 +141,9 @@ fn earlier_members(model: &Model) -> Option<Condition> {
 }
 
 /// What keeps the cluster as a whole from taking writes.
-fn of_cluster(model: &Model) -> Vec<Condition> {
-    let cluster = Observation::of_model(model);
-    let outage = cluster
-        .total_loss(sources::remedies)
-        .or_else(|| cluster.unplanned_outage(sources::remedies));
+fn of_cluster(model: &Assessment<'_>) -> Vec<Condition> {
+    let outage = quorum_loss::total_loss(model, sources::remedies)
+        .or_else(|| quorum_loss::unplanned_outage(model, sources::remedies));
     let mut conditions =
         Vec::from_iter(outage.map(|outage| with_resume(model, outage.condition())));
     conditions.extend(alarms::full_databases(model, &model.record));

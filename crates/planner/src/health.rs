@@ -2,9 +2,12 @@
 
 pub mod alarms;
 pub(crate) mod answers;
+mod assessment;
+pub(crate) mod availability;
 pub(crate) mod certificates;
 pub(crate) mod clocks;
 pub(crate) mod defragmenting;
+pub(crate) mod history;
 pub(crate) mod links;
 pub(crate) mod member_list;
 pub mod member_status;
@@ -13,4 +16,5 @@ pub mod quorum;
 pub(crate) mod quorum_loss;
 pub mod serving;
 pub mod tolerance;
-pub(crate) mod tracking;
+
+pub(crate) use assessment::{KILL_AGAIN_AFTER, assess};

@@ -2,28 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::{Phase, PodIndex};
 
 /// Declares an enum whose values have short fixed names, so that no list of them can be
 /// incomplete.
 macro_rules! named {
-    ($(#[$about:meta])* $Type:ident { $( $(#[$doc:meta])* $Value:ident = $name:literal, )+ }) => {
+    ($(#[$about:meta])* $vis:vis $Type:ident { $( $(#[$doc:meta])* $Value:ident = $name:literal, )+ }) => {
         $(#[$about])*
-        pub enum $Type {
+        $vis enum $Type {
             $( $(#[$doc])* $Value, )+
         }
 
         impl $Type {
             /// Every value, in order.
-            pub const ALL: [$Type; [$($name),+].len()] = [$( $Type::$Value ),+];
+            $vis const ALL: [$Type; [$($name),+].len()] = [$( $Type::$Value ),+];
 
             /// The name in paths, commands, metrics and logs.
-            pub const fn as_str(self) -> &'static str {
+            $vis const fn as_str(self) -> &'static str {
                 match self { $( $Type::$Value => $name, )+ }
             }
 
             /// The value with this name.
-            pub fn parse(name: &str) -> Option<Self> {
+            $vis fn parse(name: &str) -> Option<Self> {
                 Self::ALL.into_iter().find(|value| value.as_str() == name)
             }
         }
@@ -33,6 +33,7 @@ macro_rules! named {
 pub mod address;
 pub mod adoption;
 pub mod alarm;
+pub(crate) mod assessment;
 mod calendar;
 pub mod effect;
 pub mod event;
@@ -53,10 +54,10 @@ pub mod versions;
 pub(crate) mod waits;
 
 use effect::{Effect, EffectId, InFlight};
-use observed::{MesosLink, Observed, Session, TaskSeen};
+use observed::{MesosLink, Observed, Session, TaskSeen, TaskState};
 use offer::DiskKind;
 use programs::Programs;
-use record::{Placement, Record, Seat, TargetId};
+use record::{Launch, Placement, Record, Seat, TargetId};
 use target::Target;
 use time::Timestamp;
 
@@ -136,6 +137,36 @@ impl Model {
         // What is known of an earlier task says nothing about this one.
         let is_newest = seen.task_id == launch.task_id;
         (is_newest && seen.epoch == self.session()?.epoch).then_some(seen)
+    }
+
+    /// Whether the pod's task may run where Mesos cannot reach it.
+    pub(crate) fn is_unreachable(&self, pod: PodIndex) -> bool {
+        let task = self.task(pod);
+        task.is_some_and(|task| task.state.is_out_of_reach())
+    }
+
+    /// What the executor of the pod's task has last reported.
+    pub(crate) fn phase(&self, pod: PodIndex) -> Option<&Phase> {
+        Some(&self.task(pod)?.report.as_ref()?.phase)
+    }
+
+    /// Whether the last launch has failed, and the current one has not started etcd yet.
+    pub(crate) fn is_retrying_launch(&self, pod: PodIndex) -> bool {
+        let is_starting = match self.task(pod) {
+            Some(task) => matches!(task.state, TaskState::Staging | TaskState::Starting),
+            None => self.running(pod).is_some_and(|launch| !launch.seen),
+        };
+        is_starting
+            && matches!(self.phase(pod), None | Some(Phase::Preparing))
+            && self.record.seats[pod].failures.in_a_row > 0
+    }
+
+    pub(crate) fn placement(&self, pod: PodIndex) -> Option<&Placement> {
+        self.record.seats.get(pod)?.placement.as_ref()
+    }
+
+    pub(crate) fn running(&self, pod: PodIndex) -> Option<&Launch> {
+        self.record.seats.get(pod)?.running()
     }
 
     /// Whether the task of this pod runs.

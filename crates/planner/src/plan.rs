@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::changes::{
     self, authentication, corruption, decommission, defragment, downgrade, pause,
-    planned_maintenance, replace, restart, restore, rotate_ca, stuck_learner, uninstall,
-    update, verification,
+    planned_maintenance, replacement, restart, restore, rotate_ca, uninstall, update,
+    verification,
 };
 use crate::commands::finished;
 use crate::floor::stopping;
-use crate::health::{alarms, member_status};
+use crate::health::{alarms, assess, history};
 use crate::members::{
     birth, by_hand, ended_launches, joining, launching, newest_data, own_places, recipe,
     reconciling, reinstatement,
@@ -35,7 +35,8 @@ const PLAN_AT_LEAST_EVERY: Duration = Duration::from_secs(5);
 /// It does not matter which event came last. The same input always gives the same answer.
 /// When every member is healthy and nothing else is wanted, there are no effects.
 pub fn plan(model: &Model, turn: &Turn) -> Decision {
-    let mut draft = Draft::new(model, turn, member_status::of_all(model));
+    let model = &assess(model);
+    let mut draft = Draft::new(model, turn);
     draft.wake_in(PLAN_AT_LEAST_EVERY);
     if uninstall::is_complete(&mut draft) {
         return draft.finish();
@@ -104,14 +105,15 @@ fn release_resources(draft: &mut Draft<'_>) {
 /// Before any work on single members, since it decides whether their cluster stays.
 fn recover_cluster(draft: &mut Draft<'_>) {
     restore::go_on(draft);
-    replace::take_back(draft);
+    replacement::roll_back_without_quorum(draft);
     birth::clear_failed_birth(draft);
 }
 
 /// Before new work, which the guard admits only when no stop or membership change is in progress.
 fn continue_started_work(draft: &mut Draft<'_>) {
     stopping::finish_stops(draft);
-    joining::change_one_member(draft);
+    joining::change_one_member(draft, replacement::due_removals(draft));
+    replacement::observe_membership(draft);
     by_hand::stop_former_members(draft);
     alarms::disarm_those_of_former_members(draft);
     downgrade::cancel_if_unwanted(draft);
@@ -120,11 +122,12 @@ fn continue_started_work(draft: &mut Draft<'_>) {
 /// Before restarts: it brings fault tolerance back, and a member that leaves needs no restart. Repairs come first.
 fn replace_members(draft: &mut Draft<'_>) {
     corruption::exchange_corrupt_members(draft);
-    stuck_learner::exchange_stuck_learners(draft);
-    stuck_learner::leave_unsuitable_places(draft);
-    replace::replace_what_is_down_for_long(draft);
+    replacement::stuck_learner::exchange_stuck_learners(draft);
+    replacement::stuck_learner::leave_unsuitable_places(draft);
+    history::record_downtime(draft);
+    replacement::policy::replace_failed_member(draft);
     planned_maintenance::leave_agents(draft);
-    replace::replace_members(draft);
+    replacement::advance(draft);
     decommission::remove_decommissioned_pods(draft);
 }
 

@@ -5,6 +5,7 @@ use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal};
 use crate::model::record::{Failures, Record, Seat, Seats};
 use crate::model::target::{Recipe, Target};
@@ -29,7 +30,7 @@ pub(crate) trait Procedure {
     }
 
     /// Whether a pod is not through yet. `None` if that only depends on its restart.
-    fn is_left(&self, _: &Model, _: &Record, _: PodIndex) -> Option<bool> {
+    fn is_left(&self, _: &Assessment<'_>, _: &Record, _: PodIndex) -> Option<bool> {
         None
     }
 
@@ -54,7 +55,7 @@ pub(crate) trait Procedure {
     }
 
     /// What an operator has to approve before the plan goes on.
-    fn awaits(&self, _: &Model, _: &Record) -> Option<WaitingReason> {
+    fn awaits(&self, _: &Assessment<'_>, _: &Record) -> Option<WaitingReason> {
         None
     }
 

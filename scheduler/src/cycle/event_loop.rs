@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_launch::PodIndex;
-use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::effect::Outcome;
 use etcd_planner::health::member_status;
@@ -365,10 +364,8 @@ impl EventLoop {
             return;
         }
         let urls = self.client_urls(&effect);
-        let delay = self.drain_before(&effect).unwrap_or_default();
         let backups = Arc::clone(&self.wiring.backups);
         tokio::spawn(async move {
-            tokio::time::sleep(delay).await;
             if matches!(effect, Effect::Compact { .. }) {
                 backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
             }
@@ -377,23 +374,6 @@ impl EventLoop {
             ))
             .await;
         });
-    }
-
-    /// etcd exits when its member is removed, so load balancers have to drop it first. Returns how long that takes.
-    fn drain_before(&mut self, effect: &Effect) -> Option<Duration> {
-        let Effect::RemoveMember { pod, .. } = *effect else {
-            return None;
-        };
-        let launch = self.model.record.seats.get(pod)?.running();
-        let launch =
-            launch.filter(|_| member_status::of(&self.model, pod).is_serving())?;
-        let job = MesosJob {
-            epoch: Epoch(self.model.session()?.epoch),
-            call: effects::message_call(launch, &SchedulerMessage::Drain).ok()?,
-            effect: None,
-        };
-        self.send_to_master(job);
-        Some(etcd_launch::DRAIN_TIME)
     }
 
     /// Whether the agent that an effect is about tells what becomes of it.

@@ -162,10 +162,10 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
     };
     if let Subject::Pod(pod) = subject {
         let pod = pod.0;
-        mark.served_in = model.evidence_of(pod).served_in;
+        mark.served_in = model.history(pod).served_in;
         mark.copied = match quorum::fresh_answer(model, pod) {
             // One that keeps up applies entries too, which brings no wait nearer to its end.
-            _ if member_status::of(model, pod).is_serving() => 0,
+            _ if model.history(pod).unavailable_since.is_none() => 0,
             Some(answer) if member_status::lag(model, pod) > Some(BEHIND_BY) => {
                 answer.raft_applied_index
             }

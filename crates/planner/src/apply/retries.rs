@@ -246,7 +246,7 @@ pub(super) fn forget_finished(model: &mut Model) {
         }
     });
     retries.streaks.retain(|pod, streak| {
-        let launch = model.record.seats.get(*pod).and_then(Seat::running);
+        let launch = model.running(*pod);
         let has_launched = launch.is_some_and(|launch| launch.issued >= streak.last_at)
             && model.task(*pod).is_some();
         !has_launched && model.clock.since(streak.last_at) < OPERATION_EXPIRES_AFTER

@@ -4,7 +4,7 @@ use etcd_config::Megabytes;
 use etcd_launch::{Phase, PodIndex, Refusal};
 
 use crate::changes::agents;
-use crate::health::tracking;
+use crate::health::history;
 use crate::members::ended_launches::STEADY_AFTER;
 use crate::members::reached;
 use crate::model::address;
@@ -16,7 +16,6 @@ use crate::model::offer::{
 use crate::model::record::{
     EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Seat, VolumeFault,
 };
-use crate::model::seen::Seen;
 use crate::model::target::Network;
 use crate::model::time::Timestamp;
 
@@ -191,10 +190,8 @@ impl Model {
         let (mut lost, mut left) = (Vec::new(), Vec::new());
         for (index, seat) in self.record.seats.iter() {
             let is_gone = agents::is_given_up(self, index);
-            let seen = self.task(index);
-            let is_out_of_reach = seen.is_some_and(|it| it.state.is_out_of_reach());
             match seat.running() {
-                Some(launch) if is_gone && is_out_of_reach => {
+                Some(launch) if is_gone && self.is_unreachable(index) => {
                     lost.push(TaskStatus {
                         task_id: launch.task_id.clone(),
                         agent_id: Some(launch.agent_id.clone()),
@@ -309,8 +306,6 @@ impl Model {
             }
         }
         let phase = report.as_ref().map(|report| &report.phase);
-        let has_crashed =
-            report != before && matches!(phase, Some(Phase::Crashed { .. }));
         let new_phase = phase.filter(|_| report != before).cloned();
         // Mesos repeats statuses without the executor's data.
         let report = report.or(before);
@@ -328,11 +323,8 @@ impl Model {
         {
             self.record.set_volume_fault(index, None);
         }
-        if has_crashed {
-            self.see(index, Seen::forget_answers);
-        }
         if let Some(phase) = &new_phase {
-            tracking::record_phase(self, index, phase);
+            history::record_phase(self, index, phase);
         }
         let task = TaskSeen {
             task_id: status.task_id,
@@ -350,9 +342,8 @@ impl Model {
         // The next launch is told how far the member has come.
         reached::write_down(self, now);
         self.see(index, |seen| {
-            seen.forget_answers();
             (seen.task, seen.leader_move, seen.drained) = (None, None, None);
-            (seen.disk_room, seen.silent_since, seen.health) = (None, None, None);
+            (seen.disk_room, seen.health) = (None, None);
         });
         // Offers from before say nothing about a place that was in use.
         let unseen = VolumeSeen {
@@ -440,7 +431,7 @@ impl Model {
             }
             EndKind::AgentGivenUp => {}
         }
-        tracking::record_task_end(self, index, kind, &status.words);
+        history::record_task_end(self, index, kind, &status.words);
     }
 }
 

@@ -11,9 +11,8 @@ pub use deletion::{HostNeeded, judge_deletion};
 use etcd_launch::PodIndex;
 
 use crate::changes::replace::ReplaceRefusal;
-use crate::changes::{pause, replace};
-use crate::health::quorum;
-use crate::health::serving::{self, Serving};
+use crate::changes::{pause, replace, replacement};
+use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::record::{
@@ -85,10 +84,11 @@ fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRe
 ///
 /// Why it is not.
 pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRefusal> {
+    let model = &assess(model);
     let pods = some_pods_on(model, host)?;
     let mut answering = pods.iter();
     let is_there = |pod: &&PodIndex| {
-        let serves = matches!(serving::of_member(model, **pod), Serving::Seen(_));
+        let serves = model.is_seen_serving(**pod);
         serves || quorum::fresh_answer(model, **pod).is_some()
     };
     match answering.find(is_there) {
@@ -117,8 +117,8 @@ pub(crate) fn is_given_up(model: &Model, index: PodIndex) -> bool {
         return false;
     };
     let is_formed = record.cluster.is_formed();
-    let (others, voters) = quorum::health_without(model, record, index);
-    !is_formed || !seat.membership.has_vote() || others >= quorum::majority(voters)
+    let others = quorum::count_without(&assess(model), record, index);
+    !is_formed || !seat.membership.has_vote() || others.is_majority()
 }
 
 /// What becomes of each pod if the agent is drained.
@@ -197,7 +197,9 @@ pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp
         };
         match drained {
             Drained::Moves if !is_new => {}
-            Drained::Moves => seat.ask_to_replace(HOW_TO_DRAIN, ReplaceCause::Drain, now),
+            Drained::Moves => {
+                replacement::request(seat, HOW_TO_DRAIN, ReplaceCause::Drain, now)
+            }
             Drained::Stops => stop(seat, by, now),
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::changes::replace;
+use crate::changes::replacement;
 use crate::health::{alarms, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
@@ -73,7 +73,7 @@ fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
         place: NewPlace::InPlace,
         force: false,
     };
-    let refusal = replace::judge(draft.model, index, how).err();
+    let refusal = replacement::validate(draft.model, index, how).err();
     if !agree {
         let why = cause!(
             "etcd reports corrupt data. The member is rebuilt once the others' data \
@@ -88,7 +88,7 @@ fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
         .into();
         draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
     } else {
-        draft.seat_mut(index).duty.choose(Exchange::InPlace);
+        replacement::repair(draft.seat_mut(index), Exchange::InPlace);
     }
 }
 

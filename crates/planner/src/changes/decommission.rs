@@ -4,9 +4,8 @@
 
 use etcd_launch::PodIndex;
 
-use crate::floor::stopping;
 use crate::members::{giving_up, removal};
-use crate::model::record::{Fate, Membership, Record, Seats};
+use crate::model::record::{Fate, Record, Seats};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -28,14 +27,10 @@ pub(crate) fn surplus(record: &Record, target: &Target) -> Vec<PodIndex> {
 /// decides about the volume.
 pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
     for index in surplus(&draft.record, &draft.model.target) {
-        let is_source = draft.record.is_reseed_source(index);
-        let seat = draft.seat(index);
-        let has_left = seat.membership == Membership::Absent
-            && (!draft.has_task_to_stop(index) || stopping::does_not_stop(draft, index));
-        if !has_left || is_source {
+        if !giving_up::has_left(draft, index) {
             continue;
         }
-        let had_place = seat.placement.is_some();
+        let had_place = draft.seat(index).placement.is_some();
         giving_up::abandon_placement(draft, index, removal::DECOMMISSIONED);
         draft.record.seats.remove(index);
         let left = draft.record.abandoned.last_mut();

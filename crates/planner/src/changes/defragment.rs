@@ -13,8 +13,6 @@
 //! every database is small enough. Otherwise the next write would raise it again
 //! (measured with etcd 3.5.30).
 
-use std::time::Duration;
-
 use etcd_launch::{MemberId, PodIndex};
 
 use crate::floor::{guard, stopping};
@@ -244,8 +242,7 @@ fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
         return;
     }
     if let Some(reason) = guard::obstacle(draft, index) {
-        draft.wait(index, reason);
-        draft.wake_in(Duration::from_secs(1));
+        draft.poll(index, reason);
         return;
     }
     if let Some(at) = unsteady_room(draft) {

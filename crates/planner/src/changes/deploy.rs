@@ -5,6 +5,7 @@ use etcd_launch::PodIndex;
 
 use crate::floor::plan_order;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
 use crate::model::record::{Record, Seats};
 use crate::model::target::Target;
@@ -14,7 +15,7 @@ use crate::words::WaitingReason;
 pub(crate) struct Plan;
 
 impl Procedure for Plan {
-    fn awaits(&self, model: &Model, record: &Record) -> Option<WaitingReason> {
+    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
         let part = PlanPart::phase(PlanName::Deploy, PhaseName::agents());
         plan_order::awaits_approval(record, &model.target)
             .then_some(WaitingReason::AwaitsApproval { part })

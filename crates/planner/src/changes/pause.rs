@@ -8,6 +8,7 @@
 use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
+use crate::health::assess;
 use crate::members::newest_data;
 use crate::model::Model;
 use crate::model::observed::TaskState;
@@ -35,6 +36,7 @@ pub enum PauseRefusal {
 ///
 /// Why it cannot be paused.
 pub fn judge(model: &Model, index: PodIndex) -> Result<(), PauseRefusal> {
+    let model = &assess(model);
     let record = &model.record;
     if index.is_leaving() {
         return Err(PauseRefusal::Leaving);

@@ -13,16 +13,12 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::changes::agents::{self, HOW_TO_DRAIN};
-use crate::changes::{pause, replace};
+use crate::changes::{pause, replacement};
 use crate::floor::plan_order;
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId};
-use crate::model::record::{Duty, ReplaceCause, Seat};
-use crate::model::time::Timestamp;
+use crate::model::record::{Initiator, ReplaceCause, Seat};
 use crate::turn::draft::Draft;
-
-/// Who has paused a pod for the time of a window.
-const WINDOW: &str = "the maintenance schedule of Mesos";
 
 /// A member that cannot move stops so long before the window.
 const STOPS_BEFORE: Duration = Duration::from_secs(60);
@@ -86,7 +82,9 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
 fn come_back(draft: &mut Draft<'_>, index: PodIndex) {
     let seat = draft.seat_mut(index);
     seat.note(|place| place.left_for = None);
-    seat.wish.paused.take_if(|paused| paused.by == WINDOW);
+    if seat.is_paused_by(Initiator::MaintenanceWindow) {
+        seat.wish.paused = None;
+    }
 }
 
 fn may_leave(draft: &Draft<'_>, index: PodIndex) -> bool {
@@ -104,11 +102,11 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
     let begins = agent.unavailable_from.filter(|_| !agent.is_drained);
     let begins = begins.unwrap_or_default();
     let has_tried = draft.seat(index).notes().left_for == Some(begins);
-    if !has_tried && replace::judge(draft.model, index, HOW_TO_DRAIN).is_ok() {
+    if !has_tried && replacement::validate(draft.model, index, HOW_TO_DRAIN).is_ok() {
         draft
             .seat_mut(index)
             .note(|place| place.left_for = Some(begins));
-        replace::ask(draft, index, HOW_TO_DRAIN, ReplaceCause::Maintenance);
+        replacement::request_now(draft, index, HOW_TO_DRAIN, ReplaceCause::Maintenance);
         return true;
     }
     // An operator has resumed it.
@@ -117,12 +115,8 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
     if is_wanted_back || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }
-    stop(draft.seat_mut(index), begins, now);
-    true
-}
-
-fn stop(seat: &mut Seat, begins: Timestamp, now: Timestamp) {
+    let seat = draft.seat_mut(index);
     seat.note(|place| place.left_for = Some(begins));
-    seat.duty = Duty::Serve;
-    agents::stop(seat, WINDOW, now);
+    replacement::pause_instead(seat, Initiator::MaintenanceWindow.as_str(), now);
+    true
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use crate::changes::replace;
+use crate::changes::replacement;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
 use crate::model::record::{HowToReplace, Resize, ResizeStage, Seat};
@@ -87,7 +87,7 @@ fn without_room(
     let lacking = lacking
         .without(free.unwrap_or(&Bundle::default()))
         .to_string();
-    let replacement = replace::judge(draft.model, index, HowToReplace::default());
+    let replacement = replacement::validate(draft.model, index, HowToReplace::default());
     if !draft.model.target.move_on_resize {
         if let Err(why) = replacement {
             return Err(waits!(

@@ -5,9 +5,9 @@ use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::PodIndex;
 
 use crate::floor::{guard, plan_order, relaunch, stopping};
-use crate::health::serving::{self, NobodyIsServed, Serving};
-use crate::health::{member_status, planned, quorum};
+use crate::health::{assess, availability, planned, quorum};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::record::{Cluster, Failures, HowToReplace, StopCause};
 use crate::model::retries::{Call, OperationKind};
 use crate::turn::draft::Draft;
@@ -35,7 +35,7 @@ pub enum RestartError {
 
 /// Whether a restart can proceed, at once or after the scheduler's work on other members.
 pub(crate) fn validate(
-    model: &Model,
+    model: &Assessment<'_>,
     pod: PodIndex,
     is_forced: bool,
 ) -> Result<(), RestartError> {
@@ -45,16 +45,16 @@ pub(crate) fn validate(
             elsewhere: false,
         };
         let mut remedies = vec![Remedy::manual(repair)];
-        if super::replace::judge(model, pod, HowToReplace::default()).is_ok() {
+        if super::replacement::validate(model, pod, HowToReplace::default()).is_ok() {
             remedies.push(Remedy::command("For a new member, run", replace));
         }
         return Err(RestartError::Futile { cause, remedies });
     }
-    let status = member_status::of(model, pod);
+    let status = model.status(pod);
     let costs_nothing = !status.is_serving()
         && (!status.is_fault()
             || stopping::runs_no_etcd(model, &model.record, pod)
-            || NobodyIsServed::seen(model, &[]).is_ok());
+            || availability::possible_quorum(model, &[]).is_empty());
     match stopping::judge(model, pod) {
         Err(_) if costs_nothing => Ok(()),
         Err(cost) if cost.left + cost.unheard.len() >= quorum::majority(cost.voters) => {
@@ -69,17 +69,14 @@ pub(crate) fn validate(
 }
 
 /// What keeps a running task from stopping or from starting again, and how to repair that.
-fn obstacle(model: &Model, pod: PodIndex) -> Option<(String, String)> {
+fn obstacle(model: &Assessment<'_>, pod: PodIndex) -> Option<(String, String)> {
     let host = model
         .record
         .seats
         .get(pod)
         .filter(|seat| seat.runs())?
         .hostname()?;
-    if model
-        .task(pod)
-        .is_some_and(|task| task.state.is_out_of_reach())
-    {
+    if model.is_unreachable(pod) {
         return Some((
             "Mesos cannot reach its task".to_owned(),
             format!("Bring back agent {host}"),
@@ -91,8 +88,7 @@ fn obstacle(model: &Model, pod: PodIndex) -> Option<(String, String)> {
             format!("End its processes on agent {host}"),
         ));
     }
-    let is_silent = quorum::fresh_answer(model, pod).is_none()
-        && matches!(serving::of_member(model, pod), Serving::Absent(_));
+    let is_silent = model.availability(pod).is_inactive();
     let reason = relaunch::obstacle(model, pod, StopCause::Restart, is_silent)?;
     Some((
         reason.to_string(),
@@ -121,6 +117,7 @@ pub(crate) fn request(model: &mut Model, pod: PodIndex, is_forced: bool) {
 ///
 /// Which pods must come back first.
 pub fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuorum> {
+    let model = &assess(model);
     match validate(model, index, false) {
         Err(RestartError::WouldLoseQuorum(_) | RestartError::NeedsForce(_)) => {
             stopping::judge(model, index)

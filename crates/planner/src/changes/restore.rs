@@ -23,7 +23,12 @@ pub(crate) mod saving;
 pub(crate) mod sources;
 pub mod staging;
 
-use crate::health::quorum_loss;
+use crate::health::{alarms, quorum, quorum_loss};
+use crate::model::assessment::Assessment;
+use crate::model::record::{
+    Cluster, Failures, Initiator, Record, Restore, RestorePhase, RestoreSource,
+    RestoreStage, Seat, VolumeFault,
+};
 use judging::{
     CurrentData, awaiting_volume_check, may_bring_quorum_back, nobody_is_served,
     validate_stop, who_serves,
@@ -37,16 +42,10 @@ use std::time::Duration;
 use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
-use crate::health::alarms;
-use crate::health::{member_status, quorum};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::record::{
-    Cluster, Failures, Record, Restore, RestorePhase, RestoreSource, RestoreStage, Seat,
-    VolumeFault,
-};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;
@@ -60,7 +59,12 @@ impl Procedure for Plan {
         record.restore.is_none()
     }
 
-    fn is_left(&self, model: &Model, record: &Record, index: PodIndex) -> Option<bool> {
+    fn is_left(
+        &self,
+        model: &Assessment<'_>,
+        record: &Record,
+        index: PodIndex,
+    ) -> Option<bool> {
         let saves = saving::first_attempt(model).is_some_and(|(pod, _)| pod == index);
         Some(saves || lacks_data(model, record, index))
     }
@@ -140,7 +144,7 @@ pub(crate) fn ask_member(
 ) {
     if let Some(identity) = record.ids_of(pod) {
         if pod.is_leaving() {
-            super::replace::cancel(record, pod.successor());
+            super::replacement::cancel(record, pod.successor());
         }
         let stage = RestoreStage::Restoring {
             replaces: Some(identity.cluster_id),
@@ -267,10 +271,12 @@ fn reseed_if_allowed(draft: &mut Draft<'_>) {
         let end = end(index).filter(|_| knows_all);
         Reverse((end, answer.map(|answer| answer.raft_index)))
     });
-    let by = "service.reseed_after".to_owned();
+    let by = Initiator::ReseedPolicy.as_str().to_owned();
     // A restore that has failed needs an operator.
-    let has_failed = draft.record.awaits_source()
-        && draft.record.restore.as_ref().is_some_and(|it| it.by == by);
+    let restore = draft.record.restore.as_ref();
+    let initiator = restore.and_then(|restore| Initiator::parse(&restore.by));
+    let has_failed =
+        draft.record.awaits_source() && initiator == Some(Initiator::ReseedPolicy);
     match newest.and_then(|pod| sources::newer(model, pod).ok()) {
         Some(sources::Source::Member(pod)) => {
             ask_member(&mut draft.record, pod, Vec::new(), by, now)
@@ -361,9 +367,7 @@ fn check_backup(draft: &mut Draft<'_>, restore: Restore) {
 
 /// No host has to be brought back if no member has data there.
 fn explain_total_loss(draft: &mut Draft<'_>) {
-    if let Some(outage) =
-        quorum_loss::Observation::of_draft(draft).total_loss(sources::remedies)
-    {
+    if let Some(outage) = quorum_loss::total_loss(draft.model, sources::remedies) {
         draft.service_waiting = Some(outage.reason());
     }
 }
@@ -533,7 +537,7 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
 }
 
 /// Whether a pod does not have the restored data yet.
-fn lacks_data(model: &Model, record: &Record, pod: PodIndex) -> bool {
+fn lacks_data(model: &Assessment<'_>, record: &Record, pod: PodIndex) -> bool {
     let restore = record.restore.as_ref().filter(|it| it.is_under_way());
     restore.is_some_and(|_| {
         // A pod that growth has yet to add belongs to the plan `deploy`.
@@ -542,12 +546,12 @@ fn lacks_data(model: &Model, record: &Record, pod: PodIndex) -> bool {
             .get(pod)
             .is_some_and(|seat| seat.deployed || seat.membership.enrolled().is_some());
         record.restore_phase() != Some(RestorePhase::Joining)
-            || is_member && !member_status::of(model, pod).is_serving()
+            || is_member && !model.status(pod).is_serving()
     })
 }
 
 /// Whether all members have joined the new cluster.
-fn is_complete(model: &Model, record: &Record) -> bool {
+fn is_complete(model: &Assessment<'_>, record: &Record) -> bool {
     let mut pods = (0..model.target.members).map(PodIndex);
     pods.all(|pod| !lacks_data(model, record, pod))
 }

@@ -15,8 +15,9 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::changes::switch_tls;
-use crate::health::{links, member_list, member_status};
+use crate::health::{links, member_list};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
@@ -48,7 +49,7 @@ pub(crate) fn awaiting_clients() -> Condition {
 }
 
 /// The client port gets a certificate of the new CA only in the last stage.
-pub(crate) fn remedies_for_expired_ca(model: &Model) -> Vec<Remedy> {
+pub(crate) fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
     if model.record.authority.rotation.is_none() {
         let rotate = Action::plan(
             etcd_conditions::PlanCommand::Start,
@@ -82,7 +83,7 @@ impl Procedure for Plan {
         })
     }
 
-    fn is_left(&self, _: &Model, record: &Record, _: PodIndex) -> Option<bool> {
+    fn is_left(&self, _: &Assessment<'_>, record: &Record, _: PodIndex) -> Option<bool> {
         Some(record.authority.rotation.is_some())
     }
 
@@ -93,7 +94,7 @@ impl Procedure for Plan {
             .seats
             .values()
             .filter(|seat| !self.is_due(model, record, seat));
-        if member_status::of(model, index).is_serving()
+        if model.status(index).is_serving()
             && let Some(why) =
                 restarted.find_map(|seat| links::unconfirmed(model, seat.name()))
         {
@@ -104,7 +105,7 @@ impl Procedure for Plan {
     }
 
     /// The new authority is in use, and clients need it before the old one is forgotten.
-    fn awaits(&self, model: &Model, record: &Record) -> Option<WaitingReason> {
+    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
         let rotation = record.authority.rotation.as_ref();
         let mut seats = record.seats.iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)

@@ -16,6 +16,7 @@ use crate::changes::update;
 use crate::health::{links, quorum};
 use crate::members::recipe;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::record::{Record, Seat, Seats};
 use crate::model::target::Recipe;
@@ -38,7 +39,12 @@ impl Procedure for Plan {
                 .any(|seat| update::differs(model, seat))
     }
 
-    fn is_left(&self, model: &Model, record: &Record, index: PodIndex) -> Option<bool> {
+    fn is_left(
+        &self,
+        model: &Assessment<'_>,
+        record: &Record,
+        index: PodIndex,
+    ) -> Option<bool> {
         let seat = record.seats.get(index)?;
         let own = seat.wish.recipe.as_ref();
         let is_other = own.is_some_and(|own| own.tls != model.target.tls);
@@ -77,7 +83,7 @@ impl Procedure for Plan {
 
     /// Whether every member accepts both schemes from clients, and an operator has to say that
     /// no client uses the old one.
-    fn awaits(&self, model: &Model, record: &Record) -> Option<WaitingReason> {
+    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
         let reached = recipe::tls_of_new_members(model, record);
         let is_under_way = record
             .seats

@@ -7,10 +7,11 @@ use std::time::Duration;
 use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
-use crate::changes::{authentication, replace, resize, upgrade};
-use crate::health::{links, member_list, member_status, quorum};
+use crate::changes::{authentication, replacement, resize, upgrade};
+use crate::health::{links, member_list, quorum};
 use crate::members::recipe;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::{
     Failures, HowToReplace, Record, ReplaceCause, Seat, Seats, Updating,
@@ -34,7 +35,12 @@ impl Procedure for Plan {
         differs(model, seat)
     }
 
-    fn is_left(&self, model: &Model, record: &Record, index: PodIndex) -> Option<bool> {
+    fn is_left(
+        &self,
+        model: &Assessment<'_>,
+        record: &Record,
+        index: PodIndex,
+    ) -> Option<bool> {
         let seat = record.seats.get(index)?;
         let is_updating = seat.wish.updating.is_some() && !recipe::is_switching_tls(seat);
         Some(differs(model, seat) || is_updating)
@@ -60,23 +66,26 @@ impl Procedure for Plan {
             match next {
                 resize::Next::Restart => return Next::Restart(Some(recipe)),
                 resize::Next::Wait(reason) => reason,
-                resize::Next::Move => match replace::judge(draft.model, index, how) {
-                    Ok(_) => {
-                        begin_move(draft, index, how);
-                        return Next::Wait;
-                    }
-                    Err(refusal)
-                        if draft.seat(index).wish.recipe.as_ref() == Some(&*recipe) =>
-                    {
-                        waits!(
-                            CannotMove,
-                            "the new options need another agent, and the member cannot \
+                resize::Next::Move => {
+                    match replacement::validate(draft.model, index, how) {
+                        Ok(_) => {
+                            begin_move(draft, index, how);
+                            return Next::Wait;
+                        }
+                        Err(refusal)
+                            if draft.seat(index).wish.recipe.as_ref()
+                                == Some(&*recipe) =>
+                        {
+                            waits!(
+                                CannotMove,
+                                "the new options need another agent, and the member cannot \
                              move: {refusal}"
-                        )
+                            )
+                        }
+                        // The member gets the changes that are possible in place.
+                        Err(_) => return Next::Restart(Some(recipe)),
                     }
-                    // The member gets the changes that are possible in place.
-                    Err(_) => return Next::Restart(Some(recipe)),
-                },
+                }
             }
         };
         draft.wait(index, reason);
@@ -91,7 +100,7 @@ impl Procedure for Plan {
     }
 
     /// The first updated member is healthy, and the others have not begun.
-    fn awaits(&self, model: &Model, record: &Record) -> Option<WaitingReason> {
+    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
         let target = &model.target;
         let approved =
             record.overrides.update_approved.as_ref() == Some(&model.target_id);
@@ -171,8 +180,8 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
 }
 
 /// Whether a member needs no restart because it is healthy and is to leave the service.
-pub(crate) fn is_spared(model: &Model, index: PodIndex) -> bool {
-    index.0 >= model.target.members && member_status::of(model, index).is_serving()
+pub(crate) fn is_spared(model: &Assessment<'_>, index: PodIndex) -> bool {
+    index.0 >= model.target.members && model.status(index).is_serving()
 }
 
 /// Whether the pod must be updated: its recipe, place or amounts differ from the target.
@@ -200,7 +209,7 @@ fn begin_move(draft: &mut Draft<'_>, index: PodIndex, how: HowToReplace) {
     let now = draft.now();
     let seat = draft.seat_mut(index);
     seat.begin_update(now, seat.wish.recipe.clone(), None).moves = true;
-    replace::ask(draft, index, how, ReplaceCause::Update);
+    replacement::request_now(draft, index, how, ReplaceCause::Update);
 }
 
 /// Cancels a replacement that an update has begun, if the target accepts the member's
@@ -208,8 +217,7 @@ fn begin_move(draft: &mut Draft<'_>, index: PodIndex, how: HowToReplace) {
 fn cancel_unneeded_moves(draft: &mut Draft<'_>) {
     for index in draft.seat_names() {
         let seat = draft.seat(index);
-        let cause = seat.duty.request().map(|replace| replace.cause);
-        let is_for_update = cause == Some(ReplaceCause::Update);
+        let is_for_update = seat.duty.cause() == Some(ReplaceCause::Update);
         let needs = seat.placement.as_ref().map(|placement| placement.needs);
         let suits = !is_misplaced(draft.model, seat)
             && needs.is_none_or(|needs| needs == draft.model.target.needs);
@@ -219,9 +227,9 @@ fn cancel_unneeded_moves(draft: &mut Draft<'_>) {
         if is_for_update
             && suits
             && !has_left
-            && replace::judge_cancel(draft.model, successor).is_ok()
+            && replacement::validate_cancel(draft.model, successor).is_ok()
         {
-            replace::cancel(&mut draft.record, successor);
+            replacement::cancel(&mut draft.record, successor);
         }
     }
 }

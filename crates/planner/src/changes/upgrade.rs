@@ -11,7 +11,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::changes::downgrade;
-use crate::health::{alarms, member_list, member_status, quorum};
+use crate::health::{alarms, member_list, quorum};
 use crate::members::recipe;
 use crate::model::effect::Effect;
 use crate::model::programs::{EtcdVersion, Programs};
@@ -156,7 +156,7 @@ fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let model = draft.model;
     for voter in quorum::voters(&draft.record) {
         let is_excused = voter == next && can_only_go_on(draft, voter);
-        if !is_excused && !member_status::of(model, voter).is_serving() {
+        if !is_excused && !model.status(voter).is_serving() {
             return Some(Cause::NotHealthy(voter));
         }
     }

@@ -13,7 +13,9 @@ use crate::changes::restart;
 use crate::changes::restore::{self, RestoreRefusal};
 use crate::commands::client_impact;
 use crate::commands::plan_commands::{self, PlanRefusal};
+use crate::health::assess;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::event::Event;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
@@ -184,6 +186,7 @@ impl Command {
         model: &Model,
         by: String,
     ) -> Result<(Event, Option<String>), CommandRefusal> {
+        let model = &assess(model);
         // A part of a plan may name a pod that is not there yet.
         let pod = match self {
             Command::TellPlan { .. } => None,
@@ -295,7 +298,10 @@ pub fn refused_advice(model: &Model, pod: PodIndex) -> BTreeMap<String, String> 
 }
 
 /// Judges the event that would carry out a command. Returns what the operator should know.
-fn judge(model: &Model, asked: &Event) -> Result<Option<String>, CommandRefusal> {
+fn judge(
+    model: &Assessment<'_>,
+    asked: &Event,
+) -> Result<Option<String>, CommandRefusal> {
     use CommandRefusal as R;
     match asked {
         Event::RestartAsked { pod } | Event::ForcedRestartAsked { pod } => {

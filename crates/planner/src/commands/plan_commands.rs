@@ -16,7 +16,9 @@ use std::collections::BTreeMap;
 use etcd_launch::PodIndex;
 
 use crate::changes;
+use crate::health::assess;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
@@ -34,6 +36,7 @@ pub use crate::model::plan_command::PlanRefusal;
 ///
 /// Why the command is refused. Nothing changes then.
 pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
+    let model = &assess(model);
     let (record, part) = (&model.record, &command.part);
     let plan = view(model, part.plan);
     let steps = selected_steps(&plan, part)?;
@@ -113,6 +116,7 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
 }
 
 fn view(model: &Model, plan: PlanName) -> PlanView {
+    let model = &assess(model);
     plans::plan(model, &BTreeMap::new(), plan)
 }
 
@@ -180,7 +184,7 @@ fn held_below(record: &Record, part: &PlanPart) -> Vec<PlanPart> {
 }
 
 /// Whether this part waits for an operator's approval.
-fn awaits_approval(model: &Model, part: &PlanPart) -> bool {
+fn awaits_approval(model: &Assessment<'_>, part: &PlanPart) -> bool {
     let awaited = changes::of(part.plan).awaits(model, &model.record);
     part.step.is_none() && awaited.is_some()
 }
@@ -226,7 +230,7 @@ fn go_on(model: &mut Model, part: &PlanPart) {
             place.fate = Fate::GiveBack;
         }
     }
-    if awaits_approval(model, part) {
+    if awaits_approval(&assess(model), part) {
         changes::of(part.plan).approve(model);
     }
 }

@@ -3,11 +3,11 @@
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::PodIndex;
 
-use super::waiting;
-use crate::health::{alarms, links, member_status, planned};
+use crate::health::{alarms, links, planned};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 
-pub(super) fn append_last_remedy(model: &Model, condition: &mut Condition) {
+pub(super) fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
     let Some(pod) = faulty_member(model, condition) else {
         return;
     };
@@ -18,7 +18,7 @@ pub(super) fn append_last_remedy(model: &Model, condition: &mut Condition) {
         .flat_map(|remedy| &remedy.actions);
     let has_way_out = accepted
         .any(|action| matches!(action, Action::ReplacePod { .. } | Action::CancelUpdate));
-    if has_way_out || !waiting::has_quorum(model) {
+    if has_way_out || !model.has_quorum() {
         return;
     }
     let remedy = way_out(model, pod).only_if(Precondition::NothingElseHelps);
@@ -31,7 +31,7 @@ pub(super) fn append_last_remedy(model: &Model, condition: &mut Condition) {
 }
 
 /// The member whose replacement would end this fault.
-fn faulty_member(model: &Model, condition: &Condition) -> Option<PodIndex> {
+fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodIndex> {
     let pod = condition.pod().filter(|_| condition.needs_operator())?;
     match condition.code {
         Code::Degraded
@@ -46,7 +46,7 @@ fn faulty_member(model: &Model, condition: &Condition) -> Option<PodIndex> {
             [pod]
                 .into_iter()
                 .chain(sources)
-                .find(|end| member_status::of(model, *end).is_fault())
+                .find(|end| model.status(*end).is_fault())
         }
         Code::Overdue => planned::is_stop_overdue(model, pod).then_some(pod),
         _ => None,
@@ -73,7 +73,10 @@ fn way_out(model: &Model, pod: PodIndex) -> Remedy {
 }
 
 /// If a full database waits for a pod that has no voter to replace, that pod's next step ends the outage.
-pub(super) fn explain_full_database(model: &Model, conditions: &mut [Condition]) {
+pub(super) fn explain_full_database(
+    model: &Assessment<'_>,
+    conditions: &mut [Condition],
+) {
     let is_unadvised = |condition: &Condition| {
         condition.code == Code::NoSpace && condition.remedies.is_empty()
     };

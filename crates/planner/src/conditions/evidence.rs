@@ -12,6 +12,7 @@ use etcd_launch::PodIndex;
 use crate::changes::rotate_ca;
 use crate::health::{answers, links, quorum_loss};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::evidence::ClientCheckError;
 use crate::model::time::Timestamp;
 
@@ -22,7 +23,7 @@ const CLIENT_CHECK_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 const MASTER_EXPIRES_AFTER: Duration = Duration::from_secs(20);
 
 /// `serving` are the members that take part in Raft.
-pub(super) fn conditions(model: &Model, serving: &[PodIndex]) -> Vec<Condition> {
+pub(super) fn conditions(model: &Assessment<'_>, serving: &[PodIndex]) -> Vec<Condition> {
     let mut conditions: Vec<Condition> = serving
         .iter()
         .filter_map(|pod| client_check(model, *pod))
@@ -51,7 +52,7 @@ fn is_within(model: &Model, at: Timestamp, duration: Duration) -> bool {
     model.clock.since(at) <= duration
 }
 
-pub(super) fn disputed_member_list(model: &Model) -> Option<Condition> {
+pub(super) fn disputed_member_list(model: &Assessment<'_>) -> Option<Condition> {
     let (source, disputed) = answers::disputed_majority(model)?;
     let names: Vec<String> = disputed.iter().map(PodIndex::to_string).collect();
     let cause = format!(
@@ -75,8 +76,8 @@ fn not_checked_yet(pod: PodIndex) -> Condition {
     Condition::new(Code::MemberChanging, pod, "has not been checked yet")
 }
 
-fn client_check(model: &Model, pod: PodIndex) -> Option<Condition> {
-    let evidence = model.evidence_of(pod);
+fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
+    let evidence = model.history(pod);
     let error = match &evidence.client_check_error {
         Some(ClientCheckError::CaExpired) => return Some(expired_ca(model, pod)),
         Some(ClientCheckError::Failed(error)) => error,
@@ -89,7 +90,7 @@ fn client_check(model: &Model, pod: PodIndex) -> Option<Condition> {
     if model.seen(pod).healthy_since.is_none_or(is_current) {
         return Some(not_checked_yet(pod));
     }
-    let placement = model.record.seats[pod].placement.as_ref()?;
+    let placement = model.placement(pod)?;
     let logs = Action::ShowLogs {
         pod: Pod(pod),
         executor: false,
@@ -105,7 +106,7 @@ fn client_check(model: &Model, pod: PodIndex) -> Option<Condition> {
     )
 }
 
-fn expired_ca(model: &Model, pod: PodIndex) -> Condition {
+fn expired_ca(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     Condition::new(
         Code::CaExpired,
         pod,
@@ -145,7 +146,7 @@ fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
         Some(_) => "its executor reports nothing",
         None => "Mesos does not report its task",
     };
-    let launch = model.record.seats[pod].running()?;
+    let launch = model.running(pod)?;
     let expected_since = session.since.max(launch.issued);
     if is_within(model, expected_since, links::REPORT_EXPIRES_AFTER) {
         return Some(not_checked_yet(pod));

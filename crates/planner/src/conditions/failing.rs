@@ -6,10 +6,10 @@ use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::health::{Diagnostics, ProcessState};
 use etcd_launch::{Phase, PodIndex};
 
-use super::{members, waiting};
-use crate::health::serving::{self, Serving};
-use crate::health::{links, member_status, planned, quorum, tracking};
+use super::members;
+use crate::health::{history, links, planned, quorum};
 use crate::model::Model;
+use crate::model::assessment::{Assessment, Availability};
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::record::{EndKind, Seat};
 
@@ -31,7 +31,7 @@ fn logs(pod: PodIndex) -> Action {
 }
 
 pub(super) fn condition(
-    model: &Model,
+    model: &Assessment<'_>,
     pod: PodIndex,
     seat: &Seat,
     status: MemberStatus,
@@ -47,7 +47,7 @@ pub(super) fn condition(
 
 /// The status, and the best explanation that a source has.
 pub(super) fn describe(
-    model: &Model,
+    model: &Assessment<'_>,
     pod: PodIndex,
     seat: &Seat,
     status: MemberStatus,
@@ -58,7 +58,7 @@ pub(super) fn describe(
     }
 }
 
-fn explanation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<String> {
+fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<String> {
     if let Some(end) = seat.last_end() {
         return (end.kind != EndKind::Asked).then(|| end.why.clone());
     }
@@ -75,12 +75,12 @@ fn explanation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<String> {
     if has_not_served_since_crash(model, pod) {
         return Some(last_crash(model, pod));
     }
-    if let Serving::Seen(serving::Witness::Executor) = serving::of_member(model, pod) {
+    if model.availability(pod) == Availability::ServesExecutor {
         return Some("its executor sees it serve".to_owned());
     }
     // What etcd logged before the fault is not its cause.
     let (reported_at, report) = links::report(model, pod)?;
-    let since = model.evidence_of(pod).unavailable_since;
+    let since = model.history(pod).unavailable_since;
     let error = report
         .diagnostics
         .repeated_error
@@ -91,13 +91,11 @@ fn explanation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<String> {
 
 /// An etcd that answers has got past what made it crash.
 fn has_not_served_since_crash(model: &Model, pod: PodIndex) -> bool {
-    let phase = model
-        .task(pod)
-        .and_then(|task| Some(&task.report.as_ref()?.phase));
+    let phase = model.phase(pod);
     let has_crashed = model
         .restarts(pod)
         .last_at
-        .zip(model.evidence_of(pod).unavailable_since);
+        .zip(model.history(pod).unavailable_since);
     match phase {
         Some(Phase::Crashed { .. }) => true,
         Some(Phase::Answering { .. }) | None => false,
@@ -118,7 +116,7 @@ fn last_crash(model: &Model, pod: PodIndex) -> String {
 pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition> {
     let restarts = model.restarts(pod);
     let is_recent =
-        model.clock.since(restarts.last_at?) < tracking::CRASH_SERIES_ENDS_AFTER;
+        model.clock.since(restarts.last_at?) < history::CRASH_SERIES_ENDS_AFTER;
     // With an unusable volume, no etcd was started.
     if !is_recent
         || restarts.in_series < REPEATED_CRASHES
@@ -136,7 +134,7 @@ pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition
 }
 
 /// For a fault that no other remedy addresses, and for a start that may be slow or stuck.
-pub(super) fn last_resort(model: &Model, pod: PodIndex) -> Option<Remedy> {
+pub(super) fn last_resort(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
     // Each new reservation attempt resets the start time of the fault.
     let streak = model.evidence.retries.streaks.get(&pod);
     if !model.runs(pod)
@@ -145,8 +143,8 @@ pub(super) fn last_resort(model: &Model, pod: PodIndex) -> Option<Remedy> {
     {
         return Some(super::refusals::mesos_remedy(None));
     }
-    let status = member_status::of(model, pod);
-    let launch = model.record.seats.get(pod).and_then(Seat::running);
+    let status = model.status(pod);
+    let launch = model.running(pod);
     let is_slow_start = status
         == MemberStatus::OutOfService {
             operation: Operation::Start,
@@ -170,18 +168,13 @@ pub(super) fn last_resort(model: &Model, pod: PodIndex) -> Option<Remedy> {
 
 /// Advice for a member that has not served for longer than a start takes.
 pub(super) fn remedies(
-    model: &Model,
+    model: &Assessment<'_>,
     pod: PodIndex,
     seat: &Seat,
     status: MemberStatus,
 ) -> Vec<Remedy> {
-    let symptom = match status {
-        MemberStatus::Failing { symptom, .. } => Some(symptom),
-        _ => None,
-    };
-    let is_lost = model
-        .task(pod)
-        .is_some_and(|task| task.state.is_out_of_reach());
+    let symptom = status.symptom();
+    let is_lost = model.is_unreachable(pod);
     let is_at_work = matches!(
         symptom,
         Some(Symptom::Recovering(Operation::Join | Operation::Removal))
@@ -219,15 +212,10 @@ pub(super) fn remedies(
         ];
     }
     let mut remedies = Vec::from_iter(on_host(model, pod, seat, status));
-    let phase = model
-        .task(pod)
-        .and_then(|task| Some(&task.report.as_ref()?.phase));
+    let phase = model.phase(pod);
     if matches!(phase, None | Some(Phase::Answering { .. })) {
         // It would not be reached after a restart either.
-        if !matches!(
-            serving::of_member(model, pod),
-            Serving::Seen(serving::Witness::Executor)
-        ) {
+        if model.availability(pod) != Availability::ServesExecutor {
             remedies.push(links::restart_if_hanging(pod));
         }
         return remedies;
@@ -239,7 +227,7 @@ pub(super) fn remedies(
     // A restart is what has brought it here, so another one is not advised.
     let was_restarted =
         launch.follows_stop && model.clock.since(launch.issued) >= planned::STARTS_WITHIN;
-    let repair = if was_restarted && waiting::has_quorum(model) {
+    let repair = if was_restarted && model.has_quorum() {
         Action::ReplacePod {
             pod: Pod(pod),
             elsewhere: false,
@@ -300,7 +288,7 @@ fn on_host(
                     needs.peer_port
                 ))
             }
-            Symptom::WrongIdentity if model.evidence_of(pod).other_cluster_answers => {
+            Symptom::WrongIdentity if model.history(pod).other_cluster_answers => {
                 network(format!(
                     "Stop the other etcd that answers at port {} of agent {host}, or correct the route or NAT rule that leads to it",
                     needs.client_port

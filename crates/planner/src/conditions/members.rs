@@ -1,7 +1,5 @@
 //! The state of each member and its host, whatever its pod waits for.
 
-use std::collections::BTreeMap;
-
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
@@ -9,23 +7,21 @@ use super::failing::{self, ADVISED_AFTER};
 use super::{evidence, waiting};
 use crate::changes::agents;
 use crate::changes::restore::rollback;
-use crate::health::quorum_loss::Observation;
-use crate::health::serving::{self, Serving};
-use crate::health::{certificates, defragmenting, member_status, quorum};
+use crate::health::{certificates, defragmenting, quorum, quorum_loss};
 use crate::members::newest_data;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::record::{Cluster, Seat, VolumeFault};
 
 /// `known` are the conditions that were found so far. A cause among them hides its symptoms.
-pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
+pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Condition> {
     let holds = |code| known.iter().any(|condition| condition.code == code);
     let is_shut_out = [Code::ShutOut, Code::UsersAreOn, Code::CertificateExpired]
         .into_iter()
         .any(holds);
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
-    let statuses = member_status::of_all(model);
-    let impact = impact_on_clients(model, &statuses);
+    let impact = impact_on_clients(model);
     for (pod, seat) in model.record.seats.iter() {
         conditions.extend(unreachable_agent(model, pod, seat));
         let is_new = |fault: &Condition| {
@@ -39,7 +35,7 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
         }
         let is_defragmented =
             defragmenting::busy(model, &model.record, model.clock) == Some(pod);
-        let mut condition = match statuses[&pod] {
+        let mut condition = match model.status(pod) {
             // Its last answer is from before.
             MemberStatus::Serving if is_defragmented => Condition::new(
                 Code::MemberChanging,
@@ -73,22 +69,13 @@ pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
 }
 
 /// `Down` if too few voters are left for a quorum, whether that is planned or not.
-fn impact_on_clients(
-    model: &Model,
-    statuses: &BTreeMap<PodIndex, MemberStatus>,
-) -> Verdict {
-    let known = |pod| serving::of_member(model, pod);
-    if statuses
-        .keys()
-        .any(|pod| matches!(known(*pod), Serving::Seen(_)))
-    {
-        return Verdict::Healthy;
-    }
+fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
     let voters = quorum::voters(&model.record);
-    let may_serve = voters
-        .iter()
-        .filter(|voter| matches!(statuses[*voter], MemberStatus::Unobserved { .. }));
-    if may_serve.count() < quorum::majority(voters.len()) {
+    let unobserved = voters.iter().filter_map(|voter| model.status(*voter).gap());
+    let mut pods = model.record.seats.names();
+    if unobserved.count() < quorum::majority(voters.len())
+        && !pods.any(|pod| model.is_seen_serving(pod))
+    {
         Verdict::Down
     } else {
         Verdict::Healthy
@@ -97,7 +84,7 @@ fn impact_on_clients(
 
 /// A member that is out of service for planned work, or has not been seen for a moment.
 fn changing(
-    model: &Model,
+    model: &Assessment<'_>,
     pod: PodIndex,
     seat: &Seat,
     status: MemberStatus,
@@ -121,7 +108,7 @@ fn changing(
 }
 
 /// If there is a fault but no next step, each member that has been failing or starting for long gets one.
-pub(super) fn ensure_next_step(model: &Model, conditions: &mut [Condition]) {
+pub(super) fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
     if conditions.iter().any(Condition::needs_operator)
         || Verdict::of(conditions) < Verdict::Attention
     {
@@ -137,11 +124,13 @@ pub(super) fn ensure_next_step(model: &Model, conditions: &mut [Condition]) {
     }
 }
 
-fn unreachable_agent(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Condition> {
+fn unreachable_agent(
+    model: &Assessment<'_>,
+    pod: PodIndex,
+    seat: &Seat,
+) -> Option<Condition> {
     let placement = seat.placement.as_ref()?;
-    let is_lost = model
-        .task(pod)
-        .is_some_and(|task| task.state.is_out_of_reach());
+    let is_lost = model.is_unreachable(pod);
     let host = &placement.hostname;
     let cause = if seat.runs() && is_lost {
         format!("agent {host} is unreachable. Its etcd may still run")
@@ -175,14 +164,18 @@ fn is_unlisted(model: &Model, seat: &Seat) -> bool {
 }
 
 /// No advice if the operator has already given the host up.
-pub(super) fn bring_back_host(model: &Model, pod: PodIndex, seat: &Seat) -> Vec<Remedy> {
+pub(super) fn bring_back_host(
+    model: &Assessment<'_>,
+    pod: PodIndex,
+    seat: &Seat,
+) -> Vec<Remedy> {
     let Some(host) = seat.hostname().filter(|_| !seat.notes().host_gone) else {
         return Vec::new();
     };
     let is_gone = agents::judge_gone(model, &host).is_ok();
     let host = host.0;
     // Without a quorum, any member may have the last copy of a write.
-    let give_up = if waiting::has_quorum(model) && !seat.is_to_be_replaced() {
+    let give_up = if model.has_quorum() && !seat.is_to_be_replaced() {
         Action::ReplacePod {
             pod: Pod(pod),
             elsewhere: false,
@@ -200,7 +193,7 @@ pub(super) fn bring_back_host(model: &Model, pod: PodIndex, seat: &Seat) -> Vec<
 }
 
 /// It holds also while the pod is launched again, when no waiting reason names it.
-fn volume_fault(model: &Model, pod: PodIndex) -> Option<Condition> {
+fn volume_fault(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
     let fault = model
         .record
         .volume_fault(pod)
@@ -215,7 +208,7 @@ fn volume_fault(model: &Model, pod: PodIndex) -> Option<Condition> {
     let condition = |code| Condition::new(code, pod, cause);
     Some(match fault {
         VolumeFault::Missing => {
-            condition(Code::DataMissing).with(Observation::of_model(model).repairs(pod))
+            condition(Code::DataMissing).with(quorum_loss::repairs(model, pod))
         }
         _ if seat.is_to_be_replaced() || seat.membership.enrolled().is_none() => {
             return None;

@@ -4,13 +4,14 @@ use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::OpenFiles;
 
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::record::{AbandonedPlacement, Fate};
 use crate::places::placing;
 use crate::view::notes;
 use crate::view::plans::left_undone;
 
-pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions = notes::conditions(model);
     conditions.extend(options(model));
     conditions.extend(many_open_files(model));

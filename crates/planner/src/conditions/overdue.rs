@@ -3,12 +3,11 @@
 use etcd_conditions::{Action, Code, Condition, Remedy, Report, Subject};
 
 use super::refusals;
-use crate::health::member_status;
-use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::record::Seat;
 
 /// A subject whose fault among `known` has a next step needs no second one, unless its very replacement is overdue.
-pub(super) fn conditions(model: &Model, known: &[Condition]) -> Vec<Condition> {
+pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Condition> {
     let has_next_step = |subject: &Subject| {
         known.iter().any(|fault| {
             fault.subject == *subject
@@ -47,7 +46,7 @@ if has_next_step(subject) && !is_replaced { return None; }
         .collect()
 }
 
-fn remedy(model: &Model, subject: &Subject, code: Code) -> Remedy {
+fn remedy(model: &Assessment<'_>, subject: &Subject, code: Code) -> Remedy {
     let pod = match subject {
         Subject::Pod(pod) => Some(*pod),
         _ => None,
@@ -92,8 +91,7 @@ fn remedy(model: &Model, subject: &Subject, code: Code) -> Remedy {
         (Code::StopWouldCostQuorum | Code::RemovalBlocked | Code::OthersNotWell, _) => {
             let missing = model.record.seats.iter().find(|(other, seat)| {
                 Some(*other) != pod.map(|pod| pod.0)
-                    && (seat.is_told_to_stop()
-                        || !member_status::of(model, *other).is_serving())
+                    && (seat.is_told_to_stop() || !model.status(*other).is_serving())
             });
             let missing = missing
                 .map_or("the member that is named".to_owned(), |(other, _)| {
@@ -108,7 +106,7 @@ fn remedy(model: &Model, subject: &Subject, code: Code) -> Remedy {
                 .record
                 .seats
                 .names()
-                .find(|pod| !member_status::of(model, *pod).is_serving()) =>
+                .find(|pod| !model.status(*pod).is_serving()) =>
         {
             Remedy::manual(format!(
                 "Resume, repair or replace {pod} first. Authentication is enabled once all members serve"

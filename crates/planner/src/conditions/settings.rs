@@ -7,9 +7,10 @@ use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
 use crate::changes::authentication;
 use crate::health::member_list;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::evidence::AuthState;
 
-pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions = peer_urls(model);
     conditions.extend(authentication_differs(model));
     conditions
@@ -61,7 +62,7 @@ fn authentication_differs(model: &Model) -> Option<Condition> {
 }
 
 /// The member keeps working while it can dial the others, but they no longer reach it.
-fn peer_urls(model: &Model) -> Vec<Condition> {
+fn peer_urls(model: &Assessment<'_>) -> Vec<Condition> {
     let listed = member_list::members_now(model).unwrap_or_default();
     let mut conditions = Vec::new();
     for (pod, seat) in model.record.seats.iter() {

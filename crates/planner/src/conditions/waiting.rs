@@ -6,9 +6,9 @@ use etcd_conditions::{
 use etcd_launch::PodIndex;
 
 use crate::changes::{rotate_ca, switch_tls, update};
-use crate::health::member_status;
 use crate::members::newest_data;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::record::{NewPlace, Seat};
 use crate::places::{earlier_service, lent_memory};
 use crate::view::plans::PlanView;
@@ -84,7 +84,7 @@ pub(super) fn paused_by(seat: &Seat) -> Option<&str> {
 }
 
 pub(super) fn of_pod(
-    model: &Model,
+    model: &Assessment<'_>,
     pod: PodIndex,
     reason: &WaitingReason,
 ) -> Option<Condition> {
@@ -103,7 +103,7 @@ pub(super) fn of_pod(
 
 /// Adds what the reason's own text cannot know.
 pub(super) fn with_remedies(
-    model: &Model,
+    model: &Assessment<'_>,
     index: PodIndex,
     mut condition: Condition,
 ) -> Condition {
@@ -134,7 +134,7 @@ pub(super) fn with_remedies(
     };
     let remedies = match condition.code {
         // Without a quorum, any member may have the last copy of a write.
-        Code::DataDamaged | Code::DataBehind if !has_quorum(model) => {
+        Code::DataDamaged | Code::DataBehind if !model.has_quorum() => {
             vec![Remedy::command("Read the member's log:", logs)]
         }
         Code::DataDamaged | Code::DataBehind => {
@@ -232,9 +232,4 @@ fn is_replaced_in_place(model: &Model, pod: PodIndex) -> bool {
         .get(pod)
         .and_then(|seat| seat.duty.request());
     request.is_some_and(|request| request.how.place == NewPlace::InPlace)
-}
-
-pub(super) fn has_quorum(model: &Model) -> bool {
-    let mut pods = model.record.seats.names();
-    pods.any(|pod| member_status::of(model, pod).is_serving())
 }

@@ -1,12 +1,12 @@
-//! Takes a member out of load balancers while the others settle, so that its stop need not wait for that.
+//! Takes a member out of load balancers before its removal, or early so that its stop need not wait for that.
 //!
-//! This only saves time. An executor that misses the message drains when it is told to stop, and one that is not
-//! stopped after all ends the drain by itself.
+//! An executor that misses the message drains when it is told to stop, and one that is not stopped after all ends the
+//! drain by itself.
 
-use etcd_launch::{DRAIN_TIME, PodIndex};
+use etcd_launch::{DRAIN_EXPIRES_AFTER, DRAIN_TIME, PodIndex};
 
 use crate::health::member_list::SETTLED_AFTER;
-use crate::health::{member_status, quorum};
+use crate::health::quorum;
 use crate::model::effect::Effect;
 use crate::turn::draft::Draft;
 
@@ -14,11 +14,7 @@ use crate::turn::draft::Draft;
 pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
     let (model, now) = (draft.model, draft.now());
     let voters = quorum::voters(&draft.record);
-    if voters.len() < 3
-        || !voters
-            .iter()
-            .all(|voter| member_status::of(model, *voter).is_serving())
-    {
+    if voters.len() < 3 || !voters.iter().all(|voter| model.status(*voter).is_serving()) {
         return;
     }
     let answering = voters
@@ -35,17 +31,26 @@ pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
     let begin = newest.plus(SETTLED_AFTER.saturating_sub(DRAIN_TIME));
     if now < begin {
         draft.wake_at(begin);
-    } else if model.seen(pod).drained.is_none()
-        && let Some(launch) = draft.seat(pod).running()
-    {
-        let (agent_id, executor_id) =
-            (launch.agent_id.clone(), launch.executor_id.clone());
-        draft.effects.push(Effect::Drain {
-            pod,
-            agent_id,
-            executor_id,
-        });
+    } else if model.seen(pod).drained.is_none() {
+        drain(draft, pod);
     }
+}
+
+/// Drains a member, unless that is done and has not expired. Returns whether it needs more time.
+pub(crate) fn drain(draft: &mut Draft<'_>, pod: PodIndex) -> bool {
+    let drained = draft.model.seen(pod).drained;
+    let is_due =
+        drained.is_none_or(|since| draft.now().since(since) >= DRAIN_EXPIRES_AFTER);
+    let Some(launch) = draft.model.running(pod).filter(|_| is_due) else {
+        return is_in_progress(draft, pod);
+    };
+    draft.effects.push(Effect::Drain {
+        pod,
+        agent_id: launch.agent_id.clone(),
+        executor_id: launch.executor_id.clone(),
+    });
+    draft.wake_in(DRAIN_TIME);
+    true
 }
 
 /// Whether an early drain needs more time. The executor of a drained member stops it at once.

@@ -1,20 +1,23 @@
-//! The quorum guard. A task is killed only with a [`StopPermit`], and only this module can create one.
+//! The quorum guard. A task is killed only with a [`StopPermit`], and a member is removed only with a
+//! [`RemovalPermit`]. Only this module can create them.
 
-use etcd_launch::PodIndex;
+use etcd_launch::{MemberId, PodIndex};
 
 use super::relaunch;
 use super::stopping::runs_no_etcd;
-use crate::health::serving::{self, NobodyIsServed, Serving};
+use crate::health::quorum::VoterCount;
 use crate::health::{
-    defragmenting, links, member_list, member_status, planned, quorum, tolerance,
+    availability, defragmenting, links, member_list, member_status, planned, quorum,
 };
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::member_status::{MemberStatus, Operation, Symptom};
+use crate::model::observed::MemberSeen;
 use crate::model::offer::{AgentId, TaskId};
-use crate::model::record::{Cluster, Record, Seat, StopCause};
+use crate::model::record::{Cluster, Seat, StopCause};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, StopWouldCostQuorum, WaitingReason};
+use crate::words::{Cause, WaitingReason};
 
 /// Why a stop costs no quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +78,56 @@ impl StopPermit {
     }
 }
 
+/// The permission to remove one member in this pass. Its ground is a serving majority before and after the removal.
+#[must_use]
+pub(crate) struct RemovalPermit {
+    pod: PodIndex,
+    member_id: MemberId,
+}
+
+impl RemovalPermit {
+    /// The only way to an [`Effect::RemoveMember`].
+    pub(crate) fn into_effect(self) -> Effect {
+        let RemovalPermit { pod, member_id } = self;
+        Effect::RemoveMember { pod, member_id }
+    }
+}
+
+/// etcd's list of `members` says who votes, since a lost member may have been a learner.
+pub(crate) fn request_removal_permit(
+    draft: &Draft<'_>,
+    pod: PodIndex,
+    members: &[MemberSeen],
+) -> Result<RemovalPermit, Cause> {
+    let (seats, target) = (&draft.record.seats, &draft.model.target);
+    let member_id = seats[pod].membership.member_id();
+    let member_id = member_id.ok_or(Cause::NoMemberList)?;
+    let voters = members.iter().filter(|member| !member.is_learner).count();
+    let others = draft.count_without(pod).serving;
+    // A serving member votes on its own removal, so a majority afterwards is one before, too. Of one that is down,
+    // the reverse holds. The last voter has no others.
+    let serves = draft.status(pod).is_serving();
+    if others < quorum::majority(voters.saturating_sub(serves.into())) {
+        return Err(cause!("only {others} of {voters} voters are healthy"));
+    }
+    // A pod's two members become one.
+    let pairs = seats.iter().filter(|(name, old)| {
+        name.is_leaving() && old.votes() && draft.status(old.pod).is_serving()
+    });
+    if serves
+        && !target.wants(pod)
+        && others < usize::from(target.members) + pairs.count()
+        && let Some(missing) = draft.wanted_pods().find(|pod| {
+            !draft.seat(*pod).votes() || quorum::is_going_down(&draft.record, *pod)
+        })
+    {
+        return Err(cause!(
+            "{missing} has to vote first, or fewer than node.count voters would be left"
+        ));
+    }
+    Ok(RemovalPermit { pod, member_id })
+}
+
 /// Whose word counts that a member serves.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Witnesses {
@@ -100,11 +153,11 @@ impl Witnesses {
         member_list::is_changing(model) && !has_shown
     }
 
-    fn see_serving(self, model: &Model, pod: PodIndex) -> bool {
-        member_status::of(model, pod).is_serving()
+    fn see_serving(self, model: &Assessment<'_>, pod: PodIndex) -> bool {
+        model.status(pod).is_serving()
             || self == Witnesses::AlsoExecutors
                 && quorum::fresh_answer(model, pod).is_none()
-                && matches!(serving::of_member(model, pod), Serving::Seen(_))
+                && model.is_seen_serving(pod)
                 // Its last word may be from before its host died.
                 && links::is_reporting(model, pod)
     }
@@ -212,7 +265,10 @@ fn quorum_ground(
     {
         return Err(WaitingReason::OneAtATime { busy });
     }
-    let ground = count_other_voters(model, record, pod, witnesses)?;
+    let count = VoterCount::of(model, record, |other| {
+        other != pod && witnesses.see_serving(model, other)
+    });
+    count.allows_stop()?;
     let mut others = record.seats.iter().filter(|(other, _)| *other != pod);
     if let Some((busy, _)) =
         others.find(|(other, seat)| is_being_worked_on(model, *other, seat, witnesses))
@@ -226,50 +282,29 @@ fn quorum_ground(
             why: Cause::ChangeNotShown,
         });
     }
-    Ok(ground)
-}
-
-fn count_other_voters(
-    model: &Model,
-    record: &Record,
-    pod: PodIndex,
-    witnesses: Witnesses,
-) -> Result<StopGround, StopWouldCostQuorum> {
-    let voters = quorum::voter_count(record);
-    if voters <= 1 {
-        return Ok(StopGround::SoleVoter);
-    }
-    let mut others = quorum::voters(record);
-    others.retain(|other| {
-        *other != pod
-            && witnesses.see_serving(model, *other)
-            && !quorum::is_going_down(record, *other)
-    });
-    let healthy_without = tolerance::connected_voters(model, &others);
-    if healthy_without >= quorum::majority(voters) {
-        Ok(StopGround::QuorumKept)
+    Ok(if count.is_majority() {
+        StopGround::QuorumKept
     } else {
-        Err(StopWouldCostQuorum {
-            healthy_without,
-            voters,
-        })
-    }
+        StopGround::SoleVoter
+    })
 }
 
 /// Whether the scheduler has taken the member out, and will bring it in without help.
-pub(super) fn returns_by_itself(model: &Model, pod: PodIndex, seat: &Seat) -> bool {
+pub(super) fn returns_by_itself(
+    model: &Assessment<'_>,
+    pod: PodIndex,
+    seat: &Seat,
+) -> bool {
     is_being_worked_on(model, pod, seat, Witnesses::Scheduler)
 }
 
 fn is_being_worked_on(
-    model: &Model,
+    model: &Assessment<'_>,
     pod: PodIndex,
     seat: &Seat,
     witnesses: Witnesses,
 ) -> bool {
-    let is_lost = model
-        .task(pod)
-        .is_some_and(|task| task.state.is_out_of_reach());
+    let is_lost = model.is_unreachable(pod);
     let is_restarting = seat.launch.as_ref().is_some_and(|launch| {
         let is_relaunch = launch.follows_stop
             && seat.failures.in_a_row == 0
@@ -278,7 +313,7 @@ fn is_being_worked_on(
     });
     // Otherwise two members that fail after their restarts would each wait for the other.
     let has_fault_of_its_own = || {
-        let status = member_status::of(model, pod);
+        let status = model.status(pod);
         witnesses == Witnesses::Scheduler
             && operation(status).is_none()
             && status.has_failed_for(member_status::DOWN_AFTER, model.clock)
@@ -308,18 +343,14 @@ pub(crate) fn is_unresponsive(draft: &Draft<'_>, pod: PodIndex) -> bool {
 }
 
 fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
-    let (model, record) = (draft.model, &draft.record);
+    let model = draft.model;
     let is_silent = draft
         .status(pod)
         .has_failed_for(member_status::DOWN_AFTER, draft.now())
-        && quorum::fresh_answer(model, pod).is_none()
-        && matches!(serving::of_member(model, pod), Serving::Absent(_));
-    let serving = record.seats.iter().filter(|(other, seat)| {
-        !seat.is_told_to_stop() && draft.status(*other).is_serving()
-    });
+        && model.availability(pod).is_inactive();
     if !is_silent {
         None
-    } else if serving.count() >= quorum::majority(quorum::voter_count(record)) {
+    } else if draft.count_without(pod).is_majority() {
         Some(StopGround::QuorumKept)
     } else {
         is_idle_without_quorum(draft, pod).then_some(StopGround::NobodyIsServed)
@@ -329,7 +360,7 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
 /// Whether nobody is served, and no other member is about to start. With that one, this one may make a quorum.
 fn is_idle_without_quorum(draft: &Draft<'_>, pod: PodIndex) -> bool {
     let mut others = draft.record.seats.iter().filter(|(other, _)| *other != pod);
-    NobodyIsServed::seen(draft.model, &[]).is_ok()
+    availability::possible_quorum(draft.model, &[]).is_empty()
         && others.all(|(other, seat)| {
             let is_stopping = seat.runs()
                 && seat.is_told_to_stop()

@@ -5,9 +5,9 @@ use std::time::Duration;
 use etcd_launch::{MemberId, Phase, PodIndex};
 
 use super::guard::{self, StopPermit};
-use crate::health::serving::{self, Serving, Witness};
-use crate::health::{member_status, planned, quorum};
+use crate::health::{KILL_AGAIN_AFTER, quorum};
 use crate::model::Model;
+use crate::model::assessment::{Assessment, Availability};
 use crate::model::effect::Effect;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::offer::{Hostname, TaskId};
@@ -30,7 +30,10 @@ const CRASHES_IN_A_ROW: u32 = 2;
 /// # Errors
 ///
 /// Which pods must come back first.
-pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuorum> {
+pub(crate) fn judge(
+    model: &Assessment<'_>,
+    index: PodIndex,
+) -> Result<(), WouldLoseQuorum> {
     let seats = model.record.seats.iter();
     let seats = seats.filter(|(index, seat)| !index.is_leaving() && seat.deployed);
     let (mut voters, mut left) = (0, 0);
@@ -43,7 +46,7 @@ pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuoru
         // The pod's member is being replaced.
         let is_replaced =
             seat.is_to_be_replaced() || !seat.votes() && seat.placement.is_some();
-        let status = member_status::of(model, other);
+        let status = model.status(other);
         let is_up = match status {
             MemberStatus::Serving => true,
             // Every answer tells the size in use. A member that has never answered is not just busy.
@@ -67,8 +70,8 @@ pub(crate) fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuoru
     }
     let (unheard, down) = down.into_iter().partition(|pod| {
         matches!(
-            serving::of_member(model, *pod),
-            Serving::Seen(Witness::Executor | Witness::Refused)
+            model.availability(*pod),
+            Availability::ServesExecutor | Availability::RejectsScheduler
         )
     });
     Err(WouldLoseQuorum {
@@ -87,8 +90,7 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
     }
     match guard::request_permit(draft, index, cause) {
         Err(reason) => {
-            draft.wait(index, reason);
-            draft.wake_in(Duration::from_secs(1));
+            draft.poll(index, reason);
         }
         Ok(_) if move_leader_away(draft, index) => {}
         Ok(_) if super::draining::is_in_progress(draft, index) => {
@@ -152,7 +154,7 @@ pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
             && draft.record.cluster.is_formed();
         let is_needed = || {
             draft.status(index).is_serving()
-                && quorum::may_stop(draft.model, &draft.record, index).is_err()
+                && draft.count_without(index).allows_stop().is_err()
         };
         if is_unheard(draft, &launch.task_id) && (is_withdrawn || is_needed()) {
             if let Some(launch) = &mut draft.seat_mut(index).launch {
@@ -177,21 +179,14 @@ fn is_unheard(draft: &Draft<'_>, task_id: &TaskId) -> bool {
 
 /// Whether a task outlasts its kill, although its agent is reachable. Nothing waits for its end then.
 pub(crate) fn does_not_stop(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let since = draft.model.evidence_of(pod).stopping_since;
-    // A member that has failed has no clients to drain.
-    let has_failed = draft.status(pod).is_fault()
-        && since.is_some_and(|since| draft.now().since(since) >= KILL_AGAIN_AFTER);
-    draft.has_task_to_stop(pod)
-        && draft.seat(pod).is_told_to_stop()
-        && (has_failed || planned::is_stop_overdue(draft.model, pod))
+    draft.seat(pod).runs() && draft.model.health(pod).ignores_kill
 }
 
 /// Whether there is no etcd to stop: no task runs, the pod is paused, or etcd keeps
 /// crashing.
 pub(crate) fn runs_no_etcd(model: &Model, record: &Record, index: PodIndex) -> bool {
-    let report = model.task(index).and_then(|seen| seen.report.as_ref());
     let has_crashed = matches!(
-        report.map(|report| &report.phase),
+        model.phase(index),
         Some(Phase::Crashed { crashes, .. }) if *crashes >= CRASHES_IN_A_ROW
     );
     let running = record.seats.get(index).and_then(Seat::running);
@@ -239,10 +234,6 @@ fn move_leader(draft: &mut Draft<'_>, from: PodIndex, to: MemberId) {
         None => draft.effects.push(Effect::MoveLeader { from, to }),
     }
 }
-
-/// A task that still lives this long after KILL gets another one: the first call may not
-/// have reached the agent.
-pub(crate) const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// Sends a KILL, unless one was sent a moment ago.
 fn kill(draft: &mut Draft<'_>, permit: StopPermit) {

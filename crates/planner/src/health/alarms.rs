@@ -3,9 +3,10 @@
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Report};
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{member_list, member_status, quorum};
+use crate::health::{member_list, quorum};
 use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
+use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::{Record, Seat};
@@ -146,7 +147,7 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
 }
 
 /// While a full database is being repaired: the members that will not serve soon. Clients cannot wait for them.
-pub(crate) fn absent_members(model: &Model) -> Vec<PodIndex> {
+pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<PodIndex> {
     let frees_space = model
         .record
         .maintenance
@@ -160,7 +161,7 @@ pub(crate) fn absent_members(model: &Model) -> Vec<PodIndex> {
         return Vec::new();
     }
     let absent = model.record.seats.iter().filter(|(pod, seat)| {
-        member_status::of(model, *pod).is_fault()
+        model.status(*pod).is_fault()
             || seat.wish.paused.is_some()
             || seat.placement.is_none()
     });
@@ -168,7 +169,7 @@ pub(crate) fn absent_members(model: &Model) -> Vec<PodIndex> {
 }
 
 /// One of those, if no other voter can be defragmented without them.
-pub(crate) fn blocking_member(model: &Model) -> Option<PodIndex> {
+pub(crate) fn blocking_member(model: &Assessment<'_>) -> Option<PodIndex> {
     let absent = absent_members(model);
     let voters = quorum::voters(&model.record);
     let present = voters
@@ -184,7 +185,10 @@ pub(crate) fn blocking_member(model: &Model) -> Option<PodIndex> {
         .filter(|_| !can_spare_one)
 }
 
-pub(crate) fn full_databases(model: &Model, record: &Record) -> Option<Condition> {
+pub(crate) fn full_databases(
+    model: &Assessment<'_>,
+    record: &Record,
+) -> Option<Condition> {
     // The alarm holds also while the scheduler waits for answers that show a membership change.
     let mut full = raised(model);
     full.retain(|alarm| {

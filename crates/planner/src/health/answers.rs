@@ -2,9 +2,9 @@
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::serving::{self, Serving};
 use crate::health::{planned, quorum};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::observed::{MemberAnswer, Probe};
 
 /// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
@@ -29,7 +29,7 @@ pub(crate) fn validate(model: &mut Model, pod: PodIndex, probe: &mut Probe) {
     let has_new_list = probe.answer.as_ref().is_ok_and(|answer| {
         before.is_none_or(|before| !have_same_members(before, answer))
     });
-    if let Some(evidence) = model.evidence_mut(pod) {
+    if let Some(evidence) = model.history_mut(pod) {
         evidence.other_cluster_answers = error.is_some();
         evidence.has_new_list = has_new_list;
     }
@@ -58,12 +58,9 @@ fn lists(answer: &MemberAnswer, member_id: MemberId) -> bool {
 
 /// Whether a second answer has the same member list: another member's, or this member's previous one.
 pub(super) fn is_repeated(model: &Model, pod: PodIndex, answer: &MemberAnswer) -> bool {
-    let mut others = model.record.seats.names().filter(|other| *other != pod);
-    !model.evidence_of(pod).has_new_list
-        || others.any(|other| {
-            quorum::fresh_answer(model, other)
-                .is_some_and(|second| have_same_members(answer, second))
-        })
+    !model.history(pod).has_new_list
+        || quorum::answers(model)
+            .any(|(other, second)| other != pod && have_same_members(answer, second))
 }
 
 /// The pods whose members a list lacks, although the scheduler is not removing them.
@@ -85,19 +82,15 @@ fn is_majority(model: &Model, pods: &[PodIndex]) -> bool {
 
 /// The pods whose removal by hand a list claims, and other sources do not bear out. etcd exits when its member is
 /// removed, so one that serves was not. A majority of the voters has to be seen not to serve.
-fn disputed_pods(model: &Model, answer: &MemberAnswer) -> Vec<PodIndex> {
+fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<PodIndex> {
     let mut pods = unlisted(model, answer);
     let needs_proof = !pods.is_empty() && is_majority(model, &pods);
-    pods.retain(|pod| match serving::of_member(model, *pod) {
-        Serving::Seen(_) => true,
-        Serving::NotKnown(_) => needs_proof,
-        Serving::Absent(_) => false,
-    });
+    pods.retain(|pod| model.availability(*pod).serves().unwrap_or(needs_proof));
     pods
 }
 
 /// Whether an answer has a member list of this cluster that nothing contradicts.
-pub(super) fn has_credible_list(model: &Model, answer: &MemberAnswer) -> bool {
+pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -> bool {
     let cluster = model.record.cluster.incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == answer.cluster_id)
         && lists(answer, answer.member_id)
@@ -105,7 +98,9 @@ pub(super) fn has_credible_list(model: &Model, answer: &MemberAnswer) -> bool {
 }
 
 /// A member whose list lacks most voters, and those of them that may still serve.
-pub(crate) fn disputed_majority(model: &Model) -> Option<(PodIndex, Vec<PodIndex>)> {
+pub(crate) fn disputed_majority(
+    model: &Assessment<'_>,
+) -> Option<(PodIndex, Vec<PodIndex>)> {
     model.record.seats.names().find_map(|source| {
         let answer = quorum::fresh_answer(model, source).filter(|answer| {
             answer.linearizable

@@ -32,9 +32,7 @@ pub(crate) fn expired(model: &Model, pod: PodIndex) -> Condition {
 pub(crate) fn outage(model: &Model) -> Option<Condition> {
     let mut running = quorum::voters(&model.record);
     running.retain(|pod| {
-        let is_lost = model
-            .task(*pod)
-            .is_some_and(|task| task.state.is_out_of_reach());
+        let is_lost = model.is_unreachable(*pod);
         !is_lost && model.record.seats[*pod].runs()
     });
     let first = *running.first()?;

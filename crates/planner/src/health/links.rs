@@ -8,9 +8,9 @@ use std::time::Duration;
 use etcd_launch::health::{HealthReport, LinkState, REPORT_INTERVAL};
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::serving::{self, Serving};
-use crate::health::{member_status, planned, quorum};
+use crate::health::{planned, quorum};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::time::Timestamp;
 use crate::words::Cause;
 
@@ -125,7 +125,11 @@ pub(crate) fn is_reporting(model: &Model, pod: PodIndex) -> bool {
     report(model, pod).is_some_and(|(at, _)| model.clock.since(at) <= interval)
 }
 
-fn failed_link(model: &Model, from: PodIndex, to: PodIndex) -> Option<FailedLink> {
+fn failed_link(
+    model: &Assessment<'_>,
+    from: PodIndex,
+    to: PodIndex,
+) -> Option<FailedLink> {
     let error = error(model, from, to).filter(|_| has_outlived_link(model, from, to))?;
     let source_started = model.seen(from).task.as_ref().map(|task| task.at);
     state(
@@ -144,7 +148,7 @@ fn failed_link(model: &Model, from: PodIndex, to: PodIndex) -> Option<FailedLink
     if quorum::fresh_answer(model, to).is_none()
         && self::error(model, to, from).is_none()
         && !awaits_data
-        && !matches!(serving::of_member(model, to), Serving::Seen(_) if is_reporting(model, to))
+        && !(model.is_seen_serving(to) && is_reporting(model, to))
     {
         return None;
     }
@@ -163,7 +167,7 @@ fn failed_link(model: &Model, from: PodIndex, to: PodIndex) -> Option<FailedLink
     Some(FailedLink { from, to, cause })
 }
 
-pub(crate) fn failed(model: &Model) -> impl Iterator<Item = FailedLink> {
+pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = FailedLink> {
     let seats = &model.record.seats;
     let pods = move || {
         seats
@@ -179,10 +183,10 @@ pub(crate) fn failed(model: &Model) -> impl Iterator<Item = FailedLink> {
 }
 
 /// For each pod whose peer port is not reached, the first link that fails.
-pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
+pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions: Vec<Condition> = Vec::new();
     for FailedLink { from, to, cause } in failed(model) {
-        let placement = |pod| model.record.seats[pod].placement.as_ref();
+        let placement = |pod| model.placement(pod);
         let (Some(source), Some(target)) = (placement(from), placement(to)) else {
             continue;
         };
@@ -216,11 +220,7 @@ pub(crate) fn restart_remedy(
     let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
     let silent =
         pods.filter(|pod| model.seen(*pod).silent_since.is_some_and(is_long_ago));
-    let pod = silent.min_by_key(|pod| {
-        model.record.seats[*pod]
-            .running()
-            .map(|launch| launch.issued)
-    })?;
+    let pod = silent.min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
     Some(restart_if_hanging(pod))
 }
 
@@ -241,13 +241,13 @@ pub(crate) fn restart_if_hanging(pod: PodIndex) -> Remedy {
 }
 
 /// Why it is not proven that the other healthy voters have connected to this member since its launch.
-pub(crate) fn unconfirmed(model: &Model, to: PodIndex) -> Option<Cause> {
-    let launched = model.record.seats.get(to)?.running()?.issued;
+pub(crate) fn unconfirmed(model: &Assessment<'_>, to: PodIndex) -> Option<Cause> {
+    let launched = model.running(to)?.issued;
     let mut others = model
         .record
         .seats
         .names()
-        .filter(|from| *from != to && member_status::of(model, *from).is_serving());
+        .filter(|from| *from != to && model.status(*from).is_serving());
     let from = others.find(|from| {
         let seen = model.seen(*from);
         let is_overdue = |since| model.clock.since(since) > REPORT_EXPIRES_AFTER;

@@ -7,6 +7,7 @@ use etcd_launch::PodIndex;
 use crate::health::{alarms, answers, defragmenting, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
+use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::record::Membership;
@@ -34,7 +35,7 @@ pub(crate) struct MemberList<'m> {
 }
 
 /// The member list from a member that has just confirmed it with a quorum.
-pub(crate) fn member_list(model: &Model) -> Option<MemberList<'_>> {
+pub(crate) fn member_list<'m>(model: &'m Assessment<'_>) -> Option<MemberList<'m>> {
     let asked = model.observed.membership_asked;
     let answers = model.record.seats.names().filter_map(|index| {
         let at = model.seen(index).probe.as_ref()?.at;
@@ -56,7 +57,7 @@ pub(crate) fn member_list(model: &Model) -> Option<MemberList<'_>> {
 }
 
 /// The members, from a list that is newer than the scheduler's last change.
-pub(crate) fn members_now(model: &Model) -> Option<&[MemberSeen]> {
+pub(crate) fn members_now<'m>(model: &'m Assessment<'_>) -> Option<&'m [MemberSeen]> {
     let list = member_list(model).filter(|list| list.shows_last_change)?;
     Some(list.members)
 }
@@ -185,7 +186,7 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
 
 /// A member that belongs to no pod and keeps etcd from adding others. Its owner may be
 /// about to start it, so only an operator may remove it.
-pub(crate) fn unfinished(model: &Model) -> Option<Cause> {
+pub(crate) fn unfinished(model: &Assessment<'_>) -> Option<Cause> {
     let seats = model.record.seats.values();
     let is_ours = |member: &MemberSeen| {
         seats.clone().any(|seat| match &seat.membership {

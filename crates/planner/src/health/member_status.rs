@@ -3,14 +3,13 @@
 //! A member serves only on fresh proof. Without that it has a fault, unless planned work on this very member
 //! explains it, or it has lasted only a moment. So a fault needs no check of its own to be noticed.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex};
 
-use crate::health::serving::{self, Serving};
-use crate::health::{alarms, member_list, planned, quorum};
+use crate::health::{alarms, availability, member_list, planned, quorum};
 use crate::model::Model;
+use crate::model::assessment::Availability;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberAnswer;
 use crate::model::record::Seat;
@@ -27,12 +26,6 @@ const FIRST_PROBE: Duration = Duration::from_secs(10);
 
 /// After a fault has lasted this long, a replacement or restart no longer waits for the member to return.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
-
-/// The status of each member slot.
-pub(crate) fn of_all(model: &Model) -> BTreeMap<PodIndex, MemberStatus> {
-    let pods = model.record.seats.names();
-    pods.map(|pod| (pod, of(model, pod))).collect()
-}
 
 /// The status of a pod's member.
 #[must_use]
@@ -58,10 +51,7 @@ pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
             }
         }
         Some(operation) => MemberStatus::OutOfService { operation },
-        None => match unplanned(model, pod, seat, symptom.flatten()) {
-            Finding::Symptom(symptom) => MemberStatus::Failing { symptom, since },
-            Finding::Gap(gap) => MemberStatus::Unobserved { gap, since },
-        },
+        None => unplanned(model, pod, symptom.flatten(), since),
     }
 }
 
@@ -74,7 +64,7 @@ pub(crate) fn symptom_of_answer(
     let is_ours = model.record.ids_of(pod).is_some_and(|ids| {
         (ids.cluster_id, ids.member_id) == (answer.cluster_id, answer.member_id)
     });
-    let stalled_since = model.evidence_of(pod).stalled_since;
+    let stalled_since = model.history(pod).stalled_since;
     let stalled_for = stalled_since.map(|since| model.clock.since(since));
     if !is_ours {
         Some(Symptom::WrongIdentity)
@@ -98,11 +88,9 @@ pub(crate) fn symptom_of_answer(
 #[must_use]
 pub fn lag(model: &Model, pod: PodIndex) -> Option<u64> {
     let own = quorum::fresh_answer(model, pod)?;
-    let pods = model.record.seats.names();
-    let committed = pods
-        .filter_map(|other| quorum::fresh_answer(model, other))
-        .filter(|answer| answer.cluster_id == own.cluster_id)
-        .map(|answer| answer.raft_index)
+    let committed = quorum::answers(model)
+        .filter(|(_, answer)| answer.cluster_id == own.cluster_id)
+        .map(|(_, answer)| answer.raft_index)
         .max()?;
     Some(committed.saturating_sub(own.raft_applied_index))
 }
@@ -110,7 +98,7 @@ pub fn lag(model: &Model, pod: PodIndex) -> Option<u64> {
 /// Since when this scheduler has not seen the member serve.
 pub(super) fn unavailable_since(model: &Model, pod: PodIndex) -> Timestamp {
     let known = [
-        model.evidence_of(pod).unavailable_since,
+        model.history(pod).unavailable_since,
         model.seen(pod).silent_since,
     ];
     known.into_iter().flatten().min().unwrap_or(model.clock)
@@ -134,21 +122,17 @@ fn has_failed_before(
     is_relaunch || model.evidence.failed_pods.contains(&pod)
 }
 
-enum Finding {
-    Symptom(Symptom),
-    Gap(Gap),
-}
-
 /// What is known of a member that should serve. `answered` is the symptom of its answer, if there is one.
 fn unplanned(
     model: &Model,
     pod: PodIndex,
-    seat: &Seat,
     answered: Option<Symptom>,
-) -> Finding {
-    let (seen, evidence, task) =
-        (model.seen(pod), model.evidence_of(pod), model.task(pod));
-    let phase = task.and_then(|task| Some(&task.report.as_ref()?.phase));
+    since: Timestamp,
+) -> MemberStatus {
+    let (seen, evidence, phase) = (model.seen(pod), model.history(pod), model.phase(pod));
+    let seat = &model.record.seats[pod];
+    let failing = |symptom| MemberStatus::Failing { symptom, since };
+    let unobserved = |gap| MemberStatus::Unobserved { gap, since };
     let is_within = |grace| {
         let last_excuse = evidence
             .excused_at
@@ -158,43 +142,43 @@ fn unplanned(
         model.clock.since(since) < grace && !model.evidence.failed_pods.contains(&pod)
     };
     if seat.membership.is_lost() {
-        return Finding::Symptom(Symptom::DataLost);
+        return failing(Symptom::DataLost);
     }
     if !seat.runs() || model.record.volume_fault(pod).is_some() {
-        return Finding::Symptom(Symptom::NotRunning);
+        return failing(Symptom::NotRunning);
     }
-    if answered.is_none() && task.is_some_and(|task| task.state.is_out_of_reach()) {
-        return Finding::Gap(Gap::AgentUnreachable);
+    if answered.is_none() && model.is_unreachable(pod) {
+        return unobserved(Gap::AgentUnreachable);
     }
     if seat.is_told_to_stop() {
-        return Finding::Symptom(Symptom::DoesNotStop);
+        return failing(Symptom::DoesNotStop);
     }
     match answered {
         Some(Symptom::NoLeader | Symptom::NoReads | Symptom::CatchingUp)
             if is_within(ELECTION) =>
         {
-            return Finding::Gap(Gap::Election);
+            return unobserved(Gap::Election);
         }
-        Some(symptom) => return Finding::Symptom(symptom),
+        Some(symptom) => return failing(symptom),
         None => {}
     }
     if evidence.other_cluster_answers && seen.probe.is_some() {
-        return Finding::Symptom(Symptom::WrongIdentity);
+        return failing(Symptom::WrongIdentity);
     }
     if matches!(phase, Some(Phase::Crashed { .. } | Phase::Refused(_))) {
-        return Finding::Symptom(Symptom::Crashed);
+        return failing(Symptom::Crashed);
     }
     if seen.probe.is_none() && is_within(FIRST_PROBE) {
-        return Finding::Gap(Gap::NotProbedYet);
+        return unobserved(Gap::NotProbedYet);
     }
     // A start that is overdue has had its time.
     let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
         || evidence.served_in == Some(seat.generation);
-    match serving::of_member(model, pod) {
-        Serving::Seen(serving::Witness::Refused) => Finding::Gap(Gap::NoAnswer),
-        _ if has_answered && is_within(MISSED_PROBE) => Finding::Gap(Gap::MissedProbe),
-        Serving::Seen(_) | Serving::NotKnown(_) => Finding::Gap(Gap::NoAnswer),
-        Serving::Absent(_) => Finding::Symptom(match phase {
+    match availability::of(model, pod) {
+        Availability::RejectsScheduler => unobserved(Gap::NoAnswer),
+        _ if has_answered && is_within(MISSED_PROBE) => unobserved(Gap::MissedProbe),
+        known if known.serves() != Some(false) => unobserved(Gap::NoAnswer),
+        _ => failing(match phase {
             None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,
             Some(Phase::EtcdStarted)
                 if seat.membership.is_learner() && quorum::leader(model).is_some() =>

@@ -10,7 +10,7 @@ use crate::health::{alarms, defragmenting, member_status, quorum};
 use crate::model::Model;
 use crate::model::member_status::Operation;
 use crate::model::observed::{MesosLink, TaskState};
-use crate::model::record::{EndKind, Launch, Membership, ReplaceCause, Seat};
+use crate::model::record::{EndKind, Launch, ReplaceCause, Seat};
 use crate::model::time::Timestamp;
 
 /// An agent has fetched the binaries, and the executor has checked the volume, within this time.
@@ -28,14 +28,6 @@ const LOAD_SECONDS_PER_GIB: u64 = 60;
 /// Mesos has passed on a subscription, a kill or the end of a task within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
-/// The record keeps these only as the reason of the member that has left.
-const REQUESTED: [ReplaceCause; 4] = [
-    ReplaceCause::Operator,
-    ReplaceCause::Update,
-    ReplaceCause::Drain,
-    ReplaceCause::Maintenance,
-];
-
 /// Whether the scheduler is removing this pod's member on request. Its peers then hang up,
 /// and its etcd exits.
 #[must_use]
@@ -44,17 +36,14 @@ pub fn is_being_removed(model: &Model, pod: PodIndex) -> bool {
     let Some(seat) = seats.get(pod) else {
         return false;
     };
-    let is_requested = seat
-        .duty
-        .request()
-        .is_some_and(|request| request.cause != ReplaceCause::Policy);
+    let is_requested = |cause| cause != ReplaceCause::Policy;
     let successor_votes = seats.get(pod.successor()).is_some_and(Seat::votes);
     let is_cancelled =
         !pod.is_leaving() && seats.get(pod.leaving()).is_some_and(|old| old.duty.stays());
-    seat.duty.way().is_some() && is_requested
+    seat.duty.way().is_some() && seat.duty.cause().is_some_and(is_requested)
         || pod.is_leaving() && !seat.duty.stays() && successor_votes
         || is_cancelled
-        || matches!(&seat.membership, Membership::Lost { why, .. } if REQUESTED.iter().any(|cause| cause.as_str() == why))
+        || seat.membership.replace_cause().is_some_and(is_requested)
         || !model.target.wants(pod)
 }
 
@@ -81,9 +70,9 @@ pub(super) fn is_new_cluster(model: &Model) -> bool {
 
 /// Whether the member has not served yet in a launch that is recent.
 pub(super) fn is_new_launch(model: &Model, pod: PodIndex) -> bool {
-    let launch = model.record.seats.get(pod).and_then(Seat::running);
+    let launch = model.running(pod);
     launch.is_some_and(|launch| {
-        model.evidence_of(pod).served_in != Some(launch.generation)
+        model.history(pod).served_in != Some(launch.generation)
             && is_recent(model, launch.issued, STARTS_WITHIN + load_time(model))
     })
 }
@@ -94,9 +83,7 @@ pub(super) fn operation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Ope
     if !record.cluster.is_formed() {
         return Some(Operation::Bootstrap);
     }
-    let is_lost = model
-        .task(pod)
-        .is_some_and(|task| task.state.is_out_of_reach());
+    let is_lost = model.is_unreachable(pod);
     if is_lost || record.volume_fault(pod).is_some() {
         return None;
     }
@@ -137,7 +124,7 @@ pub(super) fn operation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Ope
 /// Whether the pod's task has outlasted the grace period of its stop.
 pub(crate) fn is_stop_overdue(model: &Model, pod: PodIndex) -> bool {
     let limit = Duration::from_millis(model.target.stop_grace_ms) + SETTLES_WITHIN;
-    let since = model.evidence_of(pod).stopping_since;
+    let since = model.history(pod).stopping_since;
     since.is_some_and(|since| !is_recent(model, since, limit))
 }
 
@@ -163,7 +150,7 @@ fn awaits_launch(model: &Model, seat: &Seat) -> bool {
 
 /// Whether the member has not served since this launch, and its start makes progress.
 fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
-    let (seen, evidence) = (model.seen(pod), model.evidence_of(pod));
+    let (seen, evidence) = (model.seen(pod), model.history(pod));
     let is_inherited = model.started.is_some_and(|started| launch.issued < started);
     if evidence.served_in == Some(launch.generation)
         || is_inherited && seen.probe.is_none()
@@ -188,7 +175,7 @@ fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
     let task = model.task(pod);
     let report = seen.disk_room.filter(|report| report.at > launch.issued);
     let runs_etcd = report.and_then(|report| report.etcd?.open_files).is_some();
-    match task.and_then(|task| Some(&task.report.as_ref()?.phase)) {
+    match model.phase(pod) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
         Some(Phase::EtcdStarted) => is_within(PROGRESSES_WITHIN),
         // A learner answers nothing while it loads a snapshot.

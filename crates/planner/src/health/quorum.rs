@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{member_status, tolerance};
+use crate::health::{assess, member_status, tolerance};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::observed::MemberAnswer;
 use crate::model::record::Record;
 use crate::turn::draft::Draft;
@@ -37,6 +38,12 @@ pub fn fresh_answer(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
     probe.answer.as_ref().ok().filter(|_| fresh)
 }
 
+/// All fresh answers.
+pub(crate) fn answers(model: &Model) -> impl Iterator<Item = (PodIndex, &MemberAnswer)> {
+    let pods = model.record.seats.names();
+    pods.filter_map(|pod| Some((pod, fresh_answer(model, pod)?)))
+}
+
 /// Whether a pod's member is a healthy voter by its newest answer. It has the recorded
 /// ids, follows a leader, answers reads that need a quorum, and has no corruption alarm.
 pub fn is_healthy_voter_seen(model: &Model, index: PodIndex) -> bool {
@@ -62,16 +69,61 @@ pub fn voter_count(record: &Record) -> usize {
 /// all voters. A voter that was told to stop, or that is to be paused, may still answer but no
 /// longer counts.
 pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize, usize) {
-    let mut healthy = voters(record);
-    healthy.retain(|voter| {
-        *voter != index
-            && member_status::of(model, *voter).is_serving()
-            && !is_going_down(record, *voter)
-    });
-    (
-        tolerance::connected_voters(model, &healthy),
-        voter_count(record),
-    )
+    let count = count_without(&assess(model), record, index);
+    (count.serving, count.voters)
+}
+
+/// What every decision about the quorum counts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VoterCount {
+    /// The other voters that serve, reach each other, and are not about to stop.
+    pub(crate) serving: usize,
+    pub(crate) voters: usize,
+}
+
+impl VoterCount {
+    pub(crate) fn of(
+        model: &Assessment<'_>,
+        record: &Record,
+        serves: impl Fn(PodIndex) -> bool,
+    ) -> Self {
+        let mut pods = voters(record);
+        pods.retain(|pod| serves(*pod) && !is_going_down(record, *pod));
+        VoterCount {
+            serving: tolerance::connected_voters(model, &pods),
+            voters: voter_count(record),
+        }
+    }
+
+    pub(crate) fn is_majority(self) -> bool {
+        self.serving >= majority(self.voters)
+    }
+
+    /// Whoever runs one member accepts an outage during its restart.
+    pub(crate) fn allows_stop(self) -> Result<(), StopWouldCostQuorum> {
+        if self.voters <= 1 || self.is_majority() {
+            return Ok(());
+        }
+        Err(StopWouldCostQuorum {
+            healthy_without: self.serving,
+            voters: self.voters,
+        })
+    }
+}
+
+pub(crate) fn count_without(
+    model: &Assessment<'_>,
+    record: &Record,
+    pod: PodIndex,
+) -> VoterCount {
+    let serves = |other| other != pod && model.status(other).is_serving();
+    VoterCount::of(model, record, serves)
+}
+
+impl Draft<'_> {
+    pub(crate) fn count_without(&self, pod: PodIndex) -> VoterCount {
+        count_without(self.model, &self.record, pod)
+    }
 }
 
 /// Whether a pod's member was told to stop, or an operator has paused it.
@@ -89,15 +141,7 @@ pub fn may_stop(
     record: &Record,
     index: PodIndex,
 ) -> Result<(), StopWouldCostQuorum> {
-    let (healthy_without, voters) = health_without(model, record, index);
-    if voters <= 1 || healthy_without >= majority(voters) {
-        Ok(())
-    } else {
-        Err(StopWouldCostQuorum {
-            healthy_without,
-            voters,
-        })
-    }
+    count_without(&assess(model), record, index).allows_stop()
 }
 
 /// Whether a pod's member leads.
@@ -109,11 +153,8 @@ pub(crate) fn leads(model: &Model, record: &Record, index: PodIndex) -> bool {
 
 /// The leader, according to the fresh answer with the newest raft term.
 pub fn leader(model: &Model) -> Option<MemberId> {
-    model
-        .record
-        .seats
-        .names()
-        .filter_map(|index| fresh_answer(model, index))
+    answers(model)
+        .map(|(_, answer)| answer)
         .filter(|answer| answer.leader.is_some())
         // A member that was cut off still names the leader of an old term.
         .max_by_key(|answer| answer.raft_term)

@@ -8,14 +8,12 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
-use crate::health::serving::{self, Serving, Witness};
-use crate::health::{certificates, links, member_status, quorum};
+use crate::health::{availability, certificates, links, member_status, quorum};
 use crate::model::Model;
-use crate::model::member_status::{MemberStatus, Symptom};
-use crate::model::observed::TaskState;
+use crate::model::assessment::{Assessment, Availability};
+use crate::model::member_status::{Gap, Symptom};
 use crate::model::record::{Record, Restore, Seat, VolumeFault};
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
 /// Members with the largest databases start and elect a leader within this time.
@@ -90,420 +88,374 @@ impl Outage {
     }
 }
 
-/// A model with the record that a turn has made of it so far.
-pub(crate) struct Observation<'a> {
-    model: &'a Model,
-    record: &'a Record,
-    now: Timestamp,
+/// As [`outage`], unless the members only start or restart as planned.
+pub(crate) fn unplanned_outage(
+    model: &Assessment<'_>,
+    recovery: Recovery,
+) -> Option<Outage> {
+    let outage = outage(model, recovery)?;
+    let is_planned = |(pod, seat): (PodIndex, &Seat)| {
+        seat.wish.paused.is_none() && !model.status(pod).is_fault()
+    };
+    let mut voters = model
+        .record
+        .seats
+        .iter()
+        .filter(|(_, seat)| seat.membership.has_vote());
+    let has_cause = matches!(outage, Outage::Rejected(_))
+        || is_deadlocked(model)
+        || model.record.unmanaged_voters().next().is_some()
+        || model.record.seats.values().any(Seat::has_moved)
+        || links::failed(model).next().is_some();
+    (has_cause || !voters.all(is_planned)).then_some(outage)
 }
 
-impl<'a> Observation<'a> {
-    pub(crate) fn of_model(model: &'a Model) -> Self {
-        Observation {
+/// No host has to be brought back if no member has data there.
+pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
+    let record = &model.record;
+    let has_lost_all = record.seats.values().any(|seat| seat.membership.is_lost())
+        && !record.seats.values().any(Seat::votes);
+    let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
+    (has_lost_all && !is_restored && record.cluster.is_formed()).then(|| {
+        no_quorum(
             model,
-            record: &model.record,
-            now: model.clock,
-        }
-    }
+            "the data of all members is lost".to_owned(),
+            recovery(model),
+        )
+    })
+}
 
-    pub(crate) fn of_draft(draft: &'a Draft<'_>) -> Self {
-        Observation {
-            model: draft.model,
-            record: &draft.record,
-            now: draft.now(),
-        }
+/// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
+/// members that are known to be down count as such, since a scheduler that has just started knows
+/// nothing about any member.
+pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
+    let record = &model.record;
+    let has = |availability| move |pod| model.availability(pod) == availability;
+    if !record.cluster.is_formed()
+        || record.seats.names().any(has(Availability::ServesScheduler))
+    {
+        return None;
     }
-
-    /// As [`Self::outage`], unless the members only start or restart as planned.
-    pub(crate) fn unplanned_outage(&self, recovery: Recovery) -> Option<Outage> {
-        let outage = self.outage(recovery)?;
-        let is_planned = |(pod, seat): (PodIndex, &Seat)| {
-            seat.wish.paused.is_none() && !member_status::of(self.model, pod).is_fault()
-        };
-        let mut voters = self
-            .record
-            .seats
-            .iter()
-            .filter(|(_, seat)| seat.membership.has_vote());
-        let has_cause = matches!(outage, Outage::Rejected(_))
-            || is_deadlocked(self.model)
-            || self.record.unmanaged_voters().next().is_some()
-            || self.record.seats.values().any(Seat::has_moved)
-            || links::failed(self.model).next().is_some();
-        (has_cause || !voters.all(is_planned)).then_some(outage)
+    if let Some(expired) = certificates::outage(model) {
+        return Some(Outage::Rejected(expired));
     }
-
-    /// No host has to be brought back if no member has data there.
-    pub(crate) fn total_loss(&self, recovery: Recovery) -> Option<Outage> {
-        let record = self.record;
-        let has_lost_all = record.seats.values().any(|seat| seat.membership.is_lost())
-            && !record.seats.values().any(Seat::votes);
-        let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
-        (has_lost_all && !is_restored && record.cluster.is_formed()).then(|| {
-            self.no_quorum(
-                "the data of all members is lost".to_owned(),
-                recovery(self.model),
-            )
-        })
-    }
-
-    /// Why the service cannot continue, if too few voters are left or the scheduler is shut out. Only
-    /// members that are known to be down count as such, since a scheduler that has just started knows
-    /// nothing about any member.
-    pub(crate) fn outage(&self, recovery: Recovery) -> Option<Outage> {
-        let (model, record) = (self.model, self.record);
-        let is_seen_by =
-            |witness| move |pod| serving::of_member(model, pod) == Serving::Seen(witness);
-        if !record.cluster.is_formed()
-            || record.seats.names().any(is_seen_by(Witness::Scheduler))
-        {
-            return None;
-        }
-        if let Some(expired) = certificates::outage(model) {
-            return Some(Outage::Rejected(expired));
-        }
-        let voters = quorum::voters(record);
-        let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
-        for pod in voters.iter().copied() {
-            match self.standing(pod) {
-                Standing::RefusesUs => {
-                    return Some(Outage::Rejected(authentication_rejects()));
-                }
-                Standing::Down(why) => down.push((pod, why)),
-                Standing::Up => left.push(pod),
-                Standing::Serves(why) | Standing::Silent(why) => silent.push((pod, why)),
+    let voters = quorum::voters(record);
+    let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
+    for pod in voters.iter().copied() {
+        let (status, why) = (model.status(pod), availability::describe(model, pod));
+        match model.availability(pod) {
+            _ if let Some(fault) = record.volume_fault(pod) => {
+                down.push((pod, fault.as_str().to_owned()))
             }
+            Availability::RejectsScheduler => {
+                return Some(Outage::Rejected(authentication_rejects()));
+            }
+            Availability::AnswersWithoutQuorum => left.push(pod),
+            Availability::Stopped | Availability::AgentUnreachable => {
+                down.push((pod, why))
+            }
+            _ if status.gap().is_some_and(Gap::is_transient) => left.push(pod),
+            Availability::NotStarted | Availability::Unresponsive => {
+                down.push((pod, why))
+            }
+            // The advice must not vanish at each attempt.
+            Availability::Silent
+                if status.symptom().is_some() || model.is_retrying_launch(pod) =>
+            {
+                down.push((pod, "starts again after a failure".to_owned()))
+            }
+            _ if status.is_fault() => silent.push((pod, why)),
+            _ => left.push(pod),
         }
-        let count = quorum::voter_count(record);
-        let needed = quorum::majority(count);
-        let is_served = voters.iter().copied().any(is_seen_by(Witness::Executor));
-        if is_served || left.len() < needed && left.len() + silent.len() >= needed {
-            // Without a silent member, the scheduler has only not asked yet.
-            return (!silent.is_empty()).then(|| Outage::ShutOut {
-                is_served,
-                members: grouped(&silent),
-                seen_failing: self.seen_failing(&voters).filter(|_| !is_served),
-            });
-        }
-        if self.do_not_meet(&voters) {
-            let cause = "the hosts have other addresses than before, so the members do not find each other";
-            return Some(self.no_quorum(cause.to_owned(), recovery(model)));
-        }
-        let with_data: Vec<PodIndex> = voters
+    }
+    let count = quorum::voter_count(record);
+    let needed = quorum::majority(count);
+    let is_served = voters
+        .iter()
+        .copied()
+        .any(has(Availability::ServesExecutor));
+    if is_served || left.len() < needed && left.len() + silent.len() >= needed {
+        // Without a silent member, the scheduler has only not asked yet.
+        return (!silent.is_empty()).then(|| Outage::ShutOut {
+            is_served,
+            members: grouped(&silent),
+            seen_failing: seen_failing(model, &voters).filter(|_| !is_served),
+        });
+    }
+    if do_not_meet(model, &voters) {
+        let cause = "the hosts have other addresses than before, so the members do not find each other";
+        return Some(no_quorum(model, cause.to_owned(), recovery(model)));
+    }
+    let with_data: Vec<PodIndex> = voters
+        .iter()
+        .copied()
+        .filter(|pod| record.may_have_data(*pod))
+        .collect();
+    if with_data.len() >= needed
+        && let Some(link) = links::conditions(model).into_iter().next()
+    {
+        return Some(no_quorum(model, link.cause, link.remedies));
+    }
+    let is_deadlocked = is_deadlocked(model);
+    if left.len() >= needed && !is_deadlocked {
+        return without_leader(model, &left, needed);
+    }
+    down.extend(silent);
+    let mut remedies: Vec<Remedy> = record
+        .seats
+        .names()
+        .flat_map(|pod| repairs(model, pod))
+        .collect();
+    if with_data.len() >= needed && !is_deadlocked || is_being_restored(model) {
+        remedies.push(Remedy::manual(format!(
+            "Bring back {} of: {}. The cluster then continues by itself",
+            needed.saturating_sub(left.len()),
+            listed(model, down.iter(), true)
+        )));
+        remedies.extend(
+            with_data
+                .iter()
+                .filter_map(|pod| if_host_is_lost(model, *pod)),
+        );
+        remedies.extend(
+            down.iter()
+                .find_map(|(pod, _)| if_port_is_blocked(model, *pod)),
+        );
+        // With fewer, the silent ones only wait for a quorum.
+        let running = with_data
             .iter()
             .copied()
-            .filter(|pod| record.may_have_data(*pod))
-            .collect();
-        if with_data.len() >= needed
-            && let Some(link) = links::conditions(model).into_iter().next()
-        {
-            return Some(self.no_quorum(link.cause, link.remedies));
-        }
-        let is_deadlocked = is_deadlocked(model);
-        if left.len() >= needed && !is_deadlocked {
-            return self.without_leader(&left, needed);
-        }
-        down.extend(silent);
-        let mut remedies: Vec<Remedy> = record
-            .seats
-            .names()
-            .flat_map(|pod| self.repairs(pod))
-            .collect();
-        if with_data.len() >= needed && !is_deadlocked || self.is_being_restored() {
-            remedies.push(Remedy::manual(format!(
-                "Bring back {} of: {}. The cluster then continues by itself",
-                needed.saturating_sub(left.len()),
-                self.listed(down.iter(), true)
-            )));
-            remedies.extend(
-                with_data
-                    .iter()
-                    .filter_map(|pod| if_host_is_lost(model, *pod)),
-            );
-            remedies.extend(
-                down.iter()
-                    .find_map(|(pod, _)| self.if_port_is_blocked(*pod)),
-            );
-            // With fewer, the silent ones only wait for a quorum.
-            let running = with_data
-                .iter()
-                .copied()
-                .filter(|pod| self.runs_within_reach(*pod));
-            remedies.extend(
-                links::restart_remedy(model, running.clone())
-                    .filter(|_| running.count() >= needed),
-            );
-        } else if remedies.is_empty() {
-            let gone = down.iter().filter(|(pod, _)| !with_data.contains(pod));
-            remedies.push(Remedy::manual(if with_data.len() >= needed {
-                "All members with data have run for minutes without electing a leader"
-                    .to_owned()
-            } else {
-                format!("Too many are permanently gone: {}", self.listed(gone, true))
-            }));
-            remedies.extend(recovery(model));
+            .filter(|pod| runs_within_reach(model, *pod));
+        remedies.extend(
+            links::restart_remedy(model, running.clone())
+                .filter(|_| running.count() >= needed),
+        );
+    } else if remedies.is_empty() {
+        let gone = down.iter().filter(|(pod, _)| !with_data.contains(pod));
+        remedies.push(Remedy::manual(if with_data.len() >= needed {
+            "All members with data have run for minutes without electing a leader"
+                .to_owned()
         } else {
-            remedies.extend(as_last_resort(recovery(model)));
-        }
-        let cause = format!(
-            "{} of {count} voters are up, and {needed} are needed",
-            left.len()
-        );
-        Some(self.no_quorum(cause, remedies))
+            format!(
+                "Too many are permanently gone: {}",
+                listed(model, gone, true)
+            )
+        }));
+        remedies.extend(recovery(model));
+    } else {
+        remedies.extend(as_last_resort(recovery(model)));
     }
+    let cause = format!(
+        "{} of {count} voters are up, and {needed} are needed",
+        left.len()
+    );
+    Some(no_quorum(model, cause, remedies))
+}
 
-    /// An etcd that runs unhindered and answers nobody may only be cut off from its clients.
-    fn if_port_is_blocked(&self, pod: PodIndex) -> Option<Remedy> {
-        let (_, report) = links::report(self.model, pod)?;
-        let is_silent = matches!(
-            member_status::of(self.model, pod),
-            MemberStatus::Failing {
-                symptom: Symptom::NoAnswer,
-                ..
-            }
-        );
-        let port = self.record.seats[pod].placement.as_ref()?.needs.client_port;
-        (is_silent && report.diagnostics.process.is_none()).then(|| {
-            let text =
-                format!("If their etcd runs, check that no firewall blocks port {port}");
-            Remedy::new(text, [Action::CheckNetwork])
-        })
-    }
+/// An etcd that runs unhindered and answers nobody may only be cut off from its clients.
+fn if_port_is_blocked(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
+    let (_, report) = links::report(model, pod)?;
+    let is_silent = model.status(pod).symptom() == Some(Symptom::NoAnswer);
+    let port = model.placement(pod)?.needs.client_port;
+    (is_silent && report.diagnostics.process.is_none()).then(|| {
+        let text =
+            format!("If their etcd runs, check that no firewall blocks port {port}");
+        Remedy::new(text, [Action::CheckNetwork])
+    })
+}
 
-    /// What the first voter that is heard of, or its executor, says against a quorum.
-    fn seen_failing(&self, voters: &[PodIndex]) -> Option<String> {
-        let model = self.model;
-        let answering = voters.iter().find_map(|pod| {
-            let answer = quorum::fresh_answer(model, *pod)?;
-            Some((pod, member_status::symptom_of_answer(model, *pod, answer)?))
-        });
-        let witnessed = || {
-            let pod = voters
-                .iter()
-                .find(|pod| serving::fails_for_its_executor(model, **pod))?;
-            Some(format!("{pod} does not serve its own executor"))
-        };
-        answering
-            .map(|(pod, symptom)| format!("{pod} {symptom}"))
-            .or_else(witnessed)
-    }
-
-    /// Enough voters answer. It is an outage once they have had no quorum for longer than an election takes.
-    fn without_leader(&self, answering: &[PodIndex], needed: usize) -> Option<Outage> {
-        let failing: Vec<(PodIndex, Symptom)> = answering
+/// What the first voter that is heard of, or its executor, says against a quorum.
+fn seen_failing(model: &Assessment<'_>, voters: &[PodIndex]) -> Option<String> {
+    let answering = voters.iter().find_map(|pod| {
+        let answer = quorum::fresh_answer(model, *pod)?;
+        Some((pod, member_status::symptom_of_answer(model, *pod, answer)?))
+    });
+    let witnessed = || {
+        let pod = voters
             .iter()
-            .filter_map(|pod| match member_status::of(self.model, *pod) {
-                MemberStatus::Failing { symptom, .. } => Some((*pod, symptom)),
-                _ => None,
-            })
-            .collect();
-        let (pod, symptom) = *failing
-            .first()
-            .filter(|_| answering.len() - failing.len() < needed)?;
-        let port = self.record.seats[pod].placement.as_ref()?.needs.peer_port;
-        let logs = Action::ShowLogs {
-            pod: Pod(pod),
-            executor: false,
-        };
-        let check = format!(
-            "Check port {port} between the members' hosts, and their disks. Then read {logs}"
-        );
-        let mut remedies = vec![Remedy::new(check, [Action::CheckNetwork, logs])];
-        remedies.extend(self.record.seats.names().flat_map(|pod| self.repairs(pod)));
-        let running = self
+            .find(|pod| availability::fails_for_executor(model, **pod))?;
+        Some(format!("{pod} does not serve its own executor"))
+    };
+    answering
+        .map(|(pod, symptom)| format!("{pod} {symptom}"))
+        .or_else(witnessed)
+}
+
+/// Enough voters answer. It is an outage once they have had no quorum for longer than an election takes.
+fn without_leader(
+    model: &Assessment<'_>,
+    answering: &[PodIndex],
+    needed: usize,
+) -> Option<Outage> {
+    let failing: Vec<(PodIndex, Symptom)> = answering
+        .iter()
+        .filter_map(|pod| Some((*pod, model.status(*pod).symptom()?)))
+        .collect();
+    let (pod, symptom) = *failing
+        .first()
+        .filter(|_| answering.len() - failing.len() < needed)?;
+    let port = model.placement(pod)?.needs.peer_port;
+    let logs = Action::ShowLogs {
+        pod: Pod(pod),
+        executor: false,
+    };
+    let check = format!(
+        "Check port {port} between the members' hosts, and their disks. Then read {logs}"
+    );
+    let mut remedies = vec![Remedy::new(check, [Action::CheckNetwork, logs])];
+    remedies.extend(
+        model
             .record
             .seats
             .names()
-            .filter(|pod| self.runs_within_reach(*pod));
-        remedies.extend(links::restart_remedy(self.model, running));
-        let cause = format!(
-            "{} voters answer, but {pod} {symptom}, and none serves",
-            answering.len()
-        );
-        Some(self.no_quorum(cause, remedies))
-    }
+            .flat_map(|pod| repairs(model, pod)),
+    );
+    let running = model
+        .record
+        .seats
+        .names()
+        .filter(|pod| runs_within_reach(model, *pod));
+    remedies.extend(links::restart_remedy(model, running));
+    let cause = format!(
+        "{} voters answer, but {pod} {symptom}, and none serves",
+        answering.len()
+    );
+    Some(no_quorum(model, cause, remedies))
+}
 
-    fn no_quorum(&self, cause: String, mut remedies: Vec<Remedy>) -> Outage {
-        // The record may have been lost before the cluster had formed.
-        if self.record.is_cluster_unknown()
-            && self
-                .record
-                .adopted
-                .is_none_or(|at| self.now.since(at) >= ADOPTED_WITHIN)
-        {
-            let uninstall = Action::Uninstall {
-                skip_lost_agents: false,
-            };
-            let text = format!(
-                "If the service never had data, {uninstall} it and start it again"
-            );
-            remedies
-                .push(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData));
+fn no_quorum(model: &Assessment<'_>, cause: String, mut remedies: Vec<Remedy>) -> Outage {
+    // The record may have been lost before the cluster had formed.
+    if model.record.is_cluster_unknown()
+        && model
+            .record
+            .adopted
+            .is_none_or(|at| model.clock.since(at) >= ADOPTED_WITHIN)
+    {
+        let uninstall = Action::Uninstall {
+            skip_lost_agents: false,
+        };
+        let text =
+            format!("If the service never had data, {uninstall} it and start it again");
+        remedies.push(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData));
+    }
+    Outage::NoQuorum { cause, remedies }
+}
+
+fn listed<'b>(
+    model: &Assessment<'_>,
+    pods: impl Iterator<Item = &'b (PodIndex, String)>,
+    with_unmanaged: bool,
+) -> String {
+    let unmanaged = model.record.unmanaged_voters().filter(|_| with_unmanaged);
+    let entries: Vec<String> = pods
+        .map(|(pod, why)| format!("{pod} ({why})"))
+        .chain(unmanaged.map(|member| format!("{member} (added manually)")))
+        .collect();
+    entries.join(", ")
+}
+
+/// A restore that has not replaced this cluster yet is the remedy already.
+fn is_being_restored(model: &Assessment<'_>) -> bool {
+    let cluster = model.record.cluster.incarnation();
+    model.record.restore.as_ref().is_some_and(|restore| {
+        restore.is_under_way()
+            && cluster.is_some_and(|cluster| cluster.since < restore.since)
+    })
+}
+
+/// How the data on a pod's volume may become usable again.
+pub(crate) fn repairs(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
+    let may_vote = |seat: &&Seat| {
+        let has_started = seat
+            .membership
+            .enrolled()
+            .is_some_and(|member| member.started);
+        !seat.notes().host_gone && (seat.votes() || has_started)
+    };
+    let seat = model.record.seats.get(pod).filter(may_vote);
+    let Some(placement) = seat.and_then(|seat| seat.placement.as_ref()) else {
+        return Vec::new();
+    };
+    let host = &placement.hostname;
+    let repair = |task: &str| {
+        // The refusal of a restart would hide the remedies that follow.
+        if model.is_unreachable(pod) {
+            return Remedy::manual(format!(
+                "{task} on agent {host}, and bring the agent back"
+            ));
         }
-        Outage::NoQuorum { cause, remedies }
-    }
-
-    fn listed<'b>(
-        &self,
-        pods: impl Iterator<Item = &'b (PodIndex, String)>,
-        with_unmanaged: bool,
-    ) -> String {
-        let unmanaged = self.record.unmanaged_voters().filter(|_| with_unmanaged);
-        let entries: Vec<String> = pods
-            .map(|(pod, why)| format!("{pod} ({why})"))
-            .chain(unmanaged.map(|member| format!("{member} (added manually)")))
-            .collect();
-        entries.join(", ")
-    }
-
-    /// A restore that has not replaced this cluster yet is the remedy already.
-    fn is_being_restored(&self) -> bool {
-        let cluster = self.record.cluster.incarnation();
-        self.record.restore.as_ref().is_some_and(|restore| {
-            restore.is_under_way()
-                && cluster.is_some_and(|cluster| cluster.since < restore.since)
-        })
-    }
-
-    /// How the data on a pod's volume may become usable again.
-    pub(crate) fn repairs(&self, pod: PodIndex) -> Vec<Remedy> {
-        let may_vote = |seat: &&Seat| {
-            let has_started = seat
-                .membership
-                .enrolled()
-                .is_some_and(|member| member.started);
-            !seat.notes().host_gone && (seat.votes() || has_started)
-        };
-        let seat = self.record.seats.get(pod).filter(may_vote);
-        let Some(placement) = seat.and_then(|seat| seat.placement.as_ref()) else {
-            return Vec::new();
-        };
-        let host = &placement.hostname;
-        let repair = |task: &str| {
-            // The refusal of a restart would hide the remedies that follow.
-            let state = self.model.task(pod).map(|seen| seen.state);
-            if state.is_some_and(|state| state.is_out_of_reach()) {
-                return Remedy::manual(format!(
-                    "{task} on agent {host}, and bring the agent back"
-                ));
-            }
-            let restart = Action::RestartPod { pod: Pod(pod) };
-            let text = format!("{task} on agent {host}, then run {restart}");
-            Remedy::new(
-                text,
-                [
-                    Action::RepairHost {
-                        host: host.0.clone(),
-                    },
-                    restart,
-                ],
-            )
-        };
-        let offered = self
-            .model
-            .observed
-            .volumes_seen
-            .get(&placement.reservation_id);
-        match self.record.volume_fault(pod) {
-            None | Some(VolumeFault::Damaged) => Vec::new(),
-            Some(VolumeFault::Unwritable | VolumeFault::Unusable) => {
-                vec![repair("Repair the volume")]
-            }
-            Some(VolumeFault::Missing) if self.is_being_restored() => {
-                vec![Remedy::manual(format!("The restore gives {pod} new data"))]
-            }
-            Some(VolumeFault::Missing)
-                if offered.is_some_and(|volume| {
-                    !volume.present
-                        && volume.newest.since(volume.since) >= VOLUME_IS_OFFERED_WITHIN
-                }) =>
-            {
-                // Mesos writes the slashes of a role as spaces.
-                let role = placement
-                    .role
-                    .as_deref()
-                    .unwrap_or("ROLE")
-                    .replace('/', " ");
-                vec![
-                    Remedy::manual(format!(
-                        "Agent {host} no longer knows the reservation of {pod}. The data may still be in \
+        let restart = Action::RestartPod { pod: Pod(pod) };
+        let text = format!("{task} on agent {host}, then run {restart}");
+        Remedy::new(
+            text,
+            [
+                Action::RepairHost {
+                    host: host.0.clone(),
+                },
+                restart,
+            ],
+        )
+    };
+    let offered = model.observed.volumes_seen.get(&placement.reservation_id);
+    match model.record.volume_fault(pod) {
+        None | Some(VolumeFault::Damaged) => Vec::new(),
+        Some(VolumeFault::Unwritable | VolumeFault::Unusable) => {
+            vec![repair("Repair the volume")]
+        }
+        Some(VolumeFault::Missing) if is_being_restored(model) => {
+            vec![Remedy::manual(format!("The restore gives {pod} new data"))]
+        }
+        Some(VolumeFault::Missing)
+            if offered.is_some_and(|volume| {
+                !volume.present
+                    && volume.newest.since(volume.since) >= VOLUME_IS_OFFERED_WITHIN
+            }) =>
+        {
+            // Mesos writes the slashes of a role as spaces.
+            let role = placement
+                .role
+                .as_deref()
+                .unwrap_or("ROLE")
+                .replace('/', " ");
+            vec![
+                Remedy::manual(format!(
+                    "Agent {host} no longer knows the reservation of {pod}. The data may still be in \
                          WORK_DIR/volumes/roles/{role}/{} there. Start etcd with `--force-new-cluster` on a copy \
                          of each member's, and restore the snapshot with the highest revision. Keep the \
                          originals, since that drops the last writes that a member did not know as committed",
-                        placement.volume_id
-                    )),
-                    repair("If only a disk is missing, mount it"),
-                ]
-            }
-            Some(VolumeFault::Missing) => {
-                vec![repair("Mount the disk with the missing data")]
-            }
+                    placement.volume_id
+                )),
+                repair("If only a disk is missing, mount it"),
+            ]
+        }
+        Some(VolumeFault::Missing) => {
+            vec![repair("Mount the disk with the missing data")]
         }
     }
+}
 
-    fn runs_within_reach(&self, pod: PodIndex) -> bool {
-        let is_lost = self
-            .model
-            .task(pod)
-            .is_some_and(|task| task.state.is_out_of_reach());
-        !is_lost && self.record.seats[pod].runs()
-    }
+fn runs_within_reach(model: &Assessment<'_>, pod: PodIndex) -> bool {
+    !model.is_unreachable(pod) && model.runs(pod)
+}
 
-    /// Whether enough members run for a quorum, and do not find each other.
-    fn do_not_meet(&self, voters: &[PodIndex]) -> bool {
-        let runs = |voter: &&PodIndex| {
-            self.model.task(**voter).is_some() && self.runs_within_reach(**voter)
-        };
-        let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
-        if let ([only], [_]) = (voters, running.as_slice()) {
-            // Its learner may have become a voter unseen.
-            let mut seats = self.record.seats.values();
-            return self.record.seats[*only].has_moved()
-                && seats.any(|seat| seat.membership.is_learner() && seat.has_moved())
-                && member_status::of(self.model, *only)
-                    .has_failed_for(member_status::DOWN_AFTER, self.now)
-                && quorum::fresh_answer(self.model, *only).is_none();
-        }
-        running.len() >= quorum::majority(voters.len())
-            && are_scattered(self.record, &running)
+/// Whether enough members run for a quorum, and do not find each other.
+fn do_not_meet(model: &Assessment<'_>, voters: &[PodIndex]) -> bool {
+    let runs = |voter: &&PodIndex| {
+        model.task(**voter).is_some() && runs_within_reach(model, **voter)
+    };
+    let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
+    if let ([only], [_]) = (voters, running.as_slice()) {
+        // Its learner may have become a voter unseen.
+        let mut seats = model.record.seats.values();
+        return model.record.seats[*only].has_moved()
+            && seats.any(|seat| seat.membership.is_learner() && seat.has_moved())
+            && model
+                .status(*only)
+                .has_failed_for(member_status::DOWN_AFTER, model.clock)
+            && quorum::fresh_answer(model, *only).is_none();
     }
-
-    fn standing(&self, index: PodIndex) -> Standing {
-        let model = self.model;
-        let status = member_status::of(model, index);
-        let is_lost = model
-            .task(index)
-            .is_some_and(|task| task.state.is_out_of_reach());
-        if let Some(fault) = self.record.volume_fault(index) {
-            return Standing::Down(fault.as_str().to_owned());
-        }
-        if let Some(why) = self.record.seats.get(index).and_then(serving::why_stopped) {
-            return Standing::Down(why.to_owned());
-        }
-        if quorum::fresh_answer(model, index).is_some() {
-            return Standing::Up;
-        }
-        match serving::of_member(model, index) {
-            Serving::Seen(Witness::Refused) => Standing::RefusesUs,
-            Serving::NotKnown(why) if is_lost => Standing::Down(why),
-            Serving::NotKnown(_)
-                if is_tried_again(model, index)
-                    || matches!(status, MemberStatus::Failing { .. }) =>
-            {
-                Standing::Down("starts again after a failure".to_owned())
-            }
-            Serving::Absent(why) if is_tried_again(model, index) => Standing::Down(why),
-            Serving::Absent(why)
-                if matches!(status, MemberStatus::OutOfService { .. }) =>
-            {
-                Standing::Down(why)
-            }
-            _ if !status.is_fault() => Standing::Up,
-            Serving::Seen(_) => Standing::Serves(why_silent(model, index)),
-            Serving::Absent(why) => Standing::Down(why),
-            Serving::NotKnown(why) => Standing::Silent(why),
-        }
-    }
+    running.len() >= quorum::majority(voters.len())
+        && are_scattered(&model.record, &running)
 }
 
 /// The members with their errors, and an error that they all have only once.
@@ -544,21 +496,15 @@ fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
 
 /// Whether Mesos does not reach the pod's task, or does not list its agent.
 pub(crate) fn is_host_away(model: &Model, pod: PodIndex) -> bool {
-    let placement = model
-        .record
-        .seats
-        .get(pod)
-        .and_then(|seat| seat.placement.as_ref());
+    let placement = model.placement(pod);
     let listed = model.observed.agents.as_ref().zip(placement);
     listed.is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
-        || model
-            .task(pod)
-            .is_some_and(|task| task.state.is_out_of_reach())
+        || model.is_unreachable(pod)
 }
 
 /// Applies if Mesos does not reach the agent of a pod.
 pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
-    let placement = model.record.seats.get(pod)?.placement.as_ref()?;
+    let placement = model.placement(pod)?;
     let answers = quorum::fresh_answer(model, pod).is_some();
     let host = &placement.hostname.0;
     (is_host_away(model, pod) && !answers && !placement.notes.host_gone).then(|| {
@@ -570,7 +516,7 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
 
 /// Whether all voters with data run and reach each other, and still elect no leader. Then etcd has other
 /// voters than the scheduler knows: the last change of the members came just before the quorum was lost.
-pub(crate) fn is_deadlocked(model: &Model) -> bool {
+pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
     let is_long_ago = |since: Timestamp| model.clock.since(since) >= DEADLOCKED_AFTER;
     let cluster = model.record.cluster.incarnation();
     let since = model.observed.without_quorum_since;
@@ -584,7 +530,7 @@ pub(crate) fn is_deadlocked(model: &Model) -> bool {
             .task(pod)
             .is_some_and(|task| !task.state.is_out_of_reach());
         // A member that has come back needs time. Restarts that an operator tries must not put off the advice.
-        let launch = model.record.seats[pod].running().filter(|launch| {
+        let launch = model.running(pod).filter(|launch| {
             !launch.paused && (launch.follows_stop || is_long_ago(launch.issued))
         });
         // One that has been silent since before may hang.
@@ -598,7 +544,7 @@ pub(crate) fn is_deadlocked(model: &Model) -> bool {
         .filter(|pod| model.record.may_have_data(*pod));
     with_data.all(takes_part)
         && links::failed(model).next().is_none()
-        && serving::NobodyIsServed::seen(model, &[]).is_ok()
+        && availability::possible_quorum(model, &[]).is_empty()
 }
 
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one
@@ -606,39 +552,4 @@ pub(crate) fn is_deadlocked(model: &Model) -> bool {
 pub(crate) fn are_scattered(record: &Record, running: &[&PodIndex]) -> bool {
     let found = running.iter().filter(|it| !record.seats[***it].has_moved());
     found.count() + 1 < quorum::majority(quorum::voters(record).len())
-}
-
-/// A voter, as far as the quorum needs it.
-enum Standing {
-    /// It answers, or has been silent for a moment only.
-    Up,
-    /// It serves clients, and asks the scheduler for a user.
-    RefusesUs,
-    /// Its executor sees that it serves clients. Why the scheduler gets no answer.
-    Serves(String),
-    /// Mesos reaches its agent, and nobody has seen whether it serves.
-    Silent(String),
-    /// Why it is down.
-    Down(String),
-}
-
-/// Whether a member has failed, and its etcd has not answered since its next launch. The advice
-/// for operators must not vanish at each attempt.
-fn is_tried_again(model: &Model, index: PodIndex) -> bool {
-    let Some(seat) = model.record.seats.get(index) else {
-        return false;
-    };
-    let starts = match model.task(index) {
-        Some(task) => matches!(task.state, TaskState::Staging | TaskState::Starting),
-        None => seat.running().is_some_and(|launch| !launch.seen),
-    };
-    seat.failures.in_a_row > 0 && starts
-}
-
-fn why_silent(model: &Model, index: PodIndex) -> String {
-    let probe = model.seen(index).probe.as_ref();
-    let silent = probe.and_then(|probe| probe.answer.as_ref().err());
-    silent
-        .map_or("no recent probe", |silent| &silent.why)
-        .to_owned()
 }

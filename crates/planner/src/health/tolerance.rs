@@ -2,18 +2,23 @@
 
 use etcd_launch::PodIndex;
 
-use crate::health::{defragmenting, links, member_status, quorum};
+use crate::health::{assess, defragmenting, links, quorum};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::record::UnmanagedMember;
 
-fn healthy_voters(model: &Model) -> Vec<PodIndex> {
+fn healthy_voters(model: &Assessment<'_>) -> Vec<PodIndex> {
     let mut voters = quorum::voters(&model.record);
-    voters.retain(|pod| member_status::of(model, *pod).is_serving());
+    voters.retain(|pod| model.status(*pod).is_serving());
     voters
 }
 
 /// Whether all healthy voters have a Raft stream from this member. The scheduler does not probe it.
 pub fn is_connected(model: &Model, member: &UnmanagedMember) -> bool {
+    is_linked(&assess(model), member)
+}
+
+pub(crate) fn is_linked(model: &Assessment<'_>, member: &UnmanagedMember) -> bool {
     let healthy = healthy_voters(model);
     !healthy.is_empty()
         && healthy
@@ -22,12 +27,12 @@ pub fn is_connected(model: &Model, member: &UnmanagedMember) -> bool {
 }
 
 /// How many voters reach each other, at most, among these pods and the unmanaged members.
-pub(crate) fn connected_voters(model: &Model, pods: &[PodIndex]) -> usize {
+pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[PodIndex]) -> usize {
     let Some((first, rest)) = pods.split_first() else {
         return model
             .record
             .unmanaged_voters()
-            .filter(|member| is_connected(model, member))
+            .filter(|member| is_linked(model, member))
             .count();
     };
     let reached: Vec<PodIndex> = rest
@@ -45,6 +50,7 @@ pub(crate) fn connected_voters(model: &Model, pods: &[PodIndex]) -> usize {
 
 /// Any so many voters may fail, and a majority still reaches each other.
 pub fn tolerated_failures(model: &Model) -> usize {
+    let model = &assess(model);
     let needed = quorum::majority(quorum::voter_count(&model.record));
     // The last answer of a member that is being defragmented is from before.
     let busy = defragmenting::busy(model, &model.record, model.clock);

@@ -28,7 +28,7 @@ use crate::model::observed::{MemberAnswer, MemberSeen};
 use crate::model::offer::{Hostname, Offer};
 use crate::model::programs::EtcdVersion;
 use crate::model::record::{
-    AbandonedPlacement, Cluster, Duty, Enrolled, Fate, Incarnation, Launch, Membership,
+    AbandonedPlacement, Cluster, Enrolled, Fate, Incarnation, Launch, Membership,
     Placement, Record, Seat, Seats, TargetId,
 };
 use crate::model::target::Target;
@@ -179,7 +179,7 @@ fn start_again(
             .filter(|_| task.is_none_or(|task| !task.has_answered));
         // A member that was being replaced has a successor.
         if record.seats.has(place.pod) {
-            seat.duty = Duty::handing_over(now);
+            seat = seat.into_predecessor(now);
         }
         match record.seats.has(place.pod.leaving()) {
             false => drop(record.seats.insert(place.pod, seat)),
@@ -440,9 +440,8 @@ fn enter(record: &mut Record, index: PodIndex, mut members: Vec<Seat>, now: Time
     let since = |seat: &Seat| seat.running().map(|launch| launch.issued);
     members.sort_by_key(|seat| (!seat.votes(), since(seat)));
     let newest = members.pop();
-    if let Some(mut old) = members.pop() {
-        old.duty = Duty::handing_over(now);
-        record.seats.insert(index, old);
+    if let Some(old) = members.pop() {
+        record.seats.insert(index, old.into_predecessor(now));
     }
     if let Some(newest) = newest {
         record.seats.insert(index, newest);

@@ -38,7 +38,6 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
     let superseded = draft.record.ids_of(index);
     let seat = draft.seat_mut(index);
     seat.superseded.extend(superseded);
-    seat.duty.serve();
     seat.failures = Failures::default();
     seat.membership = match (successor, peer_url) {
         (Some(member), Some(peer_url)) => membership_of(member, peer_url),
@@ -50,10 +49,8 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
 pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
     let (model, seats) = (draft.model, &draft.record.seats);
     // Adding a voter can cost the quorum at once, so an unconfirmed list counts unless it is outdated.
-    let answers = seats
-        .names()
-        .filter_map(|pod| quorum::fresh_answer(model, pod));
-    let applied = answers.map(|answer| answer.raft_applied_index).max();
+    let answers = quorum::answers(model);
+    let applied = answers.map(|(_, answer)| answer.raft_applied_index).max();
     let reached = seats
         .values()
         .filter_map(|seat| Some(seat.reached()?.index))

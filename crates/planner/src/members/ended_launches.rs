@@ -7,7 +7,7 @@ use etcd_launch::PodIndex;
 
 use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
-use crate::model::record::{EndKind, Failures, Membership, PlacementStage};
+use crate::model::record::{EndKind, Failures, PlacementStage};
 use crate::turn::draft::Draft;
 
 /// After a member has been healthy for this long, its failures are forgotten.
@@ -56,13 +56,9 @@ fn give_up_missing_data(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
         return;
     }
     let seat = draft.seat_mut(index);
-    let voter = seat.membership.enrolled().filter(|_| seat.votes()).cloned();
     seat.launch = None;
     seat.failures = Failures::default();
-    lose_member(draft, index, why);
-    if let Membership::Lost { may_return, .. } = &mut draft.seat_mut(index).membership {
-        *may_return = voter;
-    }
+    super::giving_up::lose_member_revocably(draft, index, why);
 }
 
 /// Leaves a place where nothing was started. The pod tries other agents first.

@@ -3,7 +3,6 @@
 use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
-use crate::health::quorum;
 use crate::model::offer::AgentId;
 use crate::model::record::{
     AbandonedPlacement, AvoidedAgent, Cluster, Fate, Membership, PlacementStage,
@@ -43,8 +42,8 @@ pub(crate) fn is_data_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
             .membership
             .enrolled()
             .is_some_and(|learner| learner.started);
-    let (healthy, voters) = quorum::health_without(draft.model, &draft.record, index);
-    draft.record.cluster.is_formed() && may_vote && healthy < quorum::majority(voters)
+    let others = draft.count_without(index);
+    draft.record.cluster.is_formed() && may_vote && !others.is_majority()
 }
 
 /// Prefers other agents for a while, longer with every failure.
@@ -91,10 +90,7 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
         true => Fate::Keep,
         false => Fate::GiveBack,
     };
-    let is_drained = seat
-        .duty
-        .request()
-        .is_some_and(|it| it.cause == ReplaceCause::Drain);
+    let is_drained = seat.duty.cause() == Some(ReplaceCause::Drain);
     if let Some(placement) = seat.placement.take() {
         seat.generation = seat.generation.next();
         let is_avoided = draft
@@ -142,4 +138,21 @@ pub(crate) fn lose_member(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
             }
         }
     }
+}
+
+/// The same, but a voter returns if the others lose their quorum before its removal.
+pub(crate) fn lose_member_revocably(draft: &mut Draft<'_>, pod: PodIndex, why: &str) {
+    let seat = draft.seat(pod);
+    let voter = seat.membership.enrolled().filter(|_| seat.votes()).cloned();
+    lose_member(draft, pod, why);
+    if let Membership::Lost { may_return, .. } = &mut draft.seat_mut(pod).membership {
+        *may_return = voter;
+    }
+}
+
+/// Whether a slot has no member, and no task or data to wait for.
+pub(crate) fn has_left(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    draft.seat(pod).membership == Membership::Absent
+        && (!draft.has_task_to_stop(pod) || stopping::does_not_stop(draft, pod))
+        && !draft.record.is_reseed_source(pod)
 }

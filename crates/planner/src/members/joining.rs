@@ -2,13 +2,13 @@
 //! learner first. Members are matched by id and peer URL, never by name.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex, SupersededIdentity};
 
 use crate::floor::plan_order;
 use crate::health::{member_list, quorum};
 use crate::members::peer_url::{self, is_same_address};
+use crate::members::removal::DueRemovals;
 use crate::members::{by_hand, removal};
 use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
@@ -21,7 +21,7 @@ use crate::words::{Cause, WaitingReason};
 
 /// Does the next step of the present membership change, or the first step of the next
 /// one.
-pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
+pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
     if !draft.record.cluster.is_formed() {
         return;
     }
@@ -36,7 +36,14 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
             by_hand::take_note(draft, index, members);
         }
     }
-    let pods = pods_to_change(draft);
+    let pods = draft.record.seats.names();
+    let surplus = pods.filter(|pod| !draft.model.target.wants(*pod));
+    due.extend(surplus.map(|pod| (pod, removal::DECOMMISSIONED.to_owned())));
+    // An only voter gets its new URL first, since the members that it waits for have to call it.
+    due.retain(|pod, _| {
+        quorum::voters(&draft.record) != [*pod] || !peer_url::is_due(draft, *pod)
+    });
+    let pods = pods_to_change(draft, &due);
     let Some((&index, others)) = pods.split_first() else {
         return;
     };
@@ -44,13 +51,6 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         draft.wait(*other, WaitingReason::OneAtATime { busy: index });
     }
     if member_list::change_in_flight(draft.model) {
-        if member_list::is_being_removed(draft.model, index)
-            && draft.status(index).is_serving()
-        {
-            let why =
-                cause!("the member is removed as soon as load balancers have dropped it");
-            draft.wait(index, WaitingReason::MembershipUnsettled { why });
-        }
         return;
     }
     if !member_list::last_change_has_shown(draft.model) || !list.is_repeated {
@@ -65,20 +65,12 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
-    let is_to_leave = leaves_next(draft, index);
     match draft.seat(index).membership.clone() {
-        Membership::Lost { member_id, why, .. } => {
-            remove(draft, index, member_id, &why, members);
-        }
-        Membership::Founder(enrolled)
-        | Membership::Voter(enrolled)
-        | Membership::Learner(enrolled)
-            if is_to_leave =>
+        Membership::Lost { why, .. } => removal::remove(draft, index, &why, members),
+        Membership::Founder(_) | Membership::Voter(_) | Membership::Learner(_)
+            if let Some(why) = due.get(&index) =>
         {
-            if removal::may_remove(draft, index) {
-                let why = removal::reason(draft, index);
-                remove(draft, index, enrolled.member_id, &why, members);
-            }
+            removal::remove(draft, index, why, members)
         }
         Membership::Learner(_) if peer_url::is_due(draft, index) => {
             peer_url::change(draft, index);
@@ -88,13 +80,6 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>) {
         Membership::Absent => begin_adding(draft, index),
         Membership::Founder(_) | Membership::Voter(_) => peer_url::change(draft, index),
     }
-}
-
-/// Whether a member's next change is its removal. An only voter gets its new URL first, since the
-/// members that it waits for have to call it.
-fn leaves_next(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let is_alone = || quorum::voters(&draft.record) == [index];
-    removal::is_due(draft, index) && !(is_alone() && peer_url::is_due(draft, index))
 }
 
 fn wait_for_member_list(draft: &mut Draft<'_>) {
@@ -129,19 +114,23 @@ enum MembershipChange {
 }
 
 /// The pods whose membership must change, the next one first.
-fn pods_to_change(draft: &Draft<'_>) -> Vec<PodIndex> {
+fn pods_to_change(draft: &Draft<'_>, due: &DueRemovals) -> Vec<PodIndex> {
     let mut changes: Vec<(MembershipChange, PodIndex)> = draft
         .record
         .seats
         .names()
         .filter(|pod| !is_held(draft, *pod))
-        .filter_map(|pod| Some((needed_change(draft, pod)?, pod)))
+        .filter_map(|pod| Some((needed_change(draft, pod, due)?, pod)))
         .collect();
     changes.sort_unstable();
     changes.into_iter().map(|(_, pod)| pod).collect()
 }
 
-fn needed_change(draft: &Draft<'_>, pod: PodIndex) -> Option<MembershipChange> {
+fn needed_change(
+    draft: &Draft<'_>,
+    pod: PodIndex,
+    due: &DueRemovals,
+) -> Option<MembershipChange> {
     let seat = draft.seat(pod);
     let is_placed = seat
         .placement
@@ -152,9 +141,9 @@ fn needed_change(draft: &Draft<'_>, pod: PodIndex) -> Option<MembershipChange> {
     // A member that has left does not join again.
     let is_wanted = !pod.is_leaving() && draft.model.target.wants(pod);
     match seat.membership {
-        Membership::Founder(_) | Membership::Voter(_) if leaves_next(draft, pod) => {
+        Membership::Founder(_) | Membership::Voter(_) if due.contains_key(&pod) => {
             Some(MembershipChange::RemoveVoter {
-                is_serving: draft.status(pod).is_serving(),
+                is_serving: !removal::is_out(draft, pod),
                 number: Reverse(pod.0),
             })
         }
@@ -227,10 +216,6 @@ fn take_note_of_member_list(
                 let seat = draft.seat_mut(index);
                 seat.membership = Membership::Voter(enrolled);
                 seat.note(|place| place.was_used = true);
-                // It was to leave because it did not vote.
-                if seat.duty.request().is_none() && !seat.is_told_to_stop() {
-                    seat.duty.serve();
-                }
             }
         }
         Membership::Lost { member_id, .. } => {
@@ -322,39 +307,6 @@ pub(crate) fn new_member_at<'m>(
         .find(|member| member.peer_urls.contains(peer_url) && !is_old(member.member_id))
 }
 
-/// Removes a member. If it is down, the other healthy members must be a majority of the
-/// voters, or etcd could not agree on the removal. If it is healthy, the others must be a
-/// majority afterwards. etcd's list says who votes, since a lost learner never did.
-fn remove(
-    draft: &mut Draft<'_>,
-    index: PodIndex,
-    member_id: MemberId,
-    why: &str,
-    members: &[MemberSeen],
-) {
-    let voters = members.iter().filter(|member| !member.is_learner).count();
-    let (healthy, _) = quorum::health_without(draft.model, &draft.record, index);
-    // A healthy member takes part in the vote about its own removal.
-    let agrees = usize::from(draft.status(index).is_serving());
-    let can_agree = healthy + agrees >= quorum::majority(voters);
-    if !can_agree || healthy < quorum::majority(voters.saturating_sub(agrees)) {
-        let why = cause!("only {healthy} of {voters} voters are healthy");
-        draft.wait(index, WaitingReason::RemovalBlocked { why });
-        return;
-    }
-    draft.wait(
-        index,
-        waits!(
-            RemovingLostMember,
-            "removing the old member from the cluster: {why}"
-        ),
-    );
-    draft.effects.push(Effect::RemoveMember {
-        pod: index,
-        member_id,
-    });
-}
-
 /// The pod without which a growing cluster would stay at two voters.
 fn missing_third(draft: &Draft<'_>, index: PodIndex) -> Option<PodIndex> {
     let record = &draft.record;
@@ -388,8 +340,7 @@ fn begin_adding(draft: &mut Draft<'_>, index: PodIndex) {
         return draft.wait(index, WaitingReason::MembershipUnsettled { why });
     }
     if let Some(why) = member_list::unsettled(draft) {
-        draft.wait(index, WaitingReason::MembershipUnsettled { why });
-        draft.wake_in(Duration::from_secs(1));
+        draft.poll(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
     let Some(peer_url) = draft.peer_url(index) else {
@@ -431,14 +382,9 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
     if answer.member_id != enrolled.member_id {
         return;
     }
-    let leader_index = draft
-        .model
-        .record
-        .seats
-        .names()
-        .filter_map(|index| quorum::fresh_answer(draft.model, index))
-        .filter(|answer| !answer.is_learner)
-        .map(|answer| answer.raft_index)
+    let leader_index = quorum::answers(draft.model)
+        .filter(|(_, answer)| !answer.is_learner)
+        .map(|(_, answer)| answer.raft_index)
         .max()
         .unwrap_or(u64::MAX);
     let behind = leader_index.saturating_sub(answer.raft_applied_index);
@@ -450,8 +396,8 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
         ),
     );
     // A voter that was told to stop cannot be missed once there is one voter more.
-    let (others, voters) = quorum::health_without(draft.model, &draft.record, index);
-    let keeps_quorum = others + 1 >= quorum::majority(voters + 1);
+    let others = draft.count_without(index);
+    let keeps_quorum = others.serving + 1 >= quorum::majority(others.voters + 1);
     if behind <= member_list::IN_SYNC_WITHIN && keeps_quorum {
         draft.effects.push(effect);
     }

@@ -127,7 +127,7 @@ pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<Waitin
     let seat = draft.seat(index);
     let end = seat.last_end()?;
     let (why, failures) = (end.why.clone(), seat.failures.in_a_row);
-    let has_quorum = quorum::health_without(draft.model, &draft.record, index).0 > 0;
+    let has_quorum = draft.count_without(index).serving > 0;
     match end.kind {
         EndKind::DataMissing => Some(waits!(
             DataMissing,

@@ -15,30 +15,24 @@ use crate::health::quorum;
 use crate::members::third_volumes;
 use crate::model::observed::TaskState;
 use crate::model::record::{
-    Cluster, Holds, Paused, Record, Seat, StopCause, VolumeFault,
+    Cluster, Holds, Initiator, Paused, Record, Seat, StopCause, VolumeFault,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
-
-/// Who has paused the pods.
-const SEARCH: &str = "the search for the newest data";
 
 /// A majority of the volumes is enough after this time. The hosts of the others may be lost.
 pub(super) const ALL_WITHIN: Duration = Duration::from_secs(60);
 
 /// The pause of a pod whose volume is compared.
 pub(crate) fn pause(since: Timestamp) -> Option<Paused> {
-    let by = SEARCH.to_owned();
+    let by = Initiator::VolumeComparison.as_str().to_owned();
     Some(Paused { by, since })
 }
 
 /// Whether only the search itself can end the pause.
 pub(crate) fn is_compared(seat: &Seat) -> bool {
-    seat.wish
-        .paused
-        .as_ref()
-        .is_some_and(|paused| paused.by == SEARCH)
+    seat.is_paused_by(Initiator::VolumeComparison)
 }
 
 /// Why a pod is paused, if it is.

@@ -91,9 +91,9 @@ fn known_to_others(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
 pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     let goal = draft.model.target.tls;
     let is_switching = recipe::with_recipes(&draft.record).any(|(_, it)| it.tls != goal);
-    let (healthy, voters) = quorum::health_without(draft.model, &draft.record, index);
+    let others = draft.count_without(index);
     let changes = is_switching || draft.seat(index).has_moved();
-    if !changes || voters == 1 || !draft.seat(index).votes() {
+    if !changes || others.voters == 1 || !draft.seat(index).votes() {
         return false;
     }
     let was_asked = |voter: &PodIndex| {
@@ -101,7 +101,7 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         !runs || draft.model.seen(*voter).probe.is_some()
     };
     let is_known = quorum::voters(&draft.record).iter().all(was_asked);
-    let has_quorum = healthy >= quorum::majority(voters);
+    let has_quorum = others.is_majority();
     let changes = draft.effects.iter().any(Effect::changes_members)
         || member_list::is_changing(draft.model);
     let outdated = outdated(draft, index).map(|(it, url)| (it.peer_url.clone(), url));

@@ -1,79 +1,63 @@
-//! Members that have to leave although they may be healthy.
+//! Removes a member from the cluster. One that serves is stopped afterwards: with two voters, the other order would
+//! cost the quorum.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use etcd_launch::PodIndex;
 
-use crate::floor::stopping;
+use crate::floor::{draining, guard, stopping};
 use crate::health::member_list;
+use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
-use crate::places::giving_back;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::words::WaitingReason;
 
-/// Whether a member has to leave even if it is healthy: the target does not want its pod,
-/// its successor has joined, or its predecessor stays.
-pub(crate) fn is_due(draft: &Draft<'_>, index: PodIndex) -> bool {
-    !draft.model.target.wants(index)
-        || has_been_succeeded(draft, index)
-        || is_not_needed(draft, index)
-}
-
-/// Whether a healthy voter is not needed, because an operator keeps the member that it was to
-/// replace.
-pub(crate) fn is_not_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let old = draft.record.seats.get(index.leaving());
-    !index.is_leaving()
-        && old.is_some_and(|old| old.duty.stays())
-        && draft.status(index).is_serving()
-}
-
-/// Why such a member leaves, for operators.
-pub(crate) fn reason(draft: &Draft<'_>, index: PodIndex) -> String {
-    if !draft.model.target.wants(index) {
-        DECOMMISSIONED.to_owned()
-    } else if is_not_needed(draft, index) {
-        Cause::OldMemberStays.into()
-    } else {
-        "its successor has joined".to_owned()
-    }
-}
-
-/// Whether such a member may be removed now. All members must be healthy, and another one
-/// must lead.
-///
-/// The member is removed while it runs, and stopped afterwards. With two voters, stopping
-/// one first would cost quorum.
-pub(crate) fn may_remove(draft: &mut Draft<'_>, index: PodIndex) -> bool {
-    let overrides = &draft.record.overrides;
-    if !draft.model.target.wants(index)
-        && let Some(found) = overrides.interruption_over(PlanName::Decommission, index)
-    {
-        let reason = found.into();
-        draft.wait(index, reason);
-        return false;
-    }
-    // A member that is down leaves without waiting for the others.
-    let is_well = draft.status(index).is_serving();
-    if is_well && let Some(why) = member_list::unsettled(draft) {
-        draft.wait(index, WaitingReason::WaitingForOthers { why });
-        draft.wake_in(Duration::from_secs(1));
-        return false;
-    }
-    !stopping::move_leader_away(draft, index)
-}
+/// The members that have to leave although they may be healthy, with the reason for operators.
+pub(crate) type DueRemovals = BTreeMap<PodIndex, String>;
 
 /// Why a member leaves that the target no longer wants.
 pub(crate) const DECOMMISSIONED: &str = "the service is to have fewer members";
 
-/// Whether a leaving member is no longer needed, because its successor votes and has proved
-/// itself. An operator may want to keep it all the same.
-pub(crate) fn has_been_succeeded(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let successor = index.successor();
-    let seat = draft.record.seats.get(successor);
-    index.is_leaving()
-        && !draft.seat(index).duty.stays()
-        && giving_back::has_proved_itself(draft, successor)
-        && member_list::lagging(draft.model).is_none()
-        && seat.is_some_and(|seat| seat.membership.has_vote())
+/// The next step: move the leadership away, drain, remove. Each needs a permit of its own pass.
+pub(super) fn remove(
+    draft: &mut Draft<'_>,
+    pod: PodIndex,
+    why: &str,
+    members: &[MemberSeen],
+) {
+    let is_lost = draft.seat(pod).membership.is_lost();
+    let overrides = &draft.record.overrides;
+    let pause = overrides.interruption_over(PlanName::Decommission, pod);
+    if let Some(pause) = pause.filter(|_| !is_lost && !draft.model.target.wants(pod)) {
+        return draft.wait(pod, pause.into());
+    }
+    if !is_lost
+        && !is_out(draft, pod)
+        && let Some(why) = member_list::unsettled(draft)
+    {
+        return draft.poll(pod, WaitingReason::WaitingForOthers { why });
+    }
+    match guard::request_removal_permit(draft, pod, members) {
+        Err(why) => draft.wait(pod, WaitingReason::RemovalBlocked { why }),
+        Ok(_) if !is_lost && stopping::move_leader_away(draft, pod) => {}
+        // etcd exits when its member is removed.
+        Ok(_) if draft.status(pod).is_serving() && draining::drain(draft, pod) => {
+            let why =
+                cause!("the member is removed as soon as load balancers have dropped it");
+            draft.wait(pod, WaitingReason::MembershipUnsettled { why });
+        }
+        Ok(permit) => {
+            let reason = waits!(
+                RemovingLostMember,
+                "removing the old member from the cluster: {why}"
+            );
+            draft.wait(pod, reason);
+            draft.effects.push(permit.into_effect());
+        }
+    }
+}
+
+/// Whether the member leaves first, without waiting for the others. A missing probe is not enough for that.
+pub(super) fn is_out(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    draft.model.health(pod).is_down || draft.model.availability(pod).is_inactive()
 }

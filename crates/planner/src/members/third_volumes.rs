@@ -116,7 +116,7 @@ fn trade(draft: &mut Draft<'_>, index: PodIndex, third: AbandonedPlacement) {
     let seat = draft.seat_mut(index);
     let new = Seat {
         pod,
-        duty: std::mem::take(&mut seat.duty),
+        duty: seat.duty.clone(),
         wish: seat.wish.clone(),
         generation: seat.generation.next(),
         ..new

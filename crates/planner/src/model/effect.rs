@@ -419,7 +419,7 @@ impl Effect {
 named! {
     /// The kind of an effect.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    EffectKind {
+    pub EffectKind {
         /// ACCEPT that reserves and launches.
         ReserveAndLaunch = "reserve-and-launch",
         /// ACCEPT that reserves.

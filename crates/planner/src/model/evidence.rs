@@ -36,7 +36,7 @@ pub enum AuthState {
 /// It is lost with the scheduler, like all observations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Evidence {
-    pub(crate) members: BTreeMap<ReservationId, MemberEvidence>,
+    pub(crate) members: BTreeMap<ReservationId, MemberHistory>,
     /// Pods that have not served since a fault. By name, since a successor has another reservation.
     pub(crate) failed_pods: BTreeSet<PodIndex>,
     /// When the last event of the subscription came.
@@ -62,7 +62,7 @@ pub(crate) struct RevisionSeen {
 
 /// What is known of one member beyond its newest observations.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MemberEvidence {
+pub(crate) struct MemberHistory {
     /// The member that this is about.
     pub(crate) member_id: Option<MemberId>,
     /// Since when it has not been seen to serve.
@@ -105,27 +105,27 @@ impl Model {
     /// The unplanned restarts of a pod's member.
     #[must_use]
     pub fn restarts(&self, pod: PodIndex) -> &Restarts {
-        &self.evidence_of(pod).restarts
+        &self.history(pod).restarts
     }
 
-    pub(crate) fn evidence_of(&self, pod: PodIndex) -> &MemberEvidence {
-        static NOTHING: LazyLock<MemberEvidence> = LazyLock::new(MemberEvidence::default);
+    pub(crate) fn history(&self, pod: PodIndex) -> &MemberHistory {
+        static NOTHING: LazyLock<MemberHistory> = LazyLock::new(MemberHistory::default);
         let id = self.record.reservation_of(pod);
         id.and_then(|id| self.evidence.members.get(id))
             .unwrap_or(&NOTHING)
     }
 
     /// `None` for a pod without a reservation.
-    pub(crate) fn evidence_mut(&mut self, pod: PodIndex) -> Option<&mut MemberEvidence> {
+    pub(crate) fn history_mut(&mut self, pod: PodIndex) -> Option<&mut MemberHistory> {
         let seat = self.record.seats.get(pod)?;
         let id = &seat.placement.as_ref()?.reservation_id;
         let evidence = self.evidence.members.entry(id.clone()).or_default();
         let member_id = seat.membership.member_id();
         // A member that has left is stopped before its successor is added.
         if member_id.is_some() && evidence.member_id != member_id {
-            *evidence = MemberEvidence {
+            *evidence = MemberHistory {
                 member_id,
-                ..MemberEvidence::default()
+                ..MemberHistory::default()
             };
         }
         Some(evidence)

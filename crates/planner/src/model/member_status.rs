@@ -139,6 +139,20 @@ impl MemberStatus {
         self.fault_since().is_some()
     }
 
+    pub(crate) fn symptom(self) -> Option<Symptom> {
+        match self {
+            MemberStatus::Failing { symptom, .. } => Some(symptom),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn gap(self) -> Option<Gap> {
+        match self {
+            MemberStatus::Unobserved { gap, .. } => Some(gap),
+            _ => None,
+        }
+    }
+
     /// Whether it has had a fault for at least this long.
     pub(crate) fn has_failed_for(self, duration: Duration, now: Timestamp) -> bool {
         self.fault_since()

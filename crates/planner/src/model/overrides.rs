@@ -26,7 +26,7 @@ named! {
     #[derive(
         Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize,
     )]
-    PlanName {
+    pub PlanName {
         /// Starts every member for the first time.
         Deploy = "deploy",
         /// Brings back members that were healthy once.

@@ -7,7 +7,7 @@ use crate::model::overrides::{PhaseName, PlanPart};
 named! {
     /// A command to a plan, a phase or a step.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    PlanVerb {
+    pub PlanVerb {
         /// Begin, again if it was complete.
         Start = "start",
         /// Begin nothing new, and begin from the start when continued.

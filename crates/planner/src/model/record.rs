@@ -32,6 +32,7 @@ mod replaced;
 mod restore;
 mod seat;
 mod seats;
+mod stored_text;
 mod times;
 mod volume_fault;
 mod wish;
@@ -54,6 +55,7 @@ pub(crate) use restore::RestorePhase;
 pub use restore::{Restore, RestoreSource, RestoreStage};
 pub use seat::{Reached, Seat};
 pub use seats::Seats;
+pub(crate) use stored_text::Initiator;
 pub use volume_fault::VolumeFault;
 pub use wish::{KeptBack, Paused, Updating, Wish};
 

@@ -58,13 +58,6 @@ pub struct Seen {
     pub drained: Option<Timestamp>,
 }
 
-impl Seen {
-    /// What etcd has answered so far is outdated.
-    pub(crate) fn forget_answers(&mut self) {
-        (self.probe, self.answering_since, self.healthy_since) = (None, None, None);
-    }
-}
-
 impl Model {
     /// What was seen of the seat with this name.
     pub fn seen(&self, name: PodIndex) -> &Seen {

@@ -4,16 +4,15 @@
 //! the member is told to stop for it. So a member that crashes during an update restarts with
 //! its old recipe, and a bad change reaches one member only.
 
-use std::time::Duration;
-
 use etcd_launch::PodIndex;
 
 use super::trial::{self, Tried};
 use super::{Next, Procedure};
 use crate::floor::{draining, stopping};
-use crate::health::{alarms, member_list, member_status, quorum};
+use crate::health::{alarms, assess, member_list, quorum};
 use crate::members::{newest_data, recipe};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::observed::TaskState;
 use crate::model::overrides::PlanName;
 use crate::model::record::{Failures, Record, Seat, StopCause};
@@ -69,11 +68,10 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
                 draft.seat_mut(index).keep_back(target, why.into(), true);
             }
             // Only an operator's certificate was tried, which can be corrected.
-            _ => draft.wait(index, WaitingReason::NoCertificates { why }),
+            _ => draft.poll(index, WaitingReason::NoCertificates { why }),
         }
     } else if let Some(why) = obstacle(draft, index) {
         draft.wait(index, WaitingReason::WaitingForOthers { why });
-        draft.wake_in(Duration::from_secs(1));
         if tried == Tried::GoOn {
             draining::begin_early(draft, index);
         }
@@ -144,11 +142,11 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
 /// need them for quorum. Then come unhealthy members, whose restart costs nothing, then
 /// followers, then the leader.
 fn order(
-    model: &Model,
+    model: &Assessment<'_>,
     record: &Record,
     index: PodIndex,
 ) -> (bool, bool, bool, PodIndex) {
-    let is_healthy = member_status::of(model, index).is_serving();
+    let is_healthy = model.status(index).is_serving();
     let has_etcd = !stopping::runs_no_etcd(model, record, index);
     let leads = quorum::leads(model, record, index);
     (has_etcd, is_healthy, leads, index)
@@ -156,6 +154,7 @@ fn order(
 
 /// All pods, in the order in which a restart would go through them at this moment.
 pub fn restart_order(model: &Model) -> Vec<PodIndex> {
+    let model = &assess(model);
     let mut pods: Vec<PodIndex> = model.record.seats.names().collect();
     pods.sort_by_cached_key(|pod| order(model, &model.record, *pod));
     pods

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_launch::{PodGeneration, PodIndex};
 
-use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::effect::{Effect, Operation};
 use crate::model::member_status::MemberStatus;
 use crate::model::observed::VolumeSeen;
@@ -19,9 +19,8 @@ use crate::words::WaitingReason;
 
 /// The unchanged model, and the record, effects and reasons as they develop.
 pub(crate) struct Draft<'m> {
-    pub(crate) model: &'m Model,
+    pub(crate) model: &'m Assessment<'m>,
     pub(crate) turn: &'m Turn,
-    statuses: BTreeMap<PodIndex, MemberStatus>,
     pub(crate) names: FreshNames,
     pub(crate) record: Record,
     pub(crate) effects: Vec<Effect>,
@@ -48,15 +47,10 @@ pub(crate) struct DraftAccept {
 }
 
 impl<'m> Draft<'m> {
-    pub(crate) fn new(
-        model: &'m Model,
-        turn: &'m Turn,
-        statuses: BTreeMap<PodIndex, MemberStatus>,
-    ) -> Self {
+    pub(crate) fn new(model: &'m Assessment<'m>, turn: &'m Turn) -> Self {
         Draft {
             model,
             turn,
-            statuses,
             names: FreshNames::new(turn.entropy),
             record: model.record.clone(),
             effects: Vec::new(),
@@ -84,10 +78,7 @@ impl<'m> Draft<'m> {
 
     /// The status of a member at the beginning of this pass.
     pub(crate) fn status(&self, pod: PodIndex) -> MemberStatus {
-        self.statuses
-            .get(&pod)
-            .copied()
-            .unwrap_or(MemberStatus::ABSENT)
+        self.model.status(pod)
     }
 
     /// The pods that the target wants, in order.
@@ -130,8 +121,7 @@ impl<'m> Draft<'m> {
 
     /// Whether Mesos reaches the agent of a pod's task.
     pub(crate) fn is_reachable(&self, index: PodIndex) -> bool {
-        let seen = self.model.task(index);
-        !seen.is_some_and(|seen| seen.state.is_out_of_reach())
+        !self.model.is_unreachable(index)
     }
 
     /// Whether a pod's task runs where it can be stopped. A lost agent may never return. If
@@ -144,6 +134,12 @@ impl<'m> Draft<'m> {
     /// be resolved first.
     pub(crate) fn wait(&mut self, pod: PodIndex, reason: WaitingReason) {
         self.waiting.entry(pod).or_insert(reason);
+    }
+
+    /// The same, with another pass in a second.
+    pub(crate) fn poll(&mut self, pod: PodIndex, reason: WaitingReason) {
+        self.wait(pod, reason);
+        self.wake_in(Duration::from_secs(1));
     }
 
     /// Asks for another turn at this time at the latest.

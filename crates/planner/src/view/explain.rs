@@ -30,17 +30,16 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
         draft.service_waiting,
         None | Some(WaitingReason::NoSpace { .. } | WaitingReason::DataDiffers { .. })
     ) {
-        let cluster = quorum_loss::Observation::of_draft(draft);
-        draft.service_waiting = cluster
-            .unplanned_outage(sources::remedies)
-            .map(|outage| outage.reason())
-            .or(draft.service_waiting.take())
-            .or_else(|| {
-                risks::conditions(draft.model)
-                    .into_iter()
-                    .next()
-                    .map(Into::into)
-            });
+        draft.service_waiting =
+            quorum_loss::unplanned_outage(draft.model, sources::remedies)
+                .map(|outage| outage.reason())
+                .or(draft.service_waiting.take())
+                .or_else(|| {
+                    risks::conditions(draft.model)
+                        .into_iter()
+                        .next()
+                        .map(Into::into)
+                });
     }
     if let Some((pod, _)) = recipe::failed(draft.model, &draft.record)
         && draft.status(pod).is_serving()

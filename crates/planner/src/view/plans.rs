@@ -12,8 +12,9 @@ use etcd_launch::PodIndex;
 
 use crate::changes;
 use crate::floor::plan_order;
-use crate::health::member_status;
+use crate::health::assess;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::RestoreStage;
 use crate::words::WaitingReason;
@@ -177,6 +178,7 @@ pub fn plans(
     model: &Model,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PlanView> {
+    let model = &assess(model);
     if let Some(uninstall) = &model.record.uninstall {
         return vec![uninstalling::plan(model, uninstall, waiting)];
     }
@@ -188,7 +190,7 @@ pub fn plans(
 
 /// One plan of the service.
 pub(crate) fn plan(
-    model: &Model,
+    model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
     name: PlanName,
 ) -> PlanView {
@@ -258,7 +260,7 @@ fn not_started(model: &Model, plan: PlanName) -> Option<WaitingReason> {
 }
 
 /// The phase of a plan that goes through all members.
-fn agents(model: &Model, plan: PlanName, steps: Vec<StepView>) -> PhaseView {
+fn agents(model: &Assessment<'_>, plan: PlanName, steps: Vec<StepView>) -> PhaseView {
     let name = PhaseName::agents();
     let procedure = changes::of(plan);
     let held = interruption(model, &PlanPart::phase(plan, name.clone()))
@@ -270,7 +272,7 @@ fn agents(model: &Model, plan: PlanName, steps: Vec<StepView>) -> PhaseView {
 /// One phase for each pod that was deployed and is not healthy now. Without such pods the
 /// plan is complete.
 fn recovering(
-    model: &Model,
+    model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PhaseView> {
     // A leaving member belongs to the step of its successor.
@@ -293,7 +295,7 @@ fn recovering(
 /// A complete deployment stays complete, as in the SDK. Later failures are part of the
 /// recovery plan.
 fn deploy_step(
-    model: &Model,
+    model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
     index: PodIndex,
 ) -> StepView {
@@ -329,7 +331,7 @@ fn phase(
 }
 
 /// Whether the pod is deployed, and not healthy now.
-fn needs_recovery(model: &Model, index: PodIndex) -> bool {
+fn needs_recovery(model: &Assessment<'_>, index: PodIndex) -> bool {
     plan_order::plan_of(&model.record, index) == PlanName::Recovery
         && step_status(model, index) != Status::Complete
 }
@@ -340,7 +342,7 @@ pub fn step_name(pod: PodIndex) -> String {
 }
 
 fn step(
-    model: &Model,
+    model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
     plan: PlanName,
     index: PodIndex,
@@ -364,14 +366,14 @@ fn step(
 }
 
 /// How close a pod is to a healthy voter.
-fn step_status(model: &Model, index: PodIndex) -> Status {
+fn step_status(model: &Assessment<'_>, index: PodIndex) -> Status {
     let Some(seat) = model.record.seats.get(index) else {
         return Status::Pending;
     };
     if seat.is_to_be_replaced() || seat.wish.restart_asked || !seat.runs() {
         return Status::Pending;
     }
-    if member_status::of(model, index).is_serving() {
+    if model.status(index).is_serving() {
         // A replacement is complete once the old member has left.
         return match model.record.seats.has(index.leaving()) {
             true => Status::Started,

@@ -3,19 +3,20 @@
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 use etcd_launch::PodIndex;
 
-use crate::changes::replace;
+use crate::changes::replacement;
 use crate::health::{links, quorum, tolerance};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::record::{Cluster, HowToReplace, NewPlace, UnmanagedMember};
 
 /// All that hold, the most urgent first.
-pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
+pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let record = &model.record;
     if !matches!(record.cluster, Cluster::Forming(_) | Cluster::Formed(_)) {
         return Vec::new();
     }
     let unmanaged = record.unmanaged.iter().filter(|member| {
-        !tolerance::is_connected(model, member) && !is_for_paused_pod(model, member)
+        !tolerance::is_linked(model, member) && !is_for_paused_pod(model, member)
     });
     let deleted = record
         .seats
@@ -62,7 +63,7 @@ fn unmanaged_member(member: &UnmanagedMember) -> Condition {
     )])
 }
 
-fn deleted_data(model: &Model, pod: PodIndex) -> Condition {
+fn deleted_data(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     let cause =
         format!("{pod} runs on deleted data files, and would not survive a restart");
     let condition = Condition::new(Code::DataDeleted, pod, cause);
@@ -72,7 +73,7 @@ fn deleted_data(model: &Model, pod: PodIndex) -> Condition {
         return condition;
     }
     let validate = |place| {
-        replace::judge(
+        replacement::validate(
             model,
             pod,
             HowToReplace {

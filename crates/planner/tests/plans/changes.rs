@@ -37,6 +37,12 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
     model
 }
 
+/// Load balancers have dropped the member.
+pub(super) fn drained(model: &mut Model, pod: PodIndex) {
+    let since = Timestamp(model.clock.0 - 3_000);
+    model.see(pod, |seen| seen.drained = Some(since));
+}
+
 /// All have answered for a minute.
 pub(super) fn settle(model: &mut Model) {
     let since = Timestamp(NOW.0 - 60_000);
@@ -363,6 +369,7 @@ fn members_that_are_not_wanted_leave_the_last_first() {
         let id = TargetId("t2".into());
         model.apply(Event::TargetChanged { id, target }, NOW);
         settle(&mut model);
+        drained(&mut model, PodIndex(2));
         model
     };
     check(

@@ -128,6 +128,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
     };
     model.see(ONE.leaving(), |it| it.probe = Some(probe));
     settle(&mut model);
+    super::changes::drained(&mut model, ONE.leaving());
     let removed = effects(&mut model, NOW);
     let expected = format!("remove etcd-1-leaving ({})", member_id(1));
     assert!(removed.contains(&expected), "{removed:?}");

@@ -245,6 +245,7 @@ fn removed_after(is_good: impl Fn(u64) -> Option<bool>) -> Option<u64> {
             Some(is_good) => answers(&mut run, TWO, 3, is_good),
             None => is_silent(&mut run, TWO),
         }
+        super::changes::drained(&mut run.model, TWO.leaving());
         let effects = plan(&run.model, &turn_at(run.now)).effects;
         run.wait(1);
         let removes = |it: &etcd_planner::Effect| it.to_string().starts_with("remove");
@@ -305,6 +306,7 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
     assert_eq!(replace::judge_cancel(&run.model, TWO), Ok(()));
     run.model
         .apply(Event::ReplaceCanceled { pod: TWO }, run.now);
+    super::changes::drained(&mut run.model, TWO);
     let effects = plan(&run.model, &turn_at(run.now)).effects;
     let effects: Vec<String> = effects.iter().map(ToString::to_string).collect();
     assert!(

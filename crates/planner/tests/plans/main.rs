@@ -27,6 +27,7 @@ mod moving;
 mod only_voter;
 mod planned_maintenance;
 mod refused_operations;
+mod removals;
 mod repairs;
 mod replacing;
 mod resizing;

@@ -275,6 +275,7 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().leader = Some(member_id(1));
     }
+    super::changes::drained(&mut model, ZERO);
     let (effects, why) = turn(&mut model, ZERO.leaving(), 0);
     assert!(
         effects.iter().any(|it| it.starts_with("remove etcd-0")),

@@ -4,6 +4,7 @@
 use etcd_launch::PodIndex;
 
 use super::{is_on, is_on_its_way, leaves_agent, pods_on};
+use crate::health::assess;
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, Hostname, ReservationId};
 use crate::model::record::{Record, Seat};
@@ -117,11 +118,7 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
         entropy: 0,
         identify_founders: |_, _| Err(String::new()),
     };
-    match not_healthy(&Draft::new(
-        model,
-        &turn,
-        crate::health::member_status::of_all(model),
-    )) {
+    match not_healthy(&Draft::new(&assess(model), &turn)) {
         Some(why) => Err(HostNeeded::OthersNotHealthy(why)),
         None => Ok(()),
     }

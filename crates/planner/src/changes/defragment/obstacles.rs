@@ -1,14 +1,11 @@
 //! What a defragmentation waits for: recovery, updates, restarts, membership changes, and
 //! the member before.
 
-use std::time::Duration;
-
 use etcd_launch::PodIndex;
 
 use super::step;
 use crate::changes::{self, decommission, upgrade};
-use crate::health::alarms;
-use crate::health::{defragmenting, member_list};
+use crate::health::{alarms, defragmenting, member_list};
 use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
 use crate::model::record::Stage;
@@ -35,8 +32,7 @@ pub(super) fn has_to_wait(
         return true;
     }
     if let Some(why) = obstacle(draft, index) {
-        draft.wait(index, WaitingReason::WaitingForOthers { why });
-        draft.wake_in(Duration::from_secs(1));
+        draft.poll(index, WaitingReason::WaitingForOthers { why });
         return true;
     }
     false

@@ -7,11 +7,10 @@ use etcd_launch::{Phase, PodIndex};
 use super::preview::{self, SafetyBackup};
 use super::saving;
 use crate::floor::stopping;
-use crate::health::serving::{self, NobodyIsServed, Serving, Witness};
-use crate::health::{links, member_status, quorum, quorum_loss};
+use crate::health::{assess, availability, links, quorum, quorum_loss};
 use crate::model::Model;
-use crate::model::record::RestorePhase;
-use crate::model::record::{Cluster, Restore, RestoreStage, Seat};
+use crate::model::assessment::{Assessment, Availability};
+use crate::model::record::{Cluster, Restore, RestorePhase, RestoreStage, Seat};
 use crate::turn::draft::Draft;
 
 /// Members that restore a backup form a cluster within seconds.
@@ -73,6 +72,7 @@ pub enum RestoreRefusal {
 ///
 /// Why not. Nothing changes then.
 pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
+    let model = &assess(model);
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Saved)
 }
@@ -92,7 +92,7 @@ pub(super) enum CurrentData {
 
 /// Whether the members may stop. The dry run, the request and each pass before the stop all ask this.
 pub(super) fn validate_stop(
-    model: &Model,
+    model: &Assessment<'_>,
     fenced: &[PodIndex],
     data: CurrentData,
 ) -> Result<(), RestoreRefusal> {
@@ -131,7 +131,7 @@ pub(super) fn validate_stop(
 }
 
 /// Whether another restore may be requested.
-fn validate_request(model: &Model) -> Result<(), RestoreRefusal> {
+fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     let record = &model.record;
     let restore = record.restore.as_ref().filter(|it| it.is_under_way());
     let is_formed = record.cluster.is_formed();
@@ -156,35 +156,35 @@ fn validate_request(model: &Model) -> Result<(), RestoreRefusal> {
 ///
 /// The members that may serve.
 pub fn judge_unsaved(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
+    let model = &assess(model);
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Expendable)
 }
 
-fn may_serve(model: &Model, members: String) -> RestoreRefusal {
+fn may_serve(model: &Assessment<'_>, members: String) -> RestoreRefusal {
     who_serves(model).map_or(RestoreRefusal::MayServe(members), RestoreRefusal::Serves)
 }
 
 /// The members that may serve clients, and what is known of each.
-pub(super) fn nobody_is_served(model: &Model, fenced: &[PodIndex]) -> Result<(), String> {
-    let named = |(pod, known): (PodIndex, Serving)| match known {
-        Serving::NotKnown(why) => format!("{pod} ({why})"),
-        _ => pod.to_string(),
+pub(super) fn nobody_is_served(
+    model: &Assessment<'_>,
+    fenced: &[PodIndex],
+) -> Result<(), String> {
+    let named = |pod: PodIndex| match model.availability(pod).serves() {
+        None => format!("{pod} ({})", availability::describe(model, pod)),
+        Some(_) => pod.to_string(),
     };
-    let seen = NobodyIsServed::seen(model, fenced).map(drop);
-    seen.map_err(|members| {
-        members
-            .into_iter()
-            .map(named)
-            .collect::<Vec<_>>()
-            .join(", ")
-    })
+    let pods = availability::possible_quorum(model, fenced);
+    if pods.is_empty() {
+        return Ok(());
+    }
+    Err(Vec::from_iter(pods.into_iter().map(named)).join(", "))
 }
 
 /// Members that were seen to serve clients.
-pub(super) fn who_serves(model: &Model) -> Option<String> {
+pub(super) fn who_serves(model: &Assessment<'_>) -> Option<String> {
     let voters = quorum::voters(&model.record).into_iter();
-    let seen = voters
-        .filter(|voter| matches!(serving::of_member(model, *voter), Serving::Seen(_)));
+    let seen = voters.filter(|voter| model.is_seen_serving(*voter));
     let names: Vec<String> = seen.map(|voter| voter.to_string()).collect();
     (!names.is_empty()).then(|| names.join(", "))
 }
@@ -218,22 +218,22 @@ pub(super) fn may_bring_quorum_back(
 
 /// Voters without usable data that were just launched to check their volumes again. Their
 /// executors will soon report whether they can serve.
-pub(super) fn awaiting_volume_check(model: &Model) -> Vec<PodIndex> {
+pub(super) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
     let mut voters = quorum::voters(&model.record);
     voters.retain(|voter| {
-        let launch = model.record.seats[*voter].running();
+        let launch = model.running(*voter);
         model.record.volume_fault(*voter).is_some()
             && launch.is_some_and(|launch| model.clock.since(launch.issued) < USUAL_START)
-            && matches!(serving::of_member(model, *voter), Serving::NotKnown(_))
+            && model.availability(*voter).serves().is_none()
     });
     voters
 }
 
 /// Members that serve clients while the scheduler cannot save their data.
-fn why_shut_out(model: &Model) -> Option<String> {
-    let reached = Serving::Seen(Witness::Scheduler);
+fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
+    let reached = Availability::ServesScheduler;
     let mut voters = quorum::voters(&model.record).into_iter();
-    let is_reached = voters.any(|voter| serving::of_member(model, voter) == reached);
+    let is_reached = voters.any(|voter| model.availability(voter) == reached);
     who_serves(model).filter(|_| !is_reached)
 }
 
@@ -264,15 +264,13 @@ pub fn judge_member(
     index: PodIndex,
     fenced: &[PodIndex],
 ) -> Result<(), RestoreRefusal> {
+    let model = &assess(model);
     if !model.record.cluster.is_formed() {
         return Err(RestoreRefusal::NotFormed);
     }
     let voters = quorum::voters(&model.record);
     // One is enough: it has just answered a read that needs a quorum.
-    if voters
-        .iter()
-        .any(|voter| member_status::of(model, *voter).is_serving())
-    {
+    if voters.iter().any(|voter| model.status(*voter).is_serving()) {
         return Err(RestoreRefusal::HasQuorum);
     }
     if let Some(members) = why_shut_out(model) {

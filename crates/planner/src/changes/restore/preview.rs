@@ -3,9 +3,10 @@
 use etcd_launch::PodIndex;
 
 use super::saving;
-use crate::health::{member_status, quorum};
+use crate::health::{assess, quorum};
 use crate::members::recipe;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::target::Recipe;
 
 /// What a safety backup would have, by the volumes that are known to hold the current data.
@@ -22,6 +23,7 @@ pub enum SafetyBackup {
 /// What a restore of a backup would save of the current data.
 #[must_use]
 pub fn safety_backup(model: &Model, fenced: &[PodIndex]) -> SafetyBackup {
+    let model = &assess(model);
     let copies = saving::copies(model, &model.record, fenced, true);
     let intact = copies
         .iter()
@@ -53,10 +55,10 @@ fn unproven(model: &Model) -> Option<String> {
 }
 
 /// Why a serving cluster is not restored with the options that its members would get.
-pub(super) fn options_obstacle(model: &Model) -> Option<String> {
+pub(super) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
     let mut pods = model.record.seats.names();
     if !model.record.cluster.is_formed()
-        || !pods.any(|pod| member_status::of(model, pod).is_serving())
+        || !pods.any(|pod| model.status(pod).is_serving())
     {
         return None;
     }

@@ -11,9 +11,9 @@ use etcd_launch::volume_jobs::{Export, JobState, KeptData};
 use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
 use super::{jobs, preview};
-use crate::health::serving::{self, Serving};
 use crate::health::{alarms, links, quorum};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::record::{
     Cluster, DataCopy, Fate, LedgerInput, PlacementStage, Record, ReplacedData, Restore,
@@ -60,13 +60,13 @@ pub(super) fn of_current_cluster(
 
 /// The volumes that may have the current cluster's data.
 pub(super) fn copies(
-    model: &Model,
+    model: &Assessment<'_>,
     record: &Record,
     fenced: &[PodIndex],
     is_for_backup: bool,
 ) -> Vec<DataCopy> {
     let has_data = |(pod, seat): &(PodIndex, &Seat)| {
-        let serves = matches!(serving::of_member(model, *pod), Serving::Seen(_));
+        let serves = model.is_seen_serving(*pod);
         let is_gone = seat.notes().host_gone || fenced.contains(pod);
         let is_empty = is_for_backup
             && model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
@@ -139,7 +139,7 @@ pub(super) fn record_stop(
 }
 
 /// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
-pub(super) fn obstacle(model: &Model, fenced: &[PodIndex]) -> Option<String> {
+pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[PodIndex]) -> Option<String> {
     let record = &model.record;
     let data = ReplacedData::new(
         record.cluster.incarnation()?.cluster_id,

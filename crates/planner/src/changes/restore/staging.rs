@@ -13,7 +13,7 @@ use etcd_launch::{Identity, PodIndex};
 use super::jobs;
 use crate::floor::stopping;
 use crate::health::alarms::megabytes;
-use crate::health::{member_status, quorum, quorum_loss};
+use crate::health::{assess, quorum, quorum_loss};
 use crate::members::birth;
 use crate::model::Model;
 use crate::model::record::{Record, Restore, RestoreSource, RestoreStage, Staging};
@@ -36,6 +36,7 @@ pub(super) enum Verdict {
 ///
 /// Why none can.
 pub fn capacity(model: &Model) -> Result<u64, String> {
+    let model = &assess(model);
     let (record, target) = (&model.record, &model.target);
     if let Some(pod) = record
         .seats
@@ -59,7 +60,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         if seat.notes().host_gone || quorum_loss::is_host_away(model, pod) {
             return Err(format!("the host of {pod} is unreachable"));
         }
-        if member_status::of(model, pod).is_fault() {
+        if model.status(pod).is_fault() {
             return Err(format!("{pod} does not serve"));
         }
         // Its executor and its etcdutl would write the data for other ones.

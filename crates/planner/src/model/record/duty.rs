@@ -1,10 +1,4 @@
-//! What a seat is for. Replacements, drains, moves and repairs write this.
-//!
-//! ```text
-//! Serve ─> Replace ─> Leave ─┬─ leaves first ─> Serve, with a new member
-//!                            └─ leaves last ──> HandOver ─┬─> the seat is given up
-//!                                                         └─> Stay ─> Serve
-//! ```
+//! The persisted state of a replacement. Only `changes/replacement/state.rs` changes it.
 
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +34,10 @@ impl Duty {
         }
     }
 
+    pub(crate) fn cause(&self) -> Option<ReplaceCause> {
+        Some(self.request()?.cause)
+    }
+
     /// The way in which the member is about to leave.
     pub fn way(&self) -> Option<Exchange> {
         match *self {
@@ -66,31 +64,18 @@ impl Duty {
         matches!(self, Duty::Stay(_))
     }
 
-    /// Lets the member leave in this way, unless it has a successor already.
-    pub fn choose(&mut self, way: Exchange) {
-        if !self.has_successor() {
-            *self = Duty::Leave(way, self.request());
-        }
-    }
-
-    /// Opens the choice again. A repair has none.
-    pub(crate) fn choose_again(&mut self) {
-        if let Duty::Leave(_, Some(asked)) = *self {
-            *self = Duty::Replace(asked);
-        }
-    }
-
-    /// Ends a replacement that has no second seat.
-    pub(crate) fn serve(&mut self) {
-        if matches!(self, Duty::Replace(_) | Duty::Leave(..)) {
-            *self = Duty::Serve;
-        }
-    }
-
     /// The duty of an old member whose request is not known any more.
     pub fn handing_over(since: Timestamp) -> Self {
         let (how, cause) = (HowToReplace::default(), ReplaceCause::Operator);
         Duty::HandOver(Replace { since, how, cause }, since)
+    }
+}
+
+impl super::Seat {
+    /// The initial state of a slot that is found beside a newer one after a loss of the state store.
+    pub(crate) fn into_predecessor(self, since: Timestamp) -> Self {
+        let duty = Duty::handing_over(since);
+        Self { duty, ..self }
     }
 }
 
@@ -118,19 +103,6 @@ pub enum ReplaceCause {
     Drain,
     /// Mesos wants its agent to be empty.
     Maintenance,
-}
-
-impl ReplaceCause {
-    /// The reason as operators see it.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            ReplaceCause::Operator => "an operator asked for another member",
-            ReplaceCause::Policy => "it was down for longer than service.replace_after",
-            ReplaceCause::Update => "the new options need another reservation",
-            ReplaceCause::Drain => "an operator drains its agent",
-            ReplaceCause::Maintenance => "Mesos wants its agent to be empty",
-        }
-    }
 }
 
 /// An operator's choices for a replacement.

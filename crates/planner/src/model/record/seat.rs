@@ -6,8 +6,8 @@ use etcd_launch::{LogPosition, MemberId, PodGeneration, PodIndex, SupersededIden
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Duty, Failures, HowToReplace, KeptBack, Launch, LaunchEnd, Membership, PlaceNotes,
-    Placement, Replace, ReplaceCause, TargetId, Updating, Wish,
+    Duty, Failures, KeptBack, Launch, LaunchEnd, Membership, PlaceNotes, Placement,
+    TargetId, Updating, Wish,
 };
 use crate::model::offer::Hostname;
 use crate::model::target::{Needs, Recipe};
@@ -159,18 +159,6 @@ impl Seat {
             why,
             went_back,
         });
-    }
-
-    /// Records the request to replace its member.
-    pub(crate) fn ask_to_replace(
-        &mut self,
-        how: HowToReplace,
-        cause: ReplaceCause,
-        since: Timestamp,
-    ) {
-        if !self.duty.has_successor() {
-            self.duty = Duty::Replace(Replace { since, how, cause });
-        }
     }
 
     /// The host of its place.

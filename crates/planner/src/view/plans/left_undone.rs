@@ -7,18 +7,18 @@ use std::collections::BTreeSet;
 use etcd_launch::PodIndex;
 
 use super::needs_recovery;
-use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 
 /// A sentence for each pod.
-pub(super) fn by(model: &Model, plan: PlanName) -> Vec<String> {
+pub(super) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
     conditions(model, plan)
         .iter()
         .map(ToString::to_string)
         .collect()
 }
 
-pub(crate) fn conditions(model: &Model, plan: PlanName) -> Vec<Condition> {
+pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Condition> {
     let wanted = (0..model.target.members).map(PodIndex);
     let known = model.record.seats.names();
     let pods: BTreeSet<PodIndex> = wanted.chain(known).collect();
@@ -26,7 +26,7 @@ pub(crate) fn conditions(model: &Model, plan: PlanName) -> Vec<Condition> {
     undone.collect()
 }
 
-fn of_pod(model: &Model, plan: PlanName, index: PodIndex) -> Option<Condition> {
+fn of_pod(model: &Assessment<'_>, plan: PlanName, index: PodIndex) -> Option<Condition> {
     let record = &model.record;
     let seat = record.seats.get(index);
     let not_replaced = seat.and_then(|seat| seat.duty.given_up());

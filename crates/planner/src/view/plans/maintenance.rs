@@ -7,6 +7,7 @@ use etcd_launch::PodIndex;
 use super::one_by_one::out_of_order;
 use super::{PhaseView, Status, StepView, Strategy, agents, interruption, step_name};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::record::{Round, Stage, Step};
 use crate::words::WaitingReason;
@@ -20,7 +21,7 @@ const COMPACT: &str = "compact";
 const DISARM: &str = "disarm";
 
 pub(super) fn phases(
-    model: &Model,
+    model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PhaseView> {
     let Some(round) = &model.record.maintenance.round else {

@@ -9,9 +9,9 @@ use super::{
     step_name,
 };
 use crate::changes::{self, decommission};
-use crate::health::member_status;
 use crate::members::recipe;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::Seat;
 use crate::procedure::rolling;
@@ -20,7 +20,7 @@ use crate::words::WaitingReason;
 
 /// The phase of a plan that restarts one member after the other.
 pub(super) fn restarting(
-    model: &Model,
+    model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
     plan: PlanName,
 ) -> PhaseView {
@@ -45,7 +45,7 @@ pub(super) fn out_of_order(mut phase: PhaseView) -> PhaseView {
 }
 
 fn rolling_step(
-    model: &Model,
+    model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
     plan: PlanName,
     index: PodIndex,
@@ -85,7 +85,7 @@ fn rolling_step(
             .is_some_and(|it| it.is_complete)
         && !is_due
         && !is_forced
-        && !member_status::of(model, index).is_serving()
+        && !model.status(index).is_serving()
     {
         (Status::Starting, waiting.get(&index).cloned())
     } else if changes::is_done(model, record, plan, index) {
@@ -106,10 +106,10 @@ fn rolling_step(
 }
 
 /// Whether a pod is being restarted. Some plans restart a pod several times.
-fn is_under_way(model: &Model, index: PodIndex, seat: &Seat) -> bool {
+fn is_under_way(model: &Assessment<'_>, index: PodIndex, seat: &Seat) -> bool {
     seat.wish.updating.is_some()
         || rolling::is_stopping(seat)
-        || !member_status::of(model, index).is_serving()
+        || !model.status(index).is_serving()
 }
 
 /// One phase for each member that leaves, and for each volume that is still kept.

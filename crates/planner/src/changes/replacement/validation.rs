@@ -1,12 +1,13 @@
-//! Judges requests to replace a member, and to cancel a replacement.
+//! Validates requests to replace a member, and to cancel a replacement.
 
 use etcd_launch::PodIndex;
 
 use crate::floor::{plan_order, stopping};
-use crate::health::{member_list, member_status, quorum};
+use crate::health::{member_list, quorum};
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Duty, HowToReplace, NewPlace, Record, Seat};
+use crate::model::record::{HowToReplace, NewPlace, Record, Seat};
 use crate::model::target::Network;
 use crate::places::placing;
 use crate::words::{WaitingReason, WouldLoseQuorum};
@@ -63,25 +64,19 @@ pub enum CancelRefusal {
     TooLate,
 }
 
-/// Whether a pod's member may be replaced now. Another agent is checked against the
-/// constraints only; offers decide later.
-///
-/// # Errors
-///
-/// Why the member cannot be replaced.
-pub fn judge(
-    model: &Model,
-    index: PodIndex,
+/// Another agent is checked against the constraints only; offers decide later.
+pub(crate) fn validate(
+    model: &Assessment<'_>,
+    pod: PodIndex,
     how: HowToReplace,
 ) -> Result<NewPlace, ReplaceRefusal> {
     let record = &model.record;
-    let Some(seat) = record.seats.get(index) else {
+    let Some(seat) = record.seats.get(pod) else {
         return Ok(how.place);
     };
-    if seat.is_to_be_replaced() || index.is_leaving() || record.seats.has(index.leaving())
-    {
-        return Err(match judge_cancel(model, index.successor()) {
-            Ok(()) => ReplaceRefusal::BeingReplaced(index.successor()),
+    if seat.is_to_be_replaced() || record.seats.has(pod.leaving()) {
+        return Err(match validate_cancel(model, pod.successor()) {
+            Ok(()) => ReplaceRefusal::BeingReplaced(pod.successor()),
             Err(_) => ReplaceRefusal::AlmostReplaced,
         });
     }
@@ -89,9 +84,9 @@ pub fn judge(
         return Err(ReplaceRefusal::NotFormed);
     }
     if seat.wish.paused.is_some() {
-        return Err(ReplaceRefusal::Paused(index));
+        return Err(ReplaceRefusal::Paused(pod));
     }
-    if let Some(reason) = plan_order::obstacle_to_repair(record, index) {
+    if let Some(reason) = plan_order::obstacle_to_repair(record, pod) {
         return Err(match &reason {
             WaitingReason::Interrupted { part, .. }
                 if part.plan == PlanName::Recovery && part.phase.is_none() =>
@@ -105,16 +100,16 @@ pub fn judge(
         return Ok(how.place);
     }
     let is_alone = quorum::voters(record).len() == 1;
-    let is_healthy = member_status::of(model, index).is_serving();
+    let is_healthy = model.status(pod).is_serving();
     let leaves_first = !is_alone && (how.force || !is_healthy);
-    let elsewhere = may_be_elsewhere(model, record, index, leaves_first);
+    let elsewhere = may_be_elsewhere(model, record, pod, leaves_first);
     if is_alone && (!is_healthy || !elsewhere || how.place == NewPlace::InPlace) {
         return Err(ReplaceRefusal::OnlyVoter);
     }
     if how.place == NewPlace::Elsewhere && !elsewhere {
         return Err(ReplaceRefusal::NowhereElse);
     }
-    stopping::judge(model, index)?;
+    stopping::judge(model, pod)?;
     Ok(match how.place {
         NewPlace::Any if elsewhere => NewPlace::Elsewhere,
         NewPlace::Any => NewPlace::InPlace,
@@ -122,75 +117,50 @@ pub fn judge(
     })
 }
 
-/// Whether the replacement can be cancelled, so that the old member stays.
-///
-/// # Errors
-///
-/// Why the replacement cannot be cancelled.
-pub fn judge_cancel(model: &Model, index: PodIndex) -> Result<(), CancelRefusal> {
+pub(crate) fn validate_cancel(
+    model: &Assessment<'_>,
+    pod: PodIndex,
+) -> Result<(), CancelRefusal> {
     let seats = &model.record.seats;
-    let seat = seats.get(index);
-    if let Some(old) = seats.get(index.leaving()) {
-        // As long as the new member has not proved itself, it can still leave.
-        let has_joined = seat.is_some_and(Seat::votes);
-        let can_leave = quorum::may_stop(model, &model.record, index).is_ok()
-            && !member_list::is_changing(model);
-        return match old.votes() && seat.is_some() && (!has_joined || can_leave) {
-            true => Ok(()),
-            false => Err(CancelRefusal::TooLate),
-        };
-    }
-    match seat {
-        Some(seat) if !seat.is_to_be_replaced() => {
-            // The old member has left already, and the new one is joining.
-            let joins = seat.deployed && !seat.votes();
-            Err(if joins {
-                CancelRefusal::TooLate
-            } else {
-                CancelRefusal::NotReplaced
-            })
+    let is_in_time = match (seats.get(pod.leaving()), seats.get(pod)) {
+        (Some(old), Some(new)) => {
+            let others = quorum::count_without(model, &model.record, pod);
+            let can_leave =
+                others.allows_stop().is_ok() && !member_list::is_changing(model);
+            old.votes() && (!new.votes() || can_leave)
         }
-        Some(_) if member_list::is_being_removed(model, index) => {
-            Err(CancelRefusal::TooLate)
+        (Some(_), None) => false,
+        (None, Some(seat)) if seat.is_to_be_replaced() => {
+            !member_list::is_being_removed(model, pod)
         }
-        Some(_) => Ok(()),
-        None => Err(CancelRefusal::NotReplaced),
-    }
-}
-
-/// Cancels the replacement. If the old member was stopped already, it is launched again.
-pub(crate) fn cancel(record: &mut Record, index: PodIndex) {
-    if let Some(old) = record.seats.get_mut(index.leaving())
-        && let Duty::HandOver(asked, _) = old.duty
-    {
-        old.duty = Duty::Stay(asked);
-    }
-    if let Some(seat) = record.seats.get_mut(index) {
-        seat.duty.serve();
-    }
+        // The old member has left, and the new one is joining.
+        (None, Some(seat)) if seat.deployed && !seat.votes() => false,
+        (None, _) => return Err(CancelRefusal::NotReplaced),
+    };
+    is_in_time.then_some(()).ok_or(CancelRefusal::TooLate)
 }
 
 /// Whether constraints allow the new member on another agent.
 pub(super) fn may_be_elsewhere(
     model: &Model,
     record: &Record,
-    index: PodIndex,
+    pod: PodIndex,
     leaves_first: bool,
 ) -> bool {
-    let seat = record.seats.get(index);
-    let keeps_address = seat.is_some_and(|seat| keeps_address(model, index, seat));
+    let seat = record.seats.get(pod);
+    let keeps_address = seat.is_some_and(|seat| keeps_address(model, pod, seat));
     (leaves_first || !keeps_address)
-        && placing::may_be_elsewhere(model, record, index, leaves_first)
+        && placing::may_be_elsewhere(model, record, pod, leaves_first)
 }
 
 /// Whether the new member would have the old member's address also on another agent, as
 /// on a virtual network. etcd accepts no two members with one address.
-fn keeps_address(model: &Model, index: PodIndex, seat: &Seat) -> bool {
+fn keeps_address(model: &Model, pod: PodIndex, seat: &Seat) -> bool {
     let Some(placement) = &seat.placement else {
         return false;
     };
     let target = &model.target;
     matches!(target.network, Network::Virtual(_))
-        && target.address_of(index, &placement.address) == placement.address
+        && target.address_of(pod, &placement.address) == placement.address
         && target.needs.peer_port == placement.needs.peer_port
 }

@@ -1,26 +1,64 @@
-//! Keeps the [evidence](crate::model::evidence) current, from events and after each pass.
+//! The only writer of each member's history, from events and after each pass.
+//!
+//! The history includes the released fields that say since when a member has answered, been silent, been healthy or
+//! been down. Only the last is persisted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_launch::{MemberId, Phase, PodIndex};
 
-use crate::health::{member_status, planned, quorum};
+use crate::health::{assess, defragmenting, member_status, planned, quorum};
 use crate::model::Model;
+use crate::model::assessment::MemberHealth;
 use crate::model::evidence::ClientCheckError;
-use crate::model::member_status::MemberStatus;
+use crate::model::member_status::{Gap, MemberStatus};
+use crate::model::observed::Probe;
 use crate::model::record::{EndKind, Record, Seat};
+use crate::model::seen::Seen;
 use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
 
 /// Crashes belong to one series while they are less than this apart.
 pub(crate) const CRASH_SERIES_ENDS_AFTER: Duration = Duration::from_secs(300);
 
-/// After a probe was stored. `applied_before` is the applied index of the answer before it.
-pub(crate) fn record_probe(
-    model: &mut Model,
-    pod: PodIndex,
-    applied_before: Option<u64>,
-) {
+pub(crate) fn record_probe(model: &mut Model, pod: PodIndex, probe: Probe) {
+    let (at, answer) = (probe.at, probe.answer.as_ref().ok());
+    let has_quorum =
+        answer.is_some_and(|answer| answer.linearizable && answer.leader.is_some());
+    track(&mut model.observed.without_quorum_since, !has_quorum, at);
+    let Some(seen) = model.seen_mut(pod) else {
+        return;
+    };
+    track(&mut seen.answering_since, answer.is_some(), at);
+    track(&mut seen.silent_since, answer.is_none(), at);
+    if let Some(in_use) = answer.map(|answer| answer.db_size_in_use_bytes) {
+        seen.in_use.take_if(|(before, _)| *before != in_use);
+        seen.in_use.get_or_insert((in_use, at));
+    }
+    let before = seen.probe.replace(probe).and_then(|old| old.answer.ok());
+    record_progress(model, pod, before.map(|answer| answer.raft_applied_index));
+    let status = member_status::of(model, pod);
+    record_status(model, pod, status);
+    // On a busy machine some answers come too late, which is no break.
+    if status.gap() != Some(Gap::MissedProbe) {
+        model.see(pod, |seen| {
+            track(&mut seen.healthy_since, status.is_serving(), at)
+        });
+    }
+}
+
+/// Keeps the time since which something has held without a break.
+fn track(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
+    *since = holds.then(|| since.unwrap_or(now));
+}
+
+/// The etcd process has ended, so its answers are outdated.
+fn forget_answers(seen: &mut Seen) {
+    (seen.probe, seen.answering_since, seen.healthy_since) = (None, None, None);
+}
+
+fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>) {
     let now = model.clock;
     let is_behind = member_status::lag(model, pod).is_some_and(|lag| lag > 0);
     let answer = quorum::fresh_answer(model, pod);
@@ -28,7 +66,7 @@ pub(crate) fn record_probe(
     let follows_leader = answer.is_some_and(|answer| answer.leader.is_some());
     let is_learner = answer.is_some_and(|answer| answer.is_learner);
     let is_starting = is_learner || planned::is_new_launch(model, pod);
-    let Some(evidence) = model.evidence_mut(pod) else {
+    let Some(evidence) = model.history_mut(pod) else {
         return;
     };
     if is_behind && !has_applied {
@@ -42,7 +80,6 @@ pub(crate) fn record_probe(
             evidence.progress_at = Some(now);
         }
     }
-    record_status(model, pod, member_status::of(model, pod));
 }
 
 pub(crate) fn record_client_check(
@@ -51,7 +88,7 @@ pub(crate) fn record_client_check(
     result: Result<(), ClientCheckError>,
 ) {
     let now = model.clock;
-    if let Some(evidence) = model.evidence_mut(pod) {
+    if let Some(evidence) = model.history_mut(pod) {
         if result.is_ok() {
             evidence.client_check_passed_at = Some(now);
         }
@@ -63,8 +100,9 @@ pub(crate) fn record_client_check(
 pub(crate) fn record_phase(model: &mut Model, pod: PodIndex, phase: &Phase) {
     let now = model.clock;
     if let Phase::Crashed { exit, .. } = phase {
+        model.see(pod, forget_answers);
         record_crash(model, pod, exit);
-    } else if let Some(evidence) = model.evidence_mut(pod) {
+    } else if let Some(evidence) = model.history_mut(pod) {
         evidence.progress_at = Some(now);
     }
 }
@@ -76,6 +114,8 @@ pub(crate) fn record_task_end(
     kind: EndKind,
     reason: &str,
 ) {
+    model.see(pod, forget_answers);
+    model.see(pod, |seen| seen.silent_since = None);
     let seat = model.record.seats.get(pod);
     if kind != EndKind::Asked && !seat.is_some_and(planned::was_never_sent) {
         record_crash(model, pod, reason);
@@ -84,7 +124,7 @@ pub(crate) fn record_task_end(
     if is_start_abandoned(model, pod) {
         model.evidence.failed_pods.insert(pod);
     }
-    if let Some(evidence) = model.evidence_mut(pod) {
+    if let Some(evidence) = model.history_mut(pod) {
         (evidence.progress_at, evidence.client_check_passed_at) = (None, None);
         evidence.client_check_error = None;
         // A restart or an update was the operator's answer to the crashes.
@@ -101,7 +141,7 @@ fn is_start_abandoned(model: &Model, pod: PodIndex) -> bool {
         .is_some_and(|launch| {
             !launch.paused
                 && model.started.is_some_and(|started| started < launch.issued)
-                && model.evidence_of(pod).served_in != Some(launch.generation)
+                && model.history(pod).served_in != Some(launch.generation)
         })
 }
 
@@ -111,7 +151,7 @@ fn record_crash(model: &mut Model, pod: PodIndex, reason: &str) {
         return;
     }
     let now = model.clock;
-    let Some(evidence) = model.evidence_mut(pod) else {
+    let Some(evidence) = model.history_mut(pod) else {
         return;
     };
     let restarts = &mut evidence.restarts;
@@ -179,7 +219,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         .evidence
         .failed_pods
         .retain(|pod| is_formed && record.seats.has(*pod));
-    for (pod, status) in member_status::of_all(model) {
+    for (pod, MemberHealth { status, .. }) in assess(model).members {
         let is_stopping = model.record.seats[pod].is_told_to_stop();
         if status.is_fault() || is_formed && is_stopping && is_start_abandoned(model, pod)
         {
@@ -192,16 +232,16 @@ pub(crate) fn record_pass(model: &mut Model) {
 fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus) {
     let now: Timestamp = model.clock;
     let is_formed = model.record.cluster.is_formed();
-    let launch = model.record.seats.get(pod).and_then(Seat::running);
+    let launch = model.running(pod);
     let generation = launch.map(|launch| launch.generation);
     let is_stopping = launch.is_some_and(|launch| launch.stop_asked.is_some());
     if status.is_serving() {
         model.evidence.failed_pods.remove(&pod);
     }
-    let Some(evidence) = model.evidence_mut(pod) else {
+    let Some(evidence) = model.history_mut(pod) else {
         return;
     };
-    evidence.stopping_since = is_stopping.then(|| evidence.stopping_since.unwrap_or(now));
+    track(&mut evidence.stopping_since, is_stopping, now);
     if status.is_serving() {
         (evidence.unavailable_since, evidence.served_in) = (None, generation);
         return;
@@ -213,5 +253,24 @@ fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus) {
     // Initial members wait for each other.
     if !is_formed {
         evidence.progress_at = Some(now);
+    }
+}
+
+/// Persists since when each voter is down, unless that is wanted.
+pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
+    let (model, now) = (draft.model, draft.now());
+    for pod in draft.seat_names() {
+        let seat = draft.seat(pod);
+        // On a lost agent, the task cannot be told to stop.
+        let is_stopped = (seat.wish.restart_asked || seat.is_told_to_stop())
+            && draft.is_reachable(pod);
+        let counts = (seat.deployed || draft.record.cluster.is_formed())
+            && seat.votes() && seat.wish.paused.is_none() && !is_stopped
+            // The scheduler may be the one that is cut off.
+            && !model.is_seen_serving(pod)
+            && defragmenting::busy(model, &draft.record, now) != Some(pod);
+        if !counts || model.health(pod).is_down && !planned::was_never_sent(seat) {
+            track(&mut draft.seat_mut(pod).down_since, counts, now);
+        }
     }
 }

@@ -103,18 +103,14 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         } else {
             Exchange::LeaveFirst
         };
-        draft.seat_mut(index).duty.choose(how);
+        super::repair(draft.seat_mut(index), how);
     }
 }
 
 /// A learner's etcd exits unless it is started with exactly the cluster's member list.
 fn has_outdated_member_list(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let report = draft
-        .model
-        .task(index)
-        .and_then(|task| task.report.as_ref());
     let changed_at = draft.model.evidence.members_changed_at;
-    report.is_some_and(|report| matches!(report.phase, Phase::Crashed { .. }))
+    matches!(draft.model.phase(index), Some(Phase::Crashed { .. }))
         && draft
             .seat(index)
             .running()
@@ -134,7 +130,7 @@ pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
         }
         match seat.membership {
             Membership::Learner(_) if !seat.is_to_be_replaced() => {
-                draft.seat_mut(index).duty.choose(Exchange::LeaveFirst);
+                super::repair(draft.seat_mut(index), Exchange::LeaveFirst);
             }
             Membership::Absent if !seat.runs() && !draft.accept_in_flight(index) => {
                 let why = "the options need another reservation";

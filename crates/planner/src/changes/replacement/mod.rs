@@ -1,0 +1,164 @@
+//! `pod replace`: gives a pod a new member. Its state is the [`Duty`] of the pod's slot, which only `state.rs` changes.
+//!
+//! # Guarantees
+//!
+//! * One member is replaced at a time. A replacement that has begun comes first, then members that are down.
+//! * A serving member leaves after its successor has served for 10 s, unless the successor needs its volume or agent,
+//!   or the operator forces it. A member that is down leaves first, since etcd adds no member until then.
+//! * A request can be cancelled until the old member's removal is decided.
+//! * Nothing here kills a task, removes a member or destroys a volume: each needs a permit of its guard.
+//!
+//! # Assumptions
+//!
+//! A transition is persisted before its effects are issued, and any step may be repeated. "Down" may be wrong: it
+//! chooses the order, and the quorum guard counts only the other members.
+
+mod join_first;
+mod leave_first;
+pub(crate) mod policy;
+mod state;
+mod strategy;
+pub(crate) mod stuck_learner;
+pub(super) mod validation;
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+pub(crate) use self::join_first::{due_removals, update_slots};
+pub(crate) use self::leave_first::roll_back_without_quorum;
+use self::state::Input;
+pub(crate) use self::validation::{validate, validate_cancel};
+use crate::changes::{agents, pause};
+use crate::model::record::{
+    Duty, Exchange, HowToReplace, Membership, Record, Replace, ReplaceCause, Seat,
+};
+use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
+use crate::words::WaitingReason;
+
+/// How long offers of other agents are awaited.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Takes a request that [`validate`] has accepted.
+pub(crate) fn request(
+    seat: &mut Seat,
+    how: HowToReplace,
+    cause: ReplaceCause,
+    since: Timestamp,
+) {
+    state::apply(seat, Input::Request(Replace { since, how, cause }));
+}
+
+/// The same during a pass. Its offers are kept for the new member, which is placed in the next one.
+pub(crate) fn request_now(
+    draft: &mut Draft<'_>,
+    pod: PodIndex,
+    how: HowToReplace,
+    cause: ReplaceCause,
+) {
+    let now = draft.now();
+    request(draft.seat_mut(pod), how, cause, now);
+    draft.keeps_offers = true;
+    draft.wake_in(Duration::from_secs(1));
+}
+
+/// Replaces a member that is of no use, with a fixed strategy.
+pub(crate) fn repair(seat: &mut Seat, strategy: Exchange) {
+    state::apply(seat, Input::Choose(strategy));
+}
+
+/// Keeps the old member. If it has stopped, it is launched again.
+pub(crate) fn cancel(record: &mut Record, pod: PodIndex) {
+    for seat in record.seats.values_mut().filter(|seat| seat.pod == pod) {
+        state::apply(seat, Input::Cancel);
+    }
+}
+
+/// Stops a member that has to leave its agent, and cannot move.
+pub(crate) fn pause_instead(seat: &mut Seat, by: &str, now: Timestamp) {
+    state::apply(seat, Input::PauseInstead);
+    agents::stop(seat, by, now);
+}
+
+fn give_up(draft: &mut Draft<'_>, pod: PodIndex, why: &str) {
+    let (model, now) = (draft.model, draft.now());
+    let seat = draft.seat_mut(pod);
+    if seat.duty.cause() == Some(ReplaceCause::Drain) && pause::judge(model, pod).is_ok()
+    {
+        pause_instead(seat, "`agent drain`", now);
+    } else {
+        let why = format!("{why}. Add an agent, and try again");
+        state::apply(seat, Input::GiveUp(why));
+    }
+}
+
+/// Ends the replacements that this pass's member list has made pointless.
+pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
+    let is_formed = draft.record.cluster.is_formed();
+    for seat in draft.record.seats.values_mut() {
+        let before = draft.model.record.seats.get(seat.name());
+        let before = before.map_or(&Membership::Absent, |seat| &seat.membership);
+        let was_removed = is_formed
+            && before.enrolled().is_some()
+            && before.member_id() != seat.membership.member_id();
+        if was_removed
+            || seat.placement.is_none() && seat.membership == Membership::Absent
+        {
+            state::apply(seat, Input::MemberLeft);
+        } else if before.is_learner() && seat.votes() && !seat.is_told_to_stop() {
+            state::apply(seat, Input::Promoted);
+        }
+    }
+}
+
+/// Does the next step of the current replacement.
+pub(crate) fn advance(draft: &mut Draft<'_>) {
+    for old in draft
+        .seat_names()
+        .into_iter()
+        .filter(|pod| pod.is_leaving())
+    {
+        join_first::advance(draft, old);
+    }
+    let mut queue = draft.seat_names();
+    queue.retain(|pod| !pod.is_leaving() && draft.seat(*pod).is_to_be_replaced());
+    queue.sort_by_key(|pod| {
+        let duty = &draft.seat(*pod).duty;
+        let since = duty.request().map(|request| request.since);
+        (duty.way().is_none(), is_up(draft, *pod), since, *pod)
+    });
+    let Some((&busy, others)) = queue.split_first() else {
+        return;
+    };
+    if let Duty::Replace(request) = draft.seat(busy).duty {
+        strategy::choose(draft, busy, request);
+    }
+    if let Duty::Leave(strategy, _) = draft.seat(busy).duty {
+        leave_first::advance(draft, busy, strategy);
+    }
+    for pod in others {
+        draft.wait(*pod, WaitingReason::OneAtATime { busy });
+    }
+}
+
+fn is_up(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    draft.status(pod).is_serving() && !draft.model.health(pod).is_down
+}
+
+/// Why it is not this member's turn. One that is down waits for no joining member, which needs its removal.
+fn obstacle(draft: &Draft<'_>, pod: PodIndex) -> Option<WaitingReason> {
+    let (status, is_down) = (draft.status(pod), draft.model.health(pod).is_down);
+    if !is_down && !status.is_serving() {
+        if draft.model.task(pod).is_none() {
+            return Some(WaitingReason::Reconciling);
+        }
+        let why = cause!("waiting to see whether the old member returns: it {status}");
+        return Some(WaitingReason::MembershipUnsettled { why });
+    }
+    let (busy, _) = draft.record.seats.iter().find(|(other, seat)| {
+        let joins = other.is_leaving() || seat.membership.joins();
+        *other != pod && (seat.membership.is_lost() || joins && !is_down)
+    })?;
+    Some(WaitingReason::OneAtATime { busy })
+}

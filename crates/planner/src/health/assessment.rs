@@ -1,0 +1,64 @@
+//! Derives the [`Assessment`] from each member's history and newest observations.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::{availability, member_status, planned, quorum};
+use crate::model::Model;
+use crate::model::assessment::{Assessment, MemberHealth};
+use crate::model::member_status::Symptom;
+use crate::model::record::Seat;
+
+/// A task that still runs this long after a kill gets another one, since the first may not have reached its agent.
+pub(crate) const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// A member that keeps failing and returning counts as down once its replacement has waited this long.
+const STABILITY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) fn assess(model: &Model) -> Assessment<'_> {
+    let seats = model.record.seats.iter();
+    let members = seats.map(|(pod, seat)| (pod, health(model, pod, seat)));
+    let members = members.collect();
+    Assessment { model, members }
+}
+
+fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
+    let status = member_status::of(model, pod);
+    let is_unreachable = model.is_unreachable(pod);
+    // A member that has failed has no clients to drain.
+    let is_late =
+        |since| status.is_fault() && model.clock.since(since) >= KILL_AGAIN_AFTER;
+    let ignores_kill = seat.is_told_to_stop()
+        && seat.runs()
+        && !is_unreachable
+        && (model.history(pod).stopping_since.is_some_and(is_late)
+            || planned::is_stop_overdue(model, pod));
+    let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
+        || status.is_fault() && seat.is_to_be_replaced() && has_waited(model, pod);
+    let is_out = is_unreachable
+        || !seat.runs()
+        || !seat.membership.has_vote()
+        || status.symptom() == Some(Symptom::Corrupt);
+    MemberHealth {
+        status,
+        availability: availability::of(model, pod),
+        // The quorum guard has counted a member as down since its kill.
+        is_down: ignores_kill
+            || seat.is_told_to_stop() && is_unreachable
+            || !status.is_serving()
+                && (is_out || has_lasted && !awaits_quorum(model, pod)),
+        ignores_kill,
+    }
+}
+
+fn has_waited(model: &Model, pod: PodIndex) -> bool {
+    let wait = model.evidence.waits.get(&pod.into());
+    wait.is_some_and(|wait| wait.elapsed.values().sum::<Duration>() >= STABILITY_TIMEOUT)
+}
+
+/// Without a quorum, a member that answers may only be waiting for the others.
+fn awaits_quorum(model: &Model, pod: PodIndex) -> bool {
+    quorum::fresh_answer(model, pod).is_some()
+        && !quorum::answers(model).any(|(_, answer)| answer.linearizable)
+}

@@ -1,0 +1,45 @@
+//! Released formats store some facts only as sentences. They are decoded here, and must never be reworded.
+
+use super::{Membership, ReplaceCause, Seat};
+
+named! {
+    /// What has paused a pod or started a restore, if no operator has.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub(crate) Initiator {
+        VolumeComparison = "the search for the newest data",
+        MaintenanceWindow = "the maintenance schedule of Mesos",
+        ReseedPolicy = "service.reseed_after",
+    }
+}
+
+impl Seat {
+    pub(crate) fn is_paused_by(&self, initiator: Initiator) -> bool {
+        let paused = self.wish.paused.as_ref();
+        paused.and_then(|paused| Initiator::parse(&paused.by)) == Some(initiator)
+    }
+}
+
+impl Membership {
+    /// The cause of the replacement for which the member was given up.
+    pub(crate) fn replace_cause(&self) -> Option<ReplaceCause> {
+        use ReplaceCause::{Drain, Maintenance, Operator, Policy, Update};
+        let Membership::Lost { why, .. } = self else {
+            return None;
+        };
+        let mut causes = [Operator, Policy, Update, Drain, Maintenance].into_iter();
+        causes.find(|cause| cause.as_str() == why)
+    }
+}
+
+impl ReplaceCause {
+    /// The reason as operators see it.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            ReplaceCause::Operator => "an operator asked for another member",
+            ReplaceCause::Policy => "it was down for longer than service.replace_after",
+            ReplaceCause::Update => "the new options need another reservation",
+            ReplaceCause::Drain => "an operator drains its agent",
+            ReplaceCause::Maintenance => "Mesos wants its agent to be empty",
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The quorum guard's decision about removals, and the drain before them.
+
+use etcd_planner::Effect;
+
+use super::ticking::{ONE, Service, Sources, answer_of, refused};
+use super::*;
+
+/// Five settled members, of which `count` are wanted.
+fn shrinking(count: u16) -> Service {
+    let mut service = Service::healthy(5);
+    service.pass(6, |_, _| {});
+    service.model.target.members = count;
+    service
+}
+
+/// etcd lists these members, and those that are `down` do not answer.
+fn cluster(listed: &[u16], down: &[u16]) -> impl Fn(PodIndex, &mut Sources) {
+    move |pod, sources| {
+        answer_of(sources).members = listed.iter().copied().map(member_seen).collect();
+        if down.contains(&pod.0) {
+            refused(sources);
+        }
+    }
+}
+
+fn first_removed(service: &Service) -> Option<u16> {
+    service.effects.iter().find_map(|effect| match effect {
+        Effect::RemoveMember { pod, .. } => Some(pod.0),
+        _ => None,
+    })
+}
+
+const ALL: &[u16] = &[0, 1, 2, 3, 4];
+
+#[test]
+fn a_serving_member_is_drained_for_three_seconds() {
+    let mut service = shrinking(3);
+    service.pass(3, cluster(ALL, &[]));
+    assert_eq!((service.count("drain"), first_removed(&service)), (1, None));
+    service.pass(1, cluster(ALL, &[]));
+    assert_eq!(
+        (service.count("drain"), first_removed(&service)),
+        (1, Some(4))
+    );
+}
+
+#[test]
+fn a_failure_during_the_drain_stops_the_removal() {
+    let mut service = shrinking(3);
+    service.pass(2, cluster(ALL, &[]));
+    service.pass(30, cluster(ALL, &[1, 2]));
+    assert_eq!((service.count("drain"), first_removed(&service)), (1, None));
+    // The executor has ended the first drain.
+    service.pass(10, cluster(ALL, &[]));
+    assert_eq!(
+        (service.count("drain"), first_removed(&service)),
+        (2, Some(4))
+    );
+}
+
+#[test]
+fn a_surplus_member_leaves_first_only_if_it_stays_down() {
+    for (seconds, first) in [(2, 4), (12, 3)] {
+        let mut service = shrinking(3);
+        service.pass(seconds, cluster(ALL, &[3]));
+        service.pass(10, cluster(ALL, &[]));
+        assert_eq!(first_removed(&service), Some(first));
+    }
+}
+
+#[test]
+fn a_lost_member_is_removed_only_by_a_majority() {
+    for (down, removed) in [(&[1, 2][..], Some(1)), (&[1, 2, 3], None)] {
+        let mut service = shrinking(5);
+        service.seat(ONE).membership = Membership::lost(member_id(1), "gone");
+        service.pass(2, cluster(ALL, down));
+        assert_eq!(
+            (service.count("drain"), first_removed(&service)),
+            (0, removed)
+        );
+    }
+}
+
+#[test]
+fn a_shrink_keeps_as_many_voters_as_are_wanted() {
+    for (listed, removed) in [
+        (&[0, 2, 3, 4][..], Some(4)),
+        (&[0, 2, 3], None),
+        (&[0, 1, 2, 3], Some(3)),
+    ] {
+        let mut service = shrinking(3);
+        for pod in ALL.iter().filter(|pod| !listed.contains(pod)) {
+            service.model.record.seats.remove(PodIndex(*pod));
+        }
+        service.pass(10, cluster(listed, &[]));
+        assert_eq!(first_removed(&service), removed, "{listed:?}");
+        let mut causes = service.conditions.iter().map(|condition| &condition.cause);
+        assert_eq!(
+            causes.any(|cause| cause.contains("etcd-1 has to vote first")),
+            removed.is_none()
+        );
+    }
+}
+
+#[test]
+fn the_last_voter_stays() {
+    let mut service = shrinking(1);
+    for pod in [0, 2, 3, 4] {
+        service.model.record.seats.remove(PodIndex(pod));
+    }
+    service.pass(20, cluster(&[1], &[]));
+    assert_eq!(first_removed(&service), None);
+    assert!(
+        service
+            .conditions
+            .iter()
+            .any(|condition| condition.cause.contains("only 0 of 1 voters"))
+    );
+}
