@@ -21,7 +21,9 @@ jobs:
       - uses: ./.github/actions/rust
       - uses: mamba-org/setup-micromamba@v2
       - run: cargo install --locked cargo-deny cargo-semver-checks
-      # CI keeps the fixed seed of .cargo/config.toml.
+      # CI keeps fixed seeds.
       - run: echo "PROPTEST_RNG_SEED=$GITHUB_RUN_ID" | tee -a "$GITHUB_ENV"
+      - run: echo "ETCD_MATRIX_SEED=$GITHUB_RUN_NUMBER" | tee -a "$GITHUB_ENV"
+      - run: echo "ETCD_SIMULATION_FIRST_SEED=$((GITHUB_RUN_NUMBER * 1000))" | tee -a "$GITHUB_ENV"
       # It ends with make deny.
       - run: git config --global --add safe.directory "$PWD" && make test-long

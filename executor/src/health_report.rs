@@ -6,35 +6,44 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use etcd_launch::Identity;
-use etcd_launch::health::{Diagnostics, HealthReport, LinkState, REPORT_INTERVAL};
-use etcd_launch::{DATA_DIRECTORY, ExecutorMessage, FORMAT};
+use etcd_launch::health::{
+    CertificateError, Diagnostics, HealthReport, LinkState, REPORT_INTERVAL,
+};
+use etcd_launch::{DATA_DIRECTORY, ExecutorMessage, FORMAT, LaunchSpec};
 use tokio::time::{sleep, timeout};
 
 use crate::log_findings::LogFindings;
 use crate::reporter::MesosReporter;
-use crate::{process_state, volume};
+use crate::{certificate_check, process_state, volume};
 
 /// Limits the messages about a link that flaps.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(
     reporter: &MesosReporter,
-    identity: Option<&Identity>,
+    spec: Option<&LaunchSpec>,
     sandbox: &Path,
     findings: &LogFindings,
 ) -> Infallible {
     let mut changes = reporter.links.subscribe();
     changes.mark_changed();
     let data = sandbox.join(DATA_DIRECTORY);
+    let identity = spec.map(|spec| &spec.identity);
+    let mut certificate_error = None;
     loop {
-        let is_periodic = timeout(REPORT_INTERVAL, changes.changed()).await.is_err();
+        let is_periodic = tokio::select! {
+            changed = timeout(REPORT_INTERVAL, changes.changed()) => changed.is_err(),
+            () = certificate_change(spec, &mut certificate_error) => false,
+        };
         // A starting etcd may not have created its files yet.
         let has_started =
             reporter.seen.borrow().serves || !changes.borrow().outgoing.is_empty();
         let is_data_deleted = has_started
             && (is_data_deleted(&data).await || has_other_owner(&data, identity).await);
         let process = reporter.seen.borrow().process;
-        let diagnostics = diagnostics(process, findings).await;
+        let mut diagnostics = diagnostics(process, findings).await;
+        diagnostics.certificate_error.clone_from(&certificate_error);
         let mut links = changes.borrow_and_update().clone();
         for (peer, error) in findings.unreachable_peers(Instant::now()) {
             links
@@ -63,6 +72,30 @@ pub(crate) async fn run(
         }
         sleep(MIN_INTERVAL).await;
     }
+}
+
+/// Returns when the finding about the pre-issued certificate has changed.
+async fn certificate_change(
+    spec: Option<&LaunchSpec>,
+    known: &mut Option<CertificateError>,
+) {
+    let spec = spec.filter(|spec| spec.tls.has_certificates());
+    while let Some(spec) = spec
+        && let Some(files) = spec.tuning.certificate.clone()
+    {
+        let host = spec.advertise_host.clone();
+        let check = tokio::task::spawn_blocking(move || {
+            certificate_check::validate(&files, &host).err()
+        });
+        if let Ok(found) = check.await
+            && found != *known
+        {
+            *known = found;
+            return;
+        }
+        sleep(CERTIFICATE_INTERVAL).await;
+    }
+    std::future::pending().await
 }
 
 async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostics {

@@ -32,6 +32,7 @@
 mod agent_session;
 pub mod aside_removal;
 pub mod backoff;
+mod certificate_check;
 pub mod certificates;
 pub mod container_limits;
 pub mod data_gate;

@@ -32,6 +32,9 @@ const PROBE_FAILURE_EXPIRES_AFTER: Duration = Duration::from_secs(7);
 /// The prober can report a peer twice more after it has come back.
 const PROBES_FAIL_FOR: Duration = Duration::from_secs(9);
 
+const DATABASE_IS_LOCKED: &str =
+    "db file is flocked by another process, or taking too long";
+
 /// The findings of all etcd processes of one task. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogFindings(Arc<Mutex<Findings>>);
@@ -41,6 +44,7 @@ struct Findings {
     /// The first fatal message of the running process.
     fatal: Option<String>,
     exit_reason: Option<String>,
+    is_locked_out: bool,
     /// By `msg`.
     errors: BTreeMap<String, Streak>,
     failed_probes: BTreeMap<MemberId, Streak>,
@@ -83,6 +87,8 @@ impl LogFindings {
     /// Reads one line. Returns whether a peer has now failed its probes for long enough to count as down.
     pub(crate) fn read_line(&self, line: &[u8], now: Instant) -> bool {
         let line = String::from_utf8_lossy(line);
+        // etcd logs this once, and nothing more until it has the lock.
+        self.current(now).is_locked_out = line.contains(DATABASE_IS_LOCKED);
         let is_fatal = log_tail::is_reason(&line);
         let is_error = [r#"{"level":"warn""#, r#"{"level":"error""#]
             .iter()
@@ -146,6 +152,9 @@ impl LogFindings {
     /// The error that has been repeating for the longest time.
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
         let findings = self.current(now);
+        if findings.is_locked_out {
+            return Some(DATABASE_IS_LOCKED.to_owned());
+        }
         let errors = findings.errors.values();
         let repeated = errors.filter(|streak| {
             streak.last > streak.first && now - streak.last < ERROR_IS_QUOTED_FOR

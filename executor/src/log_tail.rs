@@ -12,7 +12,7 @@ const LINE_LIMIT: usize = 400;
 
 /// The start of a line in which etcd reports why it ends: zap's JSON, then the two forms
 /// of the Go runtime, and those of Go's flag parser.
-const REASONS: [&str; 7] = [
+const REASONS: [&str; 8] = [
     r#"{"level":"fatal""#,
     r#"{"level":"panic""#,
     "panic: ",
@@ -20,6 +20,8 @@ const REASONS: [&str; 7] = [
     "flag provided but not defined",
     "invalid value ",
     "invalid boolean value ",
+    // `run_etcd` could not execute it.
+    "etcd-executor: ",
 ];
 
 /// Whether this line reports why etcd ends.

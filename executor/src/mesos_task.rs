@@ -128,7 +128,6 @@ async fn run_member(
         jobs: job_sender,
         shutdown_grace,
     };
-    let identity = spec.as_ref().ok().map(|spec| &spec.identity);
     let findings = crate::log_findings::LogFindings::default();
     let life = async {
         match &spec {
@@ -152,7 +151,7 @@ async fn run_member(
         () = life => Ok(()),
         () = answers => Ok(()),
         () = room => Ok(()),
-        never = Box::pin(health_report::run(&reporter, identity, sandbox, &findings)) => match never {},
+        never = Box::pin(health_report::run(&reporter, spec.as_ref().ok(), sandbox, &findings)) => match never {},
         never = Box::pin(jobs) => match never {},
         // The listener runs until the last report is sent, since the session ends with
         // it.

@@ -4,7 +4,7 @@
 //! So a task runs as soon as etcd starts, and its readiness check says whether etcd has got further.
 //! A VIP takes every running task that is not marked unhealthy, so `healthy` is always set.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use etcd_launch::DRAIN_EXPIRES_AFTER;
 use etcd_launch::Phase;

@@ -29,13 +29,28 @@ impl ServiceStatus {
     }
 }
 
-/// The condition whose remedies are the next step. Faults come before planned work.
+/// The condition whose remedies are the next step. Faults come before planned work, and what concerns a
+/// pod that decides the verdict comes before what concerns another pod.
 #[must_use]
 pub fn most_urgent(conditions: &[Condition]) -> Option<&Condition> {
+    let faults = || conditions.iter().filter(|condition| condition.is_fault());
+    let worst = faults().map(|fault| fault.impact).max();
+    let is_decisive = |condition: &Condition| {
+        let mut deciding = faults().filter(|fault| Some(fault.impact) == worst);
+        condition.pod().is_none_or(|pod| {
+            deciding.any(|fault| fault.pod().is_none_or(|own| own == pod))
+        })
+    };
     let candidates = conditions
         .iter()
         .filter(|condition| condition.needs_operator());
-    candidates.min_by_key(|condition| (!condition.is_fault(), condition.code))
+    candidates.min_by_key(|condition| {
+        (
+            !condition.is_fault(),
+            condition.is_fault() && !is_decisive(condition),
+            condition.code,
+        )
+    })
 }
 
 impl PodStatus {
@@ -58,7 +73,7 @@ impl PodStatus {
 #[must_use]
 pub fn slow_disk(pod: Pod, host: &str, fsync_ms: u64) -> Condition {
     let cause = format!(
-        "The disk of {pod} is slow: a WAL fsync takes {fsync_ms} ms, and should take less than 10 ms"
+        "The disk of {pod} was slow in the last minute: a WAL fsync took {fsync_ms} ms, and should take less than 10 ms"
     );
     let remedy = format!(
         "Stop other work on the disk of agent {host}, or give members dedicated disks with node.disk_type"

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use etcd_launch::PodIndex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -140,6 +141,27 @@ enum Syntax {
 }
 
 impl Action {
+    /// Shows the log of a pod's etcd.
+    #[must_use]
+    pub fn logs(pod: PodIndex) -> Self {
+        let (pod, executor) = (Pod(pod), false);
+        Action::ShowLogs { pod, executor }
+    }
+
+    /// Shows the log of a pod's executor.
+    #[must_use]
+    pub fn executor_logs(pod: PodIndex) -> Self {
+        let (pod, executor) = (Pod(pod), true);
+        Action::ShowLogs { pod, executor }
+    }
+
+    /// Replaces a pod's member on any agent.
+    #[must_use]
+    pub fn replace(pod: PodIndex) -> Self {
+        let (pod, elsewhere) = (Pod(pod), false);
+        Action::ReplacePod { pod, elsewhere }
+    }
+
     /// A command to a whole plan.
     pub fn plan(command: PlanCommand, plan: impl fmt::Display) -> Self {
         Action::Plan {

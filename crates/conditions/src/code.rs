@@ -379,6 +379,8 @@ codes! {
     // Since 1.5.0.
     MemberListDisputed before UnmanagedMember = "member_list_disputed", Some(Warning), Attention, Health, "A member list lacks most voters and no second source confirms that, so the scheduler ignores it";
     NotManaged before NoCluster = "not_managed", Some(Info), Degraded, Health, "The scheduler has no state, and does not know whether earlier members serve";
+    CertificateUnusable before CaExpired = "certificate_unusable", Some(Serious), Degraded, Health, "A pre-issued certificate is unreadable, or does not match its key or its host";
+    Flapping before Overdue = "flapping", Some(Warning), Degraded, Health, "A member or the cluster has had repeated gaps in service, or elections, within two minutes";
 }
 
 #[cfg(test)]

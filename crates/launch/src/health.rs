@@ -41,6 +41,22 @@ pub struct Diagnostics {
     pub repeated_error: Option<String>,
     /// Set if the kernel keeps etcd from running.
     pub process: Option<ProcessState>,
+    /// Set if the pre-issued certificate files are wrong. Executors before 1.5.0 do not check them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_error: Option<CertificateError>,
+}
+
+/// A mistake in the files of `etcd.tls_certificate` and `etcd.tls_key`, which etcd reads at each handshake.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CertificateError {
+    /// The paths of the certificate and the key.
+    pub files: [String; 2],
+    /// The mistake, for operators.
+    pub cause: String,
+    /// Whether etcd would exit at its start.
+    pub prevents_start: bool,
 }
 
 /// Why a process does not run.

@@ -513,6 +513,7 @@ impl Model {
             | Effect::RemoveMember { .. } => self.observed.membership_asked = Some(now),
             Effect::MoveLeader { from, .. } => {
                 self.see(*from, |it| it.leader_move = Some(now));
+                self.evidence.leader_moved_at = Some(now);
             }
             Effect::Drain { pod, .. } => self.see(*pod, |seen| seen.drained = Some(now)),
             Effect::TryRecipe { pod, id, .. } => {

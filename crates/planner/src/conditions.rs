@@ -3,6 +3,7 @@
 mod escalation;
 mod evidence;
 mod failing;
+mod flapping;
 mod members;
 mod notices;
 mod overdue;
@@ -73,6 +74,7 @@ pub fn all(
     if is_managed {
         conditions.extend(of_cluster(model));
         conditions.extend(clocks::conditions(model));
+        conditions.extend(flapping::conditions(model));
         conditions.extend(evidence::disputed_member_list(model));
         conditions.extend(settings::conditions(model));
         conditions.extend(risks::conditions(model));
@@ -153,17 +155,9 @@ fn of_cluster(model: &Assessment<'_>) -> Vec<Condition> {
         conditions.push(Condition::of_service(Code::CorruptAlarm, cause));
     }
     if !model.record.cluster.is_formed() {
-        let is_restoring = model
-            .record
-            .restore
-            .as_ref()
-            .is_some_and(|restore| restore.is_under_way());
-        let is_rollback = model
-            .record
-            .restore
-            .as_ref()
-            .is_some_and(Restore::is_rollback);
-        let cause = if is_rollback {
+        let is_restoring = model.record.is_restoring();
+        let restore = model.record.restore.as_ref();
+        let cause = if restore.is_some_and(Restore::is_rollback) {
             "the members restart to roll a restore back"
         } else if is_restoring {
             "the members restart for a restore"

@@ -38,6 +38,7 @@ mod calendar;
 pub mod effect;
 pub mod event;
 pub mod evidence;
+pub(crate) mod interruptions;
 pub mod member_status;
 pub mod observed;
 pub mod offer;
@@ -159,6 +160,10 @@ impl Model {
         is_starting
             && matches!(self.phase(pod), None | Some(Phase::Preparing))
             && self.record.seats[pod].failures.in_a_row > 0
+    }
+
+    pub(crate) fn pods(&self) -> impl Iterator<Item = PodIndex> + Clone {
+        self.record.seats.names()
     }
 
     pub(crate) fn placement(&self, pod: PodIndex) -> Option<&Placement> {

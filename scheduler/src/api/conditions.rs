@@ -179,6 +179,7 @@ fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
         conditions.extend(check(facts));
     }
     explain_expiry(facts, &mut conditions);
+    members::explain_outage(facts, &mut conditions);
     conditions.sort_by_key(|condition| condition.code);
     conditions
 }

@@ -415,6 +415,14 @@ impl Journal {
         record: &Record,
         now: Timestamp,
     ) {
+        if let Effect::Disarm { .. } = effect {
+            let code = etcd_conditions::Code::Alarm.to_string();
+            let event = NewEvent::of_service(What::FaultEnded { code });
+            self.log.add(
+                vec![event.because(Some(format!("the scheduler asks etcd to {effect}")))],
+                now,
+            );
+        }
         if let Effect::Release {
             pod,
             placement,

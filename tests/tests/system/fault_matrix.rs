@@ -14,6 +14,7 @@ macro_rules! matrix {
 
 mod faults;
 pub(crate) mod hosts;
+mod intermittent;
 mod permanent;
 
 use std::collections::BTreeSet;
@@ -159,16 +160,24 @@ async fn run(fault: Fault) {
         );
     }
 
+    if fault == Fault::KeyDoesNotMatch {
+        assert!(
+            !last.describe().contains("no quorum"),
+            "{}",
+            last.describe()
+        );
+        let refusal = site.shell.run("! dcos-etcd pod restart etcd-1 2>&1");
+        assert!(refusal.contains("could not start again"), "{refusal}");
+    }
     fault.repair(&mut site).await;
     let (repaired, mut serving) = (Instant::now(), None);
     loop {
         last = sample(&site, Some(last)).await;
         let are_all_back = last.after.len() >= 3;
         if are_all_back
-            && last
-                .faults()
-                .iter()
-                .all(|fault| fault.code == Code::RepeatedCrashes)
+            && last.faults().iter().all(|fault| {
+                [Code::RepeatedCrashes, Code::Flapping].contains(&fault.code)
+            })
         {
             break;
         }
@@ -204,4 +213,6 @@ matrix! {
     the_password_of_root_is_changed: RootPasswordIsChanged,
     the_database_is_full: DatabaseIsFull,
     an_agent_is_suspended: AgentIsSuspended,
+    a_renewed_key_does_not_match: KeyDoesNotMatch,
+    a_renewed_certificate_names_another_host: CertificateOfAnotherHost,
 }

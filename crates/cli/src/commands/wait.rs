@@ -128,7 +128,11 @@ pub(crate) async fn until_so(
                 one_line(&status.headline())
             )));
         }
+        // A pod that has never served is no part of the plan `recovery`.
+        let is_deploying = wish.is_some_and(|wish| wish.judge(&status).is_err())
+            && matches!(is_complete(&status, "deploy"), Ok(false));
         complete = match is_complete(&status, plan) {
+            Ok(true) if is_deploying => 0,
             Ok(true) => complete + 1,
             Ok(false) => 0,
             Err(Failure::PlanHasErrors(summary)) => {

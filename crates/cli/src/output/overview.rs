@@ -79,7 +79,7 @@ pub(crate) fn status(
     ));
     if let Some(snapshot) = &status.update_snapshot {
         text.push_str(&format!(
-            "Snapshot from before the last etcd upgrade: revision {}, {}, taken {}\n",
+            "Snapshot from before the last etcd version change: revision {}, {}, taken {}\n",
             snapshot.revision,
             one_line(&snapshot.path),
             utc::text(snapshot.taken_at_ms)

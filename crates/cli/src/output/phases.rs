@@ -39,7 +39,9 @@ fn member(pod: &PodStatus) -> Row {
     let kind = match (kind, pod.role) {
         (Some(Exceptional | Queued), _) => kind,
         (_, Role::Adding | Role::Learner) => Some(Working("copying data")),
-        (None, _) if pod.transfer_percent.is_some() => Some(Working("copying data")),
+        (None, _) if pod.transfer_percent.is_some() => {
+            Some(Working("transferring a backup"))
+        }
         (None, _) if !pod.healthy => Some(Pending),
         _ => kind,
     };

@@ -113,7 +113,11 @@ impl RowState {
             Some(_) => false,
         };
         let line = if shows_reason && self.printed_reasons.is_new(reason) {
-            format!("{name}: {phase} ({reason})")
+            if reason.starts_with(phase) {
+                format!("{name}: {reason}")
+            } else {
+                format!("{name}: {phase} ({reason})")
+            }
         } else if is_new_phase {
             format!("{name}: {phase}")
         } else {

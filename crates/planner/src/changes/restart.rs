@@ -40,10 +40,7 @@ pub(crate) fn validate(
     is_forced: bool,
 ) -> Result<(), RestartError> {
     if let Some((cause, repair)) = obstacle(model, pod) {
-        let replace = Action::ReplacePod {
-            pod: Pod(pod),
-            elsewhere: false,
-        };
+        let replace = Action::replace(pod);
         let mut remedies = vec![Remedy::manual(repair)];
         if super::replacement::validate(model, pod, HowToReplace::default()).is_ok() {
             remedies.push(Remedy::command("For a new member, run", replace));

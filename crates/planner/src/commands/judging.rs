@@ -13,7 +13,7 @@ use crate::changes::restart;
 use crate::changes::restore::{self, RestoreRefusal};
 use crate::commands::client_impact;
 use crate::commands::plan_commands::{self, PlanRefusal};
-use crate::health::assess;
+use crate::health::{assess, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::event::Event;
@@ -314,6 +314,10 @@ fn judge(
         Event::ReplaceAsked { pod, how } => {
             let place = replace::judge(model, *pod, *how);
             let place = place.map_err(|why| R::Replace(*pod, why))?;
+            if place == NewPlace::InPlace && quorum_loss::is_host_away(model, *pod) {
+                let text = "The member's host is unreachable, so the replacement waits for an agent.";
+                return Ok(Some(text.to_owned()));
+            }
             let moving = (place != NewPlace::InPlace).then_some(*pod);
             return Ok(Some(
                 way(place, how.force).to_owned()

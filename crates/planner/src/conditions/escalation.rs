@@ -37,6 +37,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodInd
         Code::Degraded
         | Code::ClientCheckFailed
         | Code::ExecutorSilent
+        | Code::Flapping
         | Code::RepeatedCrashes => Some(pod),
         // The fault may be at either end.
         Code::PeerLinkDown => {
@@ -62,13 +63,7 @@ fn way_out(model: &Model, pod: PodIndex) -> Remedy {
             Action::CancelReplacement { pod },
         )
     } else {
-        Remedy::command(
-            "If the fault stays, run",
-            Action::ReplacePod {
-                pod,
-                elsewhere: false,
-            },
-        )
+        Remedy::command("If the fault stays, run", Action::replace(pod.0))
     }
 }
 

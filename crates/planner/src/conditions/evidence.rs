@@ -81,7 +81,7 @@ fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
     let error = match &evidence.client_check_error {
         Some(ClientCheckError::CaExpired) => return Some(expired_ca(model, pod)),
         Some(ClientCheckError::Failed(error)) => error,
-        None => "the check has not ended",
+        _ => "the check has not ended",
     };
     let is_current = |at| is_within(model, at, CLIENT_CHECK_EXPIRES_AFTER);
     if evidence.client_check_passed_at.is_some_and(is_current) {
@@ -91,10 +91,7 @@ fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
         return Some(not_checked_yet(pod));
     }
     let placement = model.placement(pod)?;
-    let logs = Action::ShowLogs {
-        pod: Pod(pod),
-        executor: false,
-    };
+    let logs = Action::logs(pod);
     let check = format!(
         "Read {logs}, and check the client port {}, the peer port {} and the disk of agent {}",
         placement.needs.client_port, placement.needs.peer_port, placement.hostname

@@ -23,35 +23,19 @@ fn diagnostics(model: &Model, pod: PodIndex) -> Option<&Diagnostics> {
     links::report(model, pod).map(|(_, report)| &report.diagnostics)
 }
 
-fn logs(pod: PodIndex) -> Action {
-    Action::ShowLogs {
-        pod: Pod(pod),
-        executor: false,
-    }
-}
-
-pub(super) fn condition(
-    model: &Assessment<'_>,
-    pod: PodIndex,
-    seat: &Seat,
-    status: MemberStatus,
-) -> Condition {
-    let condition =
-        Condition::new(Code::Degraded, pod, describe(model, pod, seat, status));
+pub(super) fn condition(model: &Assessment<'_>, pod: PodIndex) -> Condition {
+    let status = model.status(pod);
+    let condition = Condition::new(Code::Degraded, pod, describe(model, pod));
     if status.has_failed_for(ADVISED_AFTER, model.clock) {
-        condition.with(remedies(model, pod, seat, status))
+        condition.with(remedies(model, pod))
     } else {
         condition
     }
 }
 
 /// The status, and the best explanation that a source has.
-pub(super) fn describe(
-    model: &Assessment<'_>,
-    pod: PodIndex,
-    seat: &Seat,
-    status: MemberStatus,
-) -> String {
+pub(super) fn describe(model: &Assessment<'_>, pod: PodIndex) -> String {
+    let (seat, status) = (&model.record.seats[pod], model.status(pod));
     match explanation(model, pod, seat) {
         Some(explanation) => format!("{status}: {explanation}"),
         None => status.to_string(),
@@ -129,7 +113,8 @@ pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition
         restarts.in_series,
         last_crash(model, pod)
     );
-    let remedy = Remedy::command(format!("Find out why {pod} crashes:"), logs(pod));
+    let remedy =
+        Remedy::command(format!("Find out why {pod} crashes:"), Action::logs(pod));
     Some(Condition::new(Code::RepeatedCrashes, pod, cause).with([remedy]))
 }
 
@@ -154,32 +139,30 @@ pub(super) fn last_resort(model: &Assessment<'_>, pod: PodIndex) -> Option<Remed
             model.clock.since(since) >= ADVISED_AFTER
         });
     let text = if is_slow_start {
-        format!("Read {} to see how far {pod} has started", logs(pod))
+        format!(
+            "Read {} to see how far {pod} has started",
+            Action::logs(pod)
+        )
     } else if status.has_failed_for(ADVISED_AFTER, model.clock) {
         format!(
             "Follow the recovery of {pod} in `events`, and read {} if it does not advance",
-            logs(pod)
+            Action::logs(pod)
         )
     } else {
         return None;
     };
-    Some(Remedy::new(text, [logs(pod)]))
+    Some(Remedy::new(text, [Action::logs(pod)]))
 }
 
 /// Advice for a member that has not served for longer than a start takes.
-pub(super) fn remedies(
-    model: &Assessment<'_>,
-    pod: PodIndex,
-    seat: &Seat,
-    status: MemberStatus,
-) -> Vec<Remedy> {
+pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
+    let (seat, status) = (&model.record.seats[pod], model.status(pod));
     let symptom = status.symptom();
-    let is_lost = model.is_unreachable(pod);
     let is_at_work = matches!(
         symptom,
         Some(Symptom::Recovering(Operation::Join | Operation::Removal))
     );
-    if is_lost || is_at_work || seat.wish.paused.is_some() {
+    if model.is_unreachable(pod) || is_at_work || seat.wish.paused.is_some() {
         return Vec::new();
     }
     let Some(launch) = seat.running() else {
@@ -193,7 +176,7 @@ pub(super) fn remedies(
         };
     };
     if seat.is_told_to_stop() {
-        return Vec::from_iter(on_host(model, pod, seat, status));
+        return Vec::from_iter(on_host(model, pod));
     }
     let updating = seat.wish.updating.as_ref();
     if let Some(updating) =
@@ -206,12 +189,12 @@ pub(super) fn remedies(
         return vec![
             Remedy::command(
                 format!("{pod} has not served since it was started with {change}. Read"),
-                logs(pod),
+                Action::logs(pod),
             ),
             Remedy::command("If that is the cause, roll back with", Action::CancelUpdate),
         ];
     }
-    let mut remedies = Vec::from_iter(on_host(model, pod, seat, status));
+    let mut remedies = Vec::from_iter(on_host(model, pod));
     let phase = model.phase(pod);
     if matches!(phase, None | Some(Phase::Answering { .. })) {
         // It would not be reached after a restart either.
@@ -220,39 +203,29 @@ pub(super) fn remedies(
         }
         return remedies;
     }
-    let executor_logs = Action::ShowLogs {
-        pod: Pod(pod),
-        executor: true,
-    };
+    let executor_logs = Action::executor_logs(pod);
     // A restart is what has brought it here, so another one is not advised.
     let was_restarted =
         launch.follows_stop && model.clock.since(launch.issued) >= planned::STARTS_WITHIN;
     let repair = if was_restarted && model.has_quorum() {
-        Action::ReplacePod {
-            pod: Pod(pod),
-            elsewhere: false,
-        }
+        Action::replace(pod)
     } else {
         Action::RestartPod { pod: Pod(pod) }
     };
     let text = format!(
         "If {executor_logs} and {} show no progress, run {repair}",
-        logs(pod)
+        Action::logs(pod)
     );
     remedies.push(
-        Remedy::new(text, [executor_logs, logs(pod), repair])
+        Remedy::new(text, [executor_logs, Action::logs(pod), repair])
             .only_if(Precondition::NoProgress { pod: Pod(pod) }),
     );
     remedies
 }
 
 /// What to look at on the member's host, where the symptom points to something.
-fn on_host(
-    model: &Model,
-    pod: PodIndex,
-    seat: &Seat,
-    status: MemberStatus,
-) -> Option<Remedy> {
+fn on_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
+    let (seat, status) = (&model.record.seats[pod], model.status(pod));
     let placement = seat.placement.as_ref()?;
     let (host, needs) = (&placement.hostname, &placement.needs);
     let network = |text: String| Some(Remedy::new(text, [Action::CheckNetwork]));
@@ -269,45 +242,42 @@ fn on_host(
     {
         let text = format!(
             "Correct the fatal error in {} on agent {host}; etcd then starts again within 20 s",
-            logs(pod)
+            Action::logs(pod)
         );
-        return Some(Remedy::new(text, [logs(pod)]));
+        return Some(Remedy::new(text, [Action::logs(pod)]));
     }
-    match status {
-        MemberStatus::Failing { symptom, .. } => match symptom {
-            Symptom::DoesNotStop => Some(Remedy::manual(format!(
-                "Check the Mesos agent and the disk on {host}, and end the processes of {pod} there"
-            ))),
-            Symptom::ReceivesNoData => {
-                let mut seats = model.record.seats.iter();
-                let (_, leader) = seats
-                    .find(|(other, _)| quorum::leads(model, &model.record, *other))?;
-                network(format!(
-                    "Check that large packets (MTU) get from agent {} to port {} of agent {host}",
-                    leader.hostname()?,
-                    needs.peer_port
-                ))
-            }
-            Symptom::WrongIdentity if model.history(pod).other_cluster_answers => {
-                network(format!(
-                    "Stop the other etcd that answers at port {} of agent {host}, or correct the route or NAT rule that leads to it",
-                    needs.client_port
-                ))
-            }
-            Symptom::NoLeader | Symptom::AppliesNothing | Symptom::NoReads => {
-                network(format!(
-                    "Check the disk of agent {host}, and port {} between it and the other members",
-                    needs.peer_port
-                ))
-            }
-            _ => None,
-        },
-        MemberStatus::Unobserved {
-            gap: Gap::NoAnswer, ..
-        } => network(format!(
+    if status.gap() == Some(Gap::NoAnswer) {
+        return network(format!(
             "Check that agent {host} is up, and that the scheduler reaches its port {}",
             needs.client_port
-        )),
+        ));
+    }
+    match status.symptom()? {
+        Symptom::DoesNotStop => Some(Remedy::manual(format!(
+            "Check the Mesos agent and the disk on {host}, and end the processes of {pod} there"
+        ))),
+        Symptom::ReceivesNoData => {
+            let mut seats = model.record.seats.iter();
+            let (_, leader) =
+                seats.find(|(other, _)| quorum::leads(model, &model.record, *other))?;
+            network(format!(
+                "Check that large packets (MTU) get from agent {} to port {} of agent {host}",
+                leader.hostname()?,
+                needs.peer_port
+            ))
+        }
+        Symptom::WrongIdentity if model.history(pod).other_cluster_answers => {
+            network(format!(
+                "Stop the other etcd that answers at port {} of agent {host}, or correct the route or NAT rule that leads to it",
+                needs.client_port
+            ))
+        }
+        Symptom::NoLeader | Symptom::AppliesNothing | Symptom::NoReads => {
+            network(format!(
+                "Check the disk of agent {host}, and port {} between it and the other members",
+                needs.peer_port
+            ))
+        }
         _ => None,
     }
 }

@@ -1,6 +1,6 @@
 //! The state of each member and its host, whatever its pod waits for.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
 use super::failing::{self, ADVISED_AFTER};
@@ -17,9 +17,10 @@ use crate::model::record::{Cluster, Seat, VolumeFault};
 /// `known` are the conditions that were found so far. A cause among them hides its symptoms.
 pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Condition> {
     let holds = |code| known.iter().any(|condition| condition.code == code);
-    let is_shut_out = [Code::ShutOut, Code::UsersAreOn, Code::CertificateExpired]
-        .into_iter()
-        .any(holds);
+    let lacks_certificates =
+        holds(Code::CertificateExpired) || holds(Code::CertificateUnusable);
+    let is_shut_out =
+        lacks_certificates || holds(Code::ShutOut) || holds(Code::UsersAreOn);
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
     let impact = impact_on_clients(model);
     for (pod, seat) in model.record.seats.iter() {
@@ -30,8 +31,8 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
                 .any(|other| (other.code, &other.subject) == (fault.code, &fault.subject))
         };
         conditions.extend(volume_fault(model, pod).filter(is_new));
-        if certificates::has_expired(model, pod) && !holds(Code::CertificateExpired) {
-            conditions.push(certificates::expired(model, pod));
+        if !lacks_certificates {
+            conditions.extend(certificates::fault(model, pod, "on its agent"));
         }
         let is_defragmented =
             defragmenting::busy(model, &model.record, model.clock) == Some(pod);
@@ -47,12 +48,12 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
                 conditions.extend(failing::repeated_crashes(model, pod));
                 continue;
             }
-            status if !status.is_fault() => changing(model, pod, seat, status),
+            status if !status.is_fault() => changing(model, pod),
             // A member that is being updated may have a cause of its own.
             _ if is_shut_out && seat.runs() && seat.wish.updating.is_none() => continue,
-            status => {
+            _ => {
                 conditions.extend(failing::repeated_crashes(model, pod));
-                failing::condition(model, pod, seat, status)
+                failing::condition(model, pod)
             }
         };
         condition.impact = condition.impact.max(impact);
@@ -72,7 +73,7 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
 fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
     let voters = quorum::voters(&model.record);
     let unobserved = voters.iter().filter_map(|voter| model.status(*voter).gap());
-    let mut pods = model.record.seats.names();
+    let mut pods = model.pods();
     if unobserved.count() < quorum::majority(voters.len())
         && !pods.any(|pod| model.is_seen_serving(pod))
     {
@@ -83,12 +84,8 @@ fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
 }
 
 /// A member that is out of service for planned work, or has not been seen for a moment.
-fn changing(
-    model: &Assessment<'_>,
-    pod: PodIndex,
-    seat: &Seat,
-    status: MemberStatus,
-) -> Condition {
+fn changing(model: &Assessment<'_>, pod: PodIndex) -> Condition {
+    let (seat, status) = (&model.record.seats[pod], model.status(pod));
     if newest_data::is_compared(seat) {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
     }
@@ -99,12 +96,8 @@ fn changing(
     if !is_slow_bootstrap {
         return Condition::new(Code::MemberChanging, pod, status.to_string());
     }
-    Condition::new(
-        Code::MemberChanging,
-        pod,
-        failing::describe(model, pod, seat, status),
-    )
-    .with(failing::remedies(model, pod, seat, status))
+    Condition::new(Code::MemberChanging, pod, failing::describe(model, pod))
+        .with(failing::remedies(model, pod))
 }
 
 /// If there is a fault but no next step, each member that has been failing or starting for long gets one.
@@ -130,9 +123,8 @@ fn unreachable_agent(
     seat: &Seat,
 ) -> Option<Condition> {
     let placement = seat.placement.as_ref()?;
-    let is_lost = model.is_unreachable(pod);
     let host = &placement.hostname;
-    let cause = if seat.runs() && is_lost {
+    let cause = if seat.runs() && model.is_unreachable(pod) {
         format!("agent {host} is unreachable. Its etcd may still run")
     } else if !seat.runs() && is_unlisted(model, seat) {
         format!("Mesos does not list agent {host}")
@@ -176,10 +168,7 @@ pub(super) fn bring_back_host(
     let host = host.0;
     // Without a quorum, any member may have the last copy of a write.
     let give_up = if model.has_quorum() && !seat.is_to_be_replaced() {
-        Action::ReplacePod {
-            pod: Pod(pod),
-            elsewhere: false,
-        }
+        Action::replace(pod)
     } else if is_gone {
         Action::AgentGone { host: host.clone() }
     } else {

@@ -93,7 +93,7 @@ fn options(model: &Model) -> Vec<Condition> {
 
 /// Members that soon accept no more clients. etcd itself warns at the same share.
 fn many_open_files(model: &Model) -> impl Iterator<Item = Condition> {
-    model.record.seats.names().filter_map(|pod| {
+    model.pods().filter_map(|pod| {
         let OpenFiles { used, limit } = model.seen(pod).disk_room?.etcd?.open_files?;
         (used * 10 >= limit * 8).then(|| {
             let cause = format!(

@@ -102,11 +102,8 @@ fn remedy(model: &Assessment<'_>, subject: &Subject, code: Code) -> Remedy {
             ))
         }
         (Code::SwitchingAuth, _)
-            if let Some(pod) = model
-                .record
-                .seats
-                .names()
-                .find(|pod| !model.status(*pod).is_serving()) =>
+            if let Some(pod) =
+                model.pods().find(|pod| !model.status(*pod).is_serving()) =>
         {
             Remedy::manual(format!(
                 "Resume, repair or replace {pod} first. Authentication is enabled once all members serve"

@@ -1,6 +1,6 @@
 //! Calls that Mesos or etcd keeps refusing, with their reasons.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
+use etcd_conditions::{Action, Code, Condition, Remedy, Subject};
 
 use crate::health::quorum;
 use crate::model::Model;
@@ -68,14 +68,11 @@ pub(super) fn mesos_remedy(permission: Option<&str>) -> Remedy {
 }
 
 pub(super) fn etcd_remedy(model: &Model) -> Remedy {
-    let mut pods = model.record.seats.names();
+    let mut pods = model.pods();
     match pods.find(|pod| quorum::leads(model, &model.record, *pod)) {
         Some(leader) => Remedy::command(
             "Check that all members reach each other, and read the leader's log with",
-            Action::ShowLogs {
-                pod: Pod(leader),
-                executor: false,
-            },
+            Action::logs(leader),
         ),
         None => Remedy::manual("Bring back a majority of the members"),
     }

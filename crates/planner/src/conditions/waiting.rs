@@ -110,14 +110,8 @@ pub(super) fn with_remedies(
     let pod = Pod(index);
     let host = model.record.seats.get(index).and_then(Seat::hostname);
     let host = host.map(|host| host.0).unwrap_or_default();
-    let replace = Action::ReplacePod {
-        pod,
-        elsewhere: false,
-    };
-    let logs = Action::ShowLogs {
-        pod,
-        executor: false,
-    };
+    let replace = Action::replace(pod.0);
+    let logs = Action::logs(pod.0);
     let offers = || {
         Remedy::command(
             "See why each offer was refused:",
@@ -163,9 +157,12 @@ pub(super) fn with_remedies(
         }
         Code::BackOff | Code::VolumeUnusable => {
             let restart = Action::RestartPod { pod };
-            let text = format!("Correct the failure on agent {host}, then run {restart}");
+            let logs = Action::executor_logs(index);
+            let text = format!(
+                "Correct the failure that {logs} shows on agent {host}, then run {restart}"
+            );
             vec![
-                Remedy::new(text, [Action::RepairHost { host }, restart]),
+                Remedy::new(text, [logs, Action::RepairHost { host }, restart]),
                 Remedy::command("If you cannot, run", replace)
                     .only_if(Precondition::NothingElseHelps),
             ]

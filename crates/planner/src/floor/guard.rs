@@ -12,7 +12,7 @@ use crate::health::{
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
-use crate::model::member_status::{MemberStatus, Operation, Symptom};
+use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberSeen;
 use crate::model::offer::{AgentId, TaskId};
 use crate::model::record::{Cluster, Seat, StopCause};
@@ -268,6 +268,14 @@ fn quorum_ground(
     let count = VoterCount::of(model, record, |other| {
         other != pod && witnesses.see_serving(model, other)
     });
+    let is_unprobed =
+        |pod: &PodIndex| model.status(*pod).gap() == Some(Gap::NotProbedYet);
+    if count.allows_stop().is_err()
+        && let Some(unprobed) = record.seats.names().find(is_unprobed)
+    {
+        let why = Cause::NotAsked(unprobed);
+        return Err(WaitingReason::WaitingForOthers { why });
+    }
     count.allows_stop()?;
     let mut others = record.seats.iter().filter(|(other, _)| *other != pod);
     if let Some((busy, _)) =
@@ -304,7 +312,6 @@ fn is_being_worked_on(
     seat: &Seat,
     witnesses: Witnesses,
 ) -> bool {
-    let is_lost = model.is_unreachable(pod);
     let is_restarting = seat.launch.as_ref().is_some_and(|launch| {
         let is_relaunch = launch.follows_stop
             && seat.failures.in_a_row == 0
@@ -320,7 +327,7 @@ fn is_being_worked_on(
     };
     (is_restarting || seat.membership.joins())
         && seat.wish.paused.is_none()
-        && !is_lost
+        && !model.is_unreachable(pod)
         && !planned::is_stop_overdue(model, pod)
         && !has_fault_of_its_own()
 }
@@ -348,9 +355,13 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
         .status(pod)
         .has_failed_for(member_status::DOWN_AFTER, draft.now())
         && model.availability(pod).is_inactive();
+    // These serve without it, whatever their links report.
+    let serving = draft.record.seats.iter().filter(|(other, seat)| {
+        !seat.is_told_to_stop() && draft.status(*other).is_serving()
+    });
     if !is_silent {
         None
-    } else if draft.count_without(pod).is_majority() {
+    } else if serving.count() >= quorum::majority(quorum::voter_count(&draft.record)) {
         Some(StopGround::QuorumKept)
     } else {
         is_idle_without_quorum(draft, pod).then_some(StopGround::NobodyIsServed)

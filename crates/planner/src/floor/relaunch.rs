@@ -34,6 +34,19 @@ pub(crate) fn obstacle(
             "the member would get no certificates, since the scheduler's clock is {skew} that of its host"
         ));
     }
+    let next_files = match cause {
+        StopCause::Restart => recipe.and_then(|next| next.tuning.certificate.clone()),
+        StopCause::Roll => model.target.recipe_for(seat).tuning.certificate,
+        _ => None,
+    };
+    if let Some(error) = certificates::file_error(model, pod)
+        && error.prevents_start
+        && next_files.as_ref() == Some(&error.files)
+        && !is_unresponsive
+    {
+        let why = format!("etcd could not start again, since {}", error.cause);
+        return Some(WaitingReason::NoCertificates { why });
+    }
     // The other causes may bring another recipe.
     if let Some(recipe) =
         recipe.filter(|_| cause == StopCause::Restart && !is_unresponsive)

@@ -1,6 +1,6 @@
 //! etcd's alarms. Each member's status lists all alarms of the cluster.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Report};
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
 use etcd_launch::{MemberId, PodIndex};
 
 use crate::health::{member_list, quorum};
@@ -40,7 +40,7 @@ fn still_raised(model: &Model) -> Vec<Alarm> {
 }
 
 fn reported_by(model: &Model, asked_at: impl Fn(Timestamp) -> bool) -> Vec<Alarm> {
-    let answers = model.record.seats.names().filter(|index| {
+    let answers = model.pods().filter(|index| {
         let probe = model.seen(*index).probe.as_ref();
         probe.is_some_and(|probe| asked_at(probe.at))
     });
@@ -213,10 +213,7 @@ pub(crate) fn full_databases(
         if !seat.votes() || seat.is_to_be_replaced() || seat.wish.paused.is_some() {
             return Some(Condition::of_service(Code::NoSpace, cause));
         }
-        let replace = Action::ReplacePod {
-            pod: Pod(pod),
-            elsewhere: false,
-        };
+        let replace = Action::replace(pod);
         let remedy = Remedy::command(
             format!("Writes depend on {pod}: bring it back, or run"),
             replace,

@@ -101,7 +101,7 @@ pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -
 pub(crate) fn disputed_majority(
     model: &Assessment<'_>,
 ) -> Option<(PodIndex, Vec<PodIndex>)> {
-    model.record.seats.names().find_map(|source| {
+    model.pods().find_map(|source| {
         let answer = quorum::fresh_answer(model, source).filter(|answer| {
             answer.linearizable
                 && !answer.members.is_empty()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_launch::room::{TOLD_EVERY, TOLD_WITHOUT_QUORUM_EVERY};
 use etcd_launch::{Phase, PodIndex};
 
-use super::quorum;
+use super::{certificates, quorum};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, Availability};
 use crate::model::observed::{NoAnswer, TaskState};
@@ -48,7 +48,9 @@ fn by_executor(model: &Model, pod: PodIndex) -> Option<Availability> {
     // A member without a quorum writes nothing, and a slow one does. After a later status, it may answer.
     let is_proof = fails_for_executor(model, pod)
         && report.log_end.is_some()
-        && model.task(pod).is_none_or(|task| task.at <= report.at);
+        && model.task(pod).is_none_or(|task| task.at <= report.at)
+// Such files exclude the executor too, but no client that is connected.
+&& certificates::file_error(model, pod).is_none();
     is_proof.then_some(Availability::Unresponsive)
 }
 

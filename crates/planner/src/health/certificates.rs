@@ -1,10 +1,10 @@
-//! Certificates that have expired. A member's executor does not notice that, since it
-//! does not verify the certificate of its own etcd.
+//! Certificates with which no new client connects, while their members may well take part in Raft.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Verdict};
+use etcd_conditions::{Action, Code, Condition, Remedy, Subject, Verdict};
 use etcd_launch::PodIndex;
+use etcd_launch::health::CertificateError;
 
-use crate::health::{clocks, quorum};
+use crate::health::{clocks, links, quorum};
 use crate::model::Model;
 
 /// Whether clients cannot connect to a member because its certificate has expired.
@@ -19,29 +19,53 @@ pub(crate) fn has_expired(model: &Model, pod: PodIndex) -> bool {
         && quorum::fresh_answer(model, pod).is_none()
 }
 
-pub(crate) fn expired(model: &Model, pod: PodIndex) -> Condition {
-    let cause = "its certificate has expired, so clients cannot connect to it";
-    Condition::new(Code::CertificateExpired, pod, cause).with([renewal(
-        model,
-        pod,
-        "on its agent",
-    )])
+/// What the executor has found in the pre-issued files.
+pub(crate) fn file_error(model: &Model, pod: PodIndex) -> Option<&CertificateError> {
+    let (_, report) = links::report(model, pod)?;
+    report.diagnostics.certificate_error.as_ref()
+}
+
+pub(crate) fn fault(model: &Model, pod: PodIndex, place: &str) -> Option<Condition> {
+    // An answer refutes the executor's finding.
+    let (code, cause, remedy) = if let Some(error) = file_error(model, pod)
+        && quorum::fresh_answer(model, pod).is_none()
+    {
+        let (host, [file, key]) = (&model.placement(pod)?.hostname, error.files.clone());
+        let cause = format!(
+            "new clients cannot connect: on agent {host}, {}",
+            error.cause
+        );
+        let text = format!(
+            "Put the right certificate and key into {file} and {key} {place}. No restart is needed"
+        );
+        (
+            Code::CertificateUnusable,
+            cause,
+            Remedy::new(text, [Action::ReplaceCertificate { file }]),
+        )
+    } else if has_expired(model, pod) {
+        let cause = "its certificate has expired, so clients cannot connect to it".into();
+        (Code::CertificateExpired, cause, renewal(model, pod, place))
+    } else {
+        return None;
+    };
+    Some(Condition::new(code, pod, cause).with([remedy]))
 }
 
 /// Holds if no running voter has a valid certificate.
 pub(crate) fn outage(model: &Model) -> Option<Condition> {
     let mut running = quorum::voters(&model.record);
-    running.retain(|pod| {
-        let is_lost = model.is_unreachable(*pod);
-        !is_lost && model.record.seats[*pod].runs()
-    });
-    let first = *running.first()?;
-    running.iter().all(|pod| has_expired(model, *pod)).then(|| {
-        let cause = "the members' certificates have expired, so clients cannot connect";
-        let mut condition = Condition::of_service(Code::CertificateExpired, cause);
-        condition.impact = Verdict::Down;
-        condition.with([renewal(model, first, "on every agent")])
-    })
+    running.retain(|pod| !model.is_unreachable(*pod) && model.runs(*pod));
+    let faults = running
+        .iter()
+        .map(|pod| fault(model, *pod, "on every agent"));
+    let mut outage = faults.collect::<Option<Vec<_>>>()?.into_iter().next()?;
+    (outage.subject, outage.impact) = (Subject::Service, Verdict::Down);
+    if outage.code == Code::CertificateExpired {
+        outage.cause =
+            "the members' certificates have expired, so clients cannot connect".into();
+    }
+    Some(outage)
 }
 
 fn renewal(model: &Model, pod: PodIndex, place: &str) -> Remedy {
@@ -55,10 +79,7 @@ fn renewal(model: &Model, pod: PodIndex, place: &str) -> Remedy {
         ),
         None => Remedy::command(
             "Check the clocks of the hosts, and read why it was not renewed:",
-            Action::ShowLogs {
-                pod: Pod(pod),
-                executor: true,
-            },
+            Action::executor_logs(pod),
         ),
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn skew(model: &Model, pod: PodIndex) -> Option<String> {
 
 /// One condition if several hosts agree with each other, and otherwise one for each host that differs.
 pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
-    let pods = model.record.seats.names();
+    let pods = model.pods();
     let skews: Vec<_> = pods
         .filter(|pod| readings(model, *pod).is_some())
         .map(|pod| (pod, skew(model, pod)))

@@ -22,6 +22,9 @@ use crate::turn::draft::Draft;
 /// Crashes belong to one series while they are less than this apart.
 pub(crate) const CRASH_SERIES_ENDS_AFTER: Duration = Duration::from_secs(300);
 
+/// Every member has seen the election that the scheduler has asked for within this time.
+const LEADER_MOVES_WITHIN: Duration = Duration::from_secs(15);
+
 pub(crate) fn record_probe(model: &mut Model, pod: PodIndex, probe: Probe) {
     let (at, answer) = (probe.at, probe.answer.as_ref().ok());
     let has_quorum =
@@ -39,7 +42,7 @@ pub(crate) fn record_probe(model: &mut Model, pod: PodIndex, probe: Probe) {
     let before = seen.probe.replace(probe).and_then(|old| old.answer.ok());
     record_progress(model, pod, before.map(|answer| answer.raft_applied_index));
     let status = member_status::of(model, pod);
-    record_status(model, pod, status);
+    record_status(model, pod, status, at);
     // On a busy machine some answers come too late, which is no break.
     if status.gap() != Some(Gap::MissedProbe) {
         model.see(pod, |seen| {
@@ -63,12 +66,19 @@ fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>
     let is_behind = member_status::lag(model, pod).is_some_and(|lag| lag > 0);
     let answer = quorum::fresh_answer(model, pod);
     let has_applied = answer.map(|answer| answer.raft_applied_index) != applied_before;
-    let follows_leader = answer.is_some_and(|answer| answer.leader.is_some());
+    let term = answer.and_then(|answer| answer.leader.and(Some(answer.raft_term)));
+    let moved_at = model.evidence.leader_moved_at;
     let is_learner = answer.is_some_and(|answer| answer.is_learner);
     let is_starting = is_learner || planned::is_new_launch(model, pod);
     let Some(evidence) = model.history_mut(pod) else {
         return;
     };
+    if let Some(term) = term
+        && evidence.term.replace(term).is_some_and(|old| old < term)
+        && moved_at.is_none_or(|at| now.since(at) > LEADER_MOVES_WITHIN)
+    {
+        evidence.interruptions.record_election(now);
+    }
     if is_behind && !has_applied {
         evidence.stalled_since.get_or_insert(now);
     } else {
@@ -76,7 +86,7 @@ fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>
         // A voter that is not behind has nothing left to catch up on.
         let has_served = evidence.unavailable_since.is_none();
         let catches_up = is_behind && applied_before.is_some();
-        if follows_leader && is_starting && !has_served && (catches_up || is_learner) {
+        if term.is_some() && is_starting && !has_served && (catches_up || is_learner) {
             evidence.progress_at = Some(now);
         }
     }
@@ -89,6 +99,13 @@ pub(crate) fn record_client_check(
 ) {
     let now = model.clock;
     if let Some(evidence) = model.history_mut(pod) {
+        if let Err(ClientCheckError::Stalled(duration)) = result {
+            // The wait for a start or a defragmentation is planned.
+            let since = now.minus(duration);
+            return evidence
+                .interruptions
+                .record(Some(since).max(evidence.excused_at), now);
+        }
         if result.is_ok() {
             evidence.client_check_passed_at = Some(now);
         }
@@ -126,7 +143,7 @@ pub(crate) fn record_task_end(
     }
     if let Some(evidence) = model.history_mut(pod) {
         (evidence.progress_at, evidence.client_check_passed_at) = (None, None);
-        evidence.client_check_error = None;
+        (evidence.client_check_error, evidence.term) = (None, None);
         // A restart or an update was the operator's answer to the crashes.
         if kind == EndKind::Asked {
             evidence.restarts.in_series = 0;
@@ -225,11 +242,11 @@ pub(crate) fn record_pass(model: &mut Model) {
         {
             model.evidence.failed_pods.insert(pod);
         }
-        record_status(model, pod, status);
+        record_status(model, pod, status, model.clock);
     }
 }
 
-fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus) {
+fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus, at: Timestamp) {
     let now: Timestamp = model.clock;
     let is_formed = model.record.cluster.is_formed();
     let launch = model.running(pod);
@@ -241,6 +258,9 @@ fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus) {
     let Some(evidence) = model.history_mut(pod) else {
         return;
     };
+    let is_gap = status.is_fault()
+        || matches!(status.gap(), Some(Gap::MissedProbe | Gap::Election));
+    evidence.interruptions.record(is_gap.then_some(at), now);
     track(&mut evidence.stopping_since, is_stopping, now);
     if status.is_serving() {
         (evidence.unavailable_since, evidence.served_in) = (None, generation);

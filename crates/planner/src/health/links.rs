@@ -226,13 +226,7 @@ pub(crate) fn restart_remedy(
 
 pub(crate) fn restart_if_hanging(pod: PodIndex) -> Remedy {
     let pod = Pod(pod);
-    let (logs, restart) = (
-        Action::ShowLogs {
-            pod,
-            executor: false,
-        },
-        Action::RestartPod { pod },
-    );
+    let (logs, restart) = (Action::logs(pod.0), Action::RestartPod { pod });
     Remedy::new(
         format!("If {logs} shows no progress, run {restart}"),
         [logs, restart],
@@ -244,9 +238,7 @@ pub(crate) fn restart_if_hanging(pod: PodIndex) -> Remedy {
 pub(crate) fn unconfirmed(model: &Assessment<'_>, to: PodIndex) -> Option<Cause> {
     let launched = model.running(to)?.issued;
     let mut others = model
-        .record
-        .seats
-        .names()
+        .pods()
         .filter(|from| *from != to && model.status(*from).is_serving());
     let from = others.find(|from| {
         let seen = model.seen(*from);

@@ -37,7 +37,7 @@ pub(crate) struct MemberList<'m> {
 /// The member list from a member that has just confirmed it with a quorum.
 pub(crate) fn member_list<'m>(model: &'m Assessment<'_>) -> Option<MemberList<'m>> {
     let asked = model.observed.membership_asked;
-    let answers = model.record.seats.names().filter_map(|index| {
+    let answers = model.pods().filter_map(|index| {
         let at = model.seen(index).probe.as_ref()?.at;
         Some((index, at, quorum::fresh_answer(model, index)?))
     });
@@ -64,11 +64,9 @@ pub(crate) fn members_now<'m>(model: &'m Assessment<'_>) -> Option<&'m [MemberSe
 
 /// The newest member list that any member has. Members know it without a quorum, too.
 pub(crate) fn unconfirmed<'m>(draft: &Draft<'m>) -> Option<&'m [MemberSeen]> {
-    let seats = draft.model.record.seats.names();
-    let answers = seats.filter_map(|index| quorum::fresh_answer(draft.model, index));
-    let answers =
-        answers.filter(|answer| answers::has_credible_list(draft.model, answer));
-    let newest = answers.max_by_key(|it| it.raft_applied_index)?;
+    let (_, newest) = quorum::answers(draft.model)
+        .filter(|(_, answer)| answers::has_credible_list(draft.model, answer))
+        .max_by_key(|(_, answer)| answer.raft_applied_index)?;
     Some(&newest.members)
 }
 
@@ -170,13 +168,9 @@ pub(crate) fn is_settled(draft: &Draft<'_>, index: PodIndex) -> bool {
 
 /// The voter that is furthest behind, if it is too far behind the others.
 pub(crate) fn lagging(model: &Model) -> Option<Cause> {
-    let voters = quorum::voters(&model.record);
-    let answers = voters.iter().filter_map(|voter| {
-        Some((
-            *voter,
-            quorum::fresh_answer(model, *voter)?.raft_applied_index,
-        ))
-    });
+    let answers = quorum::answers(model)
+        .filter(|(pod, _)| model.record.seats[*pod].membership.has_vote())
+        .map(|(pod, answer)| (pod, answer.raft_applied_index));
     let newest = answers.clone().map(|(_, applied)| applied).max()?;
     let (pod, applied) = answers.min_by_key(|(_, applied)| *applied)?;
     let entries = newest - applied;

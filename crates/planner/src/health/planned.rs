@@ -83,8 +83,7 @@ pub(super) fn operation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Ope
     if !record.cluster.is_formed() {
         return Some(Operation::Bootstrap);
     }
-    let is_lost = model.is_unreachable(pod);
-    if is_lost || record.volume_fault(pod).is_some() {
+    if model.is_unreachable(pod) || record.volume_fault(pod).is_some() {
         return None;
     }
     if seat.wish.paused.is_some() || seat.running().is_some_and(|launch| launch.paused) {

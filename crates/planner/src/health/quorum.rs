@@ -39,9 +39,12 @@ pub fn fresh_answer(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
 }
 
 /// All fresh answers.
-pub(crate) fn answers(model: &Model) -> impl Iterator<Item = (PodIndex, &MemberAnswer)> {
-    let pods = model.record.seats.names();
-    pods.filter_map(|pod| Some((pod, fresh_answer(model, pod)?)))
+pub(crate) fn answers(
+    model: &Model,
+) -> impl Iterator<Item = (PodIndex, &MemberAnswer)> + Clone {
+    model
+        .pods()
+        .filter_map(|pod| Some((pod, fresh_answer(model, pod)?)))
 }
 
 /// Whether a pod's member is a healthy voter by its newest answer. It has the recorded

@@ -12,7 +12,7 @@ use crate::health::{availability, certificates, links, member_status, quorum};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, Availability};
 use crate::model::member_status::{Gap, Symptom};
-use crate::model::record::{Record, Restore, Seat, VolumeFault};
+use crate::model::record::{Record, Seat, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::words::WaitingReason;
 
@@ -80,7 +80,7 @@ impl Outage {
             Outage::ShutOut {
                 is_served, members, ..
             } => WaitingReason::ShutOut { is_served, members },
-            Outage::Rejected(condition) if condition.code == Code::CertificateExpired => {
+            Outage::Rejected(condition) if condition.code != Code::UsersAreOn => {
                 waits!(ShutOut, "{condition}")
             }
             Outage::Rejected(condition) => condition.into(),
@@ -115,8 +115,7 @@ pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<O
     let record = &model.record;
     let has_lost_all = record.seats.values().any(|seat| seat.membership.is_lost())
         && !record.seats.values().any(Seat::votes);
-    let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
-    (has_lost_all && !is_restored && record.cluster.is_formed()).then(|| {
+    (has_lost_all && !record.is_restoring() && record.cluster.is_formed()).then(|| {
         no_quorum(
             model,
             "the data of all members is lost".to_owned(),
@@ -154,15 +153,15 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
             Availability::Stopped | Availability::AgentUnreachable => {
                 down.push((pod, why))
             }
-            _ if status.gap().is_some_and(Gap::is_transient) => left.push(pod),
-            Availability::NotStarted | Availability::Unresponsive => {
-                down.push((pod, why))
-            }
             // The advice must not vanish at each attempt.
             Availability::Silent
                 if status.symptom().is_some() || model.is_retrying_launch(pod) =>
             {
                 down.push((pod, "starts again after a failure".to_owned()))
+            }
+            _ if status.gap().is_some_and(Gap::is_transient) => left.push(pod),
+            Availability::NotStarted | Availability::Unresponsive => {
+                down.push((pod, why))
             }
             _ if status.is_fault() => silent.push((pod, why)),
             _ => left.push(pod),
@@ -295,26 +294,13 @@ fn without_leader(
         .first()
         .filter(|_| answering.len() - failing.len() < needed)?;
     let port = model.placement(pod)?.needs.peer_port;
-    let logs = Action::ShowLogs {
-        pod: Pod(pod),
-        executor: false,
-    };
+    let logs = Action::logs(pod);
     let check = format!(
         "Check port {port} between the members' hosts, and their disks. Then read {logs}"
     );
     let mut remedies = vec![Remedy::new(check, [Action::CheckNetwork, logs])];
-    remedies.extend(
-        model
-            .record
-            .seats
-            .names()
-            .flat_map(|pod| repairs(model, pod)),
-    );
-    let running = model
-        .record
-        .seats
-        .names()
-        .filter(|pod| runs_within_reach(model, *pod));
+    remedies.extend(model.pods().flat_map(|pod| repairs(model, pod)));
+    let running = model.pods().filter(|pod| runs_within_reach(model, *pod));
     remedies.extend(links::restart_remedy(model, running));
     let cause = format!(
         "{} voters answer, but {pod} {symptom}, and none serves",
@@ -526,9 +512,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
         return false;
     };
     let takes_part = |pod: PodIndex| {
-        let is_reachable = model
-            .task(pod)
-            .is_some_and(|task| !task.state.is_out_of_reach());
+        let is_reachable = model.task(pod).is_some() && !model.is_unreachable(pod);
         // A member that has come back needs time. Restarts that an operator tries must not put off the advice.
         let launch = model.running(pod).filter(|launch| {
             !launch.paused && (launch.follows_stop || is_long_ago(launch.issued))

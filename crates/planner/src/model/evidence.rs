@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use etcd_launch::{MemberId, PodGeneration, PodIndex};
 
+use super::interruptions::Interruptions;
 use super::retries::Retries;
 use super::waits::Waits;
 use crate::model::Model;
@@ -19,6 +20,8 @@ pub enum ClientCheckError {
     CaExpired,
     /// Any other error, as the client got it.
     Failed(String),
+    /// A read has succeeded, but only after this long.
+    Stalled(std::time::Duration),
 }
 
 /// etcd's authentication, as it was read back.
@@ -48,6 +51,7 @@ pub(crate) struct Evidence {
     pub(crate) revision: Option<RevisionSeen>,
     /// When a member was last seen to be added or removed.
     pub(crate) members_changed_at: Timestamp,
+    pub(crate) leader_moved_at: Option<Timestamp>,
     pub(crate) retries: Retries,
     pub(crate) waits: Waits,
 }
@@ -81,6 +85,9 @@ pub(crate) struct MemberHistory {
     /// Of the newest check.
     pub(crate) client_check_error: Option<ClientCheckError>,
     pub(crate) restarts: Restarts,
+    pub(crate) interruptions: Interruptions,
+    /// The last term in which its current task had a leader.
+    pub(crate) term: Option<u64>,
     /// Whether the newest probe has reached another cluster.
     pub(crate) other_cluster_answers: bool,
     /// Whether the member list in its newest answer differs from that in the one before.

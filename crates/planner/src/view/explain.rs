@@ -9,7 +9,7 @@ use crate::changes::restore::sources;
 use crate::floor::plan_order;
 use crate::health::{member_status, planned, quorum_loss};
 use crate::members::recipe;
-use crate::model::member_status::Symptom;
+use crate::model::member_status::{MemberStatus, Operation, Symptom};
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
 use crate::model::record::{Membership, PlacementStage};
@@ -90,6 +90,13 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
         let why = why.clone();
         return Some(WaitingReason::NoCertificates { why });
     }
+    // A launch's failure stays the cause until a launch works.
+    if draft.model.is_retrying_launch(index)
+        && draft.record.volume_fault(index).is_none()
+        && let Some(why) = &seat.failures.last
+    {
+        return Some(waits!(BackOff, "launching again after a failure: {why}"));
+    }
     let just_launched =
         draft.accepts.contains_key(&index) || draft.accept_in_flight(index);
     match draft.model.task(index) {
@@ -157,18 +164,25 @@ fn reason_of_task(
             WaitingReason::Stopping
         }
         TaskState::Starting | TaskState::Running => {
-            let phase = seen.report.as_ref().map(|report| &report.phase);
-            match phase {
-                Some(Phase::Answering { .. }) => not_healthy(draft, index),
-                Some(phase) => WaitingReason::Launching {
-                    phase: phase.to_string(),
-                },
+            let phase = match draft.model.phase(index) {
+                None if seen.state == TaskState::Starting => {
+                    "the agent prepares etcd".into()
+                }
+                Some(Phase::Answering { .. })
+                    if matches!(
+                        draft.status(index),
+                        MemberStatus::OutOfService {
+                            operation: Operation::Start
+                        }
+                    ) =>
+                {
+                    "waiting for etcd to serve".into()
+                }
                 // Mesos repeats no reports to a scheduler that has restarted.
-                None if seen.state == TaskState::Running => not_healthy(draft, index),
-                None => WaitingReason::Launching {
-                    phase: "the agent prepares etcd".into(),
-                },
-            }
+                None | Some(Phase::Answering { .. }) => return not_healthy(draft, index),
+                Some(phase) => phase.to_string(),
+            };
+            WaitingReason::Launching { phase }
         }
     }
 }

@@ -88,10 +88,7 @@ fn lost_zone(model: &Model, seat: &Seat) -> Option<Condition> {
             )),
         )
     } else if seat.placement.is_some() && target.replace_after_ms.is_none() {
-        let replace = Action::ReplacePod {
-            pod: Pod(name),
-            elsewhere: false,
-        };
+        let replace = Action::replace(name);
         (
             format!("{name} waits for it, since service.replace_after is not set"),
             Some(Remedy::command("To move the pod, run", replace)),

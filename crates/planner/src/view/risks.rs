@@ -90,10 +90,7 @@ fn deleted_data(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     };
     let remedy = match (validate(NewPlace::InPlace), validate(NewPlace::Any)) {
         (Ok(_), _) => copy(Action::ResetPod { pod: Pod(pod) }),
-        (_, Ok(_)) => copy(Action::ReplacePod {
-            pod: Pod(pod),
-            elsewhere: false,
-        }),
+        (_, Ok(_)) => copy(Action::replace(pod)),
         (_, Err(refusal)) => {
             let (backup, is_alone) =
                 (Action::CreateBackup, quorum::voters(&model.record) == [pod]);

@@ -121,7 +121,8 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
-const REGRESSIONS: [(&str, u64); 7] = [
+const REGRESSIONS: [(&str, u64); 8] = [
+    ("members_do_not_meet", 36),
     ("every_plan_is_told_everything", 992),
     ("the_framework_is_torn_down", 666),
     ("restores_meet_unmounted_disks", 799),
@@ -144,10 +145,13 @@ fn check_seeds(name: &str, count: u64, each: impl Fn(u64) -> Result<Ending, Stri
     let started = std::time::Instant::now();
     let mut without_quorum = 0;
     let mut failures: Vec<String> = Vec::new();
+    let first: u64 = std::env::var("ETCD_SIMULATION_FIRST_SEED")
+        .map_or(0, |seed| seed.parse().unwrap());
+    let range = first..first + count;
     let regressions = REGRESSIONS
         .iter()
-        .filter(|(suite, seed)| *suite == name && *seed >= count);
-    for seed in (0..count).chain(regressions.map(|(_, seed)| *seed)) {
+        .filter(|(suite, seed)| *suite == name && !range.contains(seed));
+    for seed in range.clone().chain(regressions.map(|(_, seed)| *seed)) {
         match each(seed) {
             Ok(Ending::Well) => {}
             Ok(Ending::WithoutQuorum) => without_quorum += 1,
@@ -266,7 +270,12 @@ suites! {
 
     /// No pass reports a fault.
     planned_work_raises_no_alarm [60]: |seed| started(by_seed(seed, &STRATEGIES), service(by_seed(seed / 4, &[3, 3, 5, 1]), 6)),
-        Faults { planned_until: 400, crash: by_seed(seed / 16, &[40, u64::MAX]), ..Faults::NONE };
+        Faults { planned_until: 400, delays: by_seed(seed / 3, &[0, 4]), crash: by_seed(seed / 16, &[40, u64::MAX]), ..Faults::NONE };
+
+    /// Replacements, restarts, growth and shrinking, while things break between a decision and its effect.
+    effects_are_delayed [100]: |seed|
+        service(by_seed(seed / 2, &[3, 3, 5]), by_seed(seed / 6, &[0, 2])),
+        Faults { delays: 3, replacements: 40, changes: 40, restarts: 60, ..at_times(seed, faults(200, 60, 30)) };
 
     transient_faults_and_crashes: |seed|
         service(by_seed(seed, &[1, 3, 3, 5]), 0),
@@ -553,6 +562,29 @@ fn permanent_faults_end_with_the_remedies() {
             })
         },
     );
+}
+
+#[test]
+fn repeated_gaps_are_a_fault() {
+    check_seeds("repeated_gaps_are_a_fault", seeds(100), |seed| {
+        let service = Service {
+            replace_after_ms: Some(60_000),
+            ..service(by_seed(seed, &[3, 3, 5]), 1)
+        };
+        explained(seed, World::new(seed, service, Faults::NONE), |world| {
+            world.flap().map(|()| Ending::Well)
+        })
+    });
+}
+
+#[test]
+fn one_election_raises_no_alarm() {
+    check_seeds("one_election_raises_no_alarm", seeds(100), |seed| {
+        let world = World::new(seed, service(by_seed(seed, &[3, 5]), 0), Faults::NONE);
+        explained(seed, world, |world| {
+            world.elect_once().map(|()| Ending::Well)
+        })
+    });
 }
 
 #[test]

@@ -39,9 +39,11 @@ use etcd_planner::{
 mod advice;
 mod checks;
 mod deadlines;
+mod delays;
 mod earlier_release;
 mod executors;
 mod faults;
+mod flapping;
 mod hidden_faults;
 mod host_away;
 mod injected;
@@ -207,6 +209,8 @@ pub(crate) struct Faults {
     pub(crate) uninstalled_at: Option<u64>,
     /// Until this tick, an operator does routine work and the scheduler crashes. Nothing else may happen.
     pub(crate) planned_until: u64,
+    /// An effect is delayed once in so many; 0 for never.
+    pub(crate) delays: u64,
 }
 
 impl Faults {
@@ -245,6 +249,7 @@ impl Faults {
         last_agent_is_full: 0,
         uninstalled_at: None,
         planned_until: 0,
+        delays: 0,
     };
 }
 
@@ -293,6 +298,7 @@ pub(crate) struct World {
     broken: Option<String>,
     /// Results that come at their ticks.
     later: Vec<(u64, Event)>,
+    delayed: delays::Queue,
     operator: operator::Operator,
     shut_out: shut_out::ShutOut,
     restores: restores::Restores,
@@ -457,6 +463,12 @@ impl Shell for World {
     fn issue(&mut self, id: EffectId, effect: Effect) -> Result<(), Stop> {
         self.calls += 1;
         self.note(|| format!("effect: {effect}"));
+        self.send(id, effect)
+    }
+}
+
+impl World {
+    fn deliver(&mut self, id: EffectId, effect: Effect) -> Result<(), Stop> {
         let lost = self.faulty() && self.chance.once_in(60);
         let done = if lost {
             Err("lost on its way".into())
@@ -481,9 +493,7 @@ impl Shell for World {
         }
         Ok(())
     }
-}
 
-impl World {
     pub(crate) fn new(seed: u64, service: Service, faults: Faults) -> Self {
         let target_id = TargetId("t1".into());
         let stored = Record::new(target_id.clone());
@@ -549,6 +559,7 @@ impl World {
             destroyed_data: None,
             broken: None,
             later: Vec::new(),
+            delayed: delays::Queue::new(),
             operator: operator::Operator::default(),
             shut_out,
             restores: restores::Restores::default(),
@@ -617,6 +628,7 @@ impl World {
             self.cut_the_power();
         }
         self.inject_hidden_faults();
+        self.deliver_delayed_effects()?;
         self.agents_step();
         self.executors_step()?;
         self.sustain_permanent_faults()?;
@@ -775,6 +787,7 @@ impl World {
         );
         self.inbox.clear();
         self.later.clear();
+        self.delayed.clear();
         self.connected = false;
         for agent in &mut self.agents {
             agent.offered = None;

@@ -43,6 +43,9 @@ const ELECTION: Duration = Duration::from_millis(200);
 /// A member that hangs delays the answers of the others by no more than this.
 const WAITS_FOR_OTHERS: Duration = Duration::from_millis(20);
 
+/// A read that takes this long is a gap in service, although it succeeds. It is etcd's default election timeout.
+const STALL: Duration = Duration::from_secs(1);
+
 /// Probes until the loop is gone.
 pub async fn probe_members(
     published: watch::Receiver<Arc<Published>>,
@@ -103,7 +106,11 @@ pub(crate) async fn probe_members_with(
                 () = &mut round_ends => break,
                 Some(first) = rounds.join_next(), if !rounds.is_empty() => {
                     let answers = with_others(first.ok(), &mut rounds).await;
-                    for Round { pod, connection, probe, check } in answers {
+                    for Round { pod, connection, probe, check, stall } in answers {
+                        if let Some(duration) = stall {
+                            let result = Err(ClientCheckError::Stalled(duration));
+                            let _ = results.send(Event::ClientChecked { pod, result }).await;
+                        }
                         asked.remove(&pod);
                         next_entry.note(pod, &probe);
                         clients.extend(connection.map(|connection| (pod, connection)));
@@ -187,6 +194,7 @@ struct Round {
     pod: PodIndex,
     connection: Option<Connection>,
     probe: Probe,
+    stall: Option<Duration>,
     /// When the client check began, and its result.
     check: Option<(Instant, Result<Option<i64>, ClientCheckError>)>,
 }
@@ -218,6 +226,7 @@ async fn ask(
         Err(error) => (None, Err(error.to_string().into())),
     };
     let is_confirmed = answer.as_ref().is_ok_and(|it| it.linearizable);
+    let stall = Some(since.elapsed()).filter(|took| is_confirmed && *took >= STALL);
     let mut check = None;
     if is_check_due && is_confirmed {
         check = Some((since, Box::pin(client_check::run(&client, &url)).await));
@@ -227,6 +236,7 @@ async fn ask(
         connection,
         probe: Probe { at, answer },
         check,
+        stall,
     }
 }
 

@@ -8,6 +8,7 @@ use etcd_api::tls::LATE_DAYS;
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Severity};
 use etcd_config::extra_flags::hazards;
 use etcd_launch::EtcdVersion;
+use etcd_planner::quorum;
 
 use super::{Facts, risk};
 use crate::api::alarms;
@@ -17,6 +18,30 @@ pub(super) fn alarms(facts: &Facts<'_>) -> Vec<Condition> {
     warnings
         .map(|warning| Condition::of_service(Code::Alarm, warning))
         .collect()
+}
+
+/// Disks explain an outage if so many take longer than a probe waits that the other members have no quorum.
+pub(super) fn explain_outage(facts: &Facts<'_>, conditions: &mut [Condition]) {
+    const STALLED_MS: u64 = 1000;
+    let mut stalled = slow_disks(facts);
+    stalled.retain(|disk| {
+        facts
+            .scheduler
+            .slow_disks
+            .iter()
+            .any(|(pod, fsync_ms)| disk.pod() == Some(*pod) && *fsync_ms >= STALLED_MS)
+    });
+    let voters = quorum::voter_count(&facts.published.record);
+    let costs_quorum = stalled.len() + quorum::majority(voters) > voters;
+    for outage in conditions {
+        if let Some(disk) = stalled.first().filter(|_| costs_quorum)
+            && [Code::ShutOut, Code::NoQuorum, Code::ClientCheckFailed]
+                .contains(&outage.code)
+        {
+            outage.cause = format!("{}. {}", outage.cause, disk.cause);
+            outage.remedies.splice(..0, disk.remedies.clone());
+        }
+    }
 }
 
 pub(super) fn slow_disks(facts: &Facts<'_>) -> Vec<Condition> {

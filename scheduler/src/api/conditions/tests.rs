@@ -250,3 +250,32 @@ fn each_fault_of_the_production_example_adds_its_finding() {
         [("no_api_tls".to_owned(), Serious)]
     );
 }
+
+#[test]
+fn stalled_disks_explain_an_outage_if_they_cost_the_quorum() {
+    use etcd_conditions::{Code, Condition, Remedy};
+
+    let mut published = samples::published(&samples::healthy_model());
+    published.conditions = vec![
+        Condition::of_service(Code::ShutOut, "no answer")
+            .with([Remedy::manual("Check the network")]),
+    ];
+    for (fsyncs_ms, advice) in [
+        ([6000, 6000], "Stop other work on the disk"),
+        ([6000, 200], "Check the network"),
+    ] {
+        let slow_disks = (0..).map(PodIndex).zip(fsyncs_ms).collect();
+        let scheduler = SchedulerFacts {
+            slow_disks,
+            ..SchedulerFacts::default()
+        };
+        let conditions = evaluate(&Facts {
+            published: &published,
+            options: &Options::default(),
+            samples: &[],
+            scheduler,
+        });
+        let step = etcd_api::next_step::most_urgent(&conditions).unwrap();
+        assert!(step.remedies[0].text.starts_with(advice), "{step}");
+    }
+}

@@ -56,13 +56,29 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
         ("etcd.tls_certificate" | "etcd.tls_ca_certificate", ..) => "Clients must trust the CA of the new certificate. Most read their CA file only at their \
             start, so restart them with it first.".to_owned(),
         ("etcd.client_port", ..) => format!("All addresses go away: {}. {update_lists}", addresses_from(0)),
-        ("node.count", Whole(from), Whole(to)) if to < from => format!("These addresses go away: {}. {update_lists}", addresses_from(*to)),
+        ("node.count", Whole(from), Whole(to)) if to < from => format!("These addresses go away: {}. {update_lists}{}", addresses_from(*to), shrink_obstacle(published, *to)),
         ("etcd.enable_v2", _, Switch(false)) => "Requests to /v2/keys fail.".to_owned(),
         ("etcd.max_request_bytes" | "etcd.max_txn_ops", Whole(from), Whole(to)) if to < from => format!("Requests above the new {} fail.", change.option),
         ("etcd.auto_compaction_period" | "etcd.auto_compaction_revisions", _, Whole(1..)) => "Reads and watches of compacted revisions fail.".to_owned(),
         _ if change.class == ChangeClass::RollingReplace => format!("All addresses may go away: {}. {update_lists}", addresses_from(0)),
         _ => return None,
     })
+}
+
+/// A sentence about the members that stay and do not serve, if there are any.
+fn shrink_obstacle(published: &Published, count: u64) -> String {
+    let pods = published.record.seats.names();
+    let missing: Vec<String> = pods
+        .filter(|pod| u64::from(pod.0) < count && !published.healthy.contains(pod))
+        .map(|pod| pod.to_string())
+        .collect();
+    if missing.is_empty() {
+        return String::new();
+    }
+    format!(
+        " The shrink keeps {count} healthy voters, so it ends only after the repair or replacement of {}.",
+        missing.join(", ")
+    )
 }
 
 fn of_authentication(users: Option<Vec<(String, bool)>>) -> String {

@@ -299,6 +299,17 @@ impl EventLoop {
             {
                 error.clone_into(&mut translated.words);
             }
+            // Mesos has no reason of its own for this.
+            if status.message().contains("Failed to fetch") {
+                let url = &self.wiring.files.base_url;
+                translated.words += &format!(
+                    " (the agent has to reach {url}, which scheduler.advertise_url sets, and any etcd.uri)"
+                );
+            }
+            // Reports were lost while the agent was away.
+            if status.reason() == v1::task_status::Reason::AgentReregistered {
+                self.request_health_reports(epoch);
+            }
             let words = &translated.words;
             info!(task = status.task_id.value, %words, "task status");
             self.wiring.backups.note_status(status);

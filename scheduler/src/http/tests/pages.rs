@@ -312,8 +312,9 @@ async fn a_slow_disk_is_named_while_it_is_slow() {
             None,
         );
         let status = service.get("/v1/status").await.body;
-        assert_eq!(status.contains("is slow"), is_slow, "{status}");
-        let said = "The disk of etcd-1 is slow: a WAL fsync takes 250 ms";
+        assert_eq!(status.contains("was slow"), is_slow, "{status}");
+        let said =
+            "The disk of etcd-1 was slow in the last minute: a WAL fsync took 250 ms";
         assert_eq!(status.contains(said), is_slow, "{status}");
     }
 }

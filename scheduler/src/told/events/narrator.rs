@@ -602,7 +602,7 @@ fn sentence_about(subject: &str, what: &What) -> String {
             format!("{subject} could not reserve resources on agent {host}")
         }
         What::PlacementLost { host, .. } => {
-            format!("{subject} lost its reservation on agent {host}")
+            format!("{subject} no longer has its reservation on agent {host}")
         }
         What::Launched { host, .. } => format!("{subject} is launched on agent {host}"),
         What::StopAsked { .. } => format!("{subject} is being stopped"),

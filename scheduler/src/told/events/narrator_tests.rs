@@ -144,7 +144,7 @@ fn places() {
             });
         },
         &[
-            "etcd-1 lost its reservation on agent agent-1.example because its agent is gone",
+            "etcd-1 no longer has its reservation on agent agent-1.example because its agent is gone",
             "etcd-1 is placed on agent agent-9.example",
         ],
     );

@@ -17,7 +17,7 @@ use super::hosts::{LoopDisk, Site};
 
 const ROOT_PASSWORD: &str = "only-for-this-test";
 const CA_IS_VALID_FOR: Duration = Duration::from_secs(60);
-const DROP_PEER_TRAFFIC: &str = "tcp dport 2380 drop; tcp sport 2380 drop";
+pub(super) const DROP_PEER_TRAFFIC: &str = "tcp dport 2380 drop; tcp sport 2380 drop";
 const DROP_LARGE_PEER_PACKETS: &str =
     "meta length > 1000 tcp dport 2380 drop; meta length > 1000 tcp sport 2380 drop";
 
@@ -44,6 +44,8 @@ pub(super) enum Fault {
     RootPasswordIsChanged,
     DatabaseIsFull,
     AgentIsSuspended,
+    KeyDoesNotMatch,
+    CertificateOfAnotherHost,
 }
 
 impl Fault {
@@ -51,6 +53,10 @@ impl Fault {
         match self {
             // The calendar picks the moment.
             Fault::CaExpires => &[Moment::AtRest],
+            // A new member would not start.
+            Fault::KeyDoesNotMatch | Fault::CertificateOfAnotherHost => {
+                &[Moment::AtRest, Moment::AfterRollingRestart]
+            }
             // These begin replacements of their own.
             Fault::LearnerCrashes | Fault::SnapshotNeverArrives => {
                 &[Moment::AtRest, Moment::AfterRollingRestart]
@@ -86,6 +92,8 @@ impl Fault {
             Fault::RootPasswordIsChanged => "etcdctl user passwd root",
             Fault::DatabaseIsFull => "no_space",
             Fault::AgentIsSuspended => "agent_unreachable",
+            Fault::KeyDoesNotMatch => "server.key does not match",
+            Fault::CertificateOfAnotherHost => "server.crt is not valid for",
         }
     }
 
@@ -119,6 +127,19 @@ impl Fault {
                 site.service
                     .set_option("etcd", "tls_ca_key", json!(root.join("ca.key")));
                 trust(site, &ca, []);
+            }
+            Fault::KeyDoesNotMatch | Fault::CertificateOfAnotherHost => {
+                trust(site, &tls::authority().unwrap().0, []);
+                issue(site, &site.addresses);
+                site.service.set_option("etcd", "tls_enabled", json!(true));
+                for (option, file) in [
+                    ("tls_certificate", "server.crt"),
+                    ("tls_key", "server.key"),
+                    ("tls_ca_certificate", "observer-ca.crt"),
+                ] {
+                    site.service
+                        .set_option("etcd", option, json!(root.join(file)));
+                }
             }
             Fault::AuthIsDisabled
             | Fault::RootPasswordIsChanged
@@ -244,6 +265,13 @@ impl Fault {
                 wait_for_authentication(site);
                 set_root_password(site, "changed-by-hand");
             }
+            Fault::KeyDoesNotMatch => {
+                let key = KeyPair::generate().unwrap().serialize_pem();
+                fs::write(site.service.root().join("server.key"), key).unwrap();
+            }
+            Fault::CertificateOfAnotherHost => {
+                issue(site, &[site.addresses[site.agents[0]]])
+            }
             Fault::DatabaseIsFull => write(&status, 90, 1 << 20).await,
             Fault::AgentIsSuspended => {
                 site.service.cluster.agents()[victim]
@@ -282,6 +310,9 @@ impl Fault {
                 }
             }
             Fault::DiskHangs => assert!(site.disks[victim].set_frozen(false)),
+            Fault::KeyDoesNotMatch | Fault::CertificateOfAnotherHost => {
+                issue(site, &site.addresses)
+            }
             Fault::LearnerCrashes => {}
             Fault::CaExpires => {
                 let ca = write_ca(site, Duration::from_secs(365 * 86_400));
@@ -356,6 +387,19 @@ fn write_ca(site: &Site, valid_for: Duration) -> String {
     fs::write(site.service.root().join("ca.crt"), &certificate).unwrap();
     fs::write(site.service.root().join("ca.key"), key.serialize_pem()).unwrap();
     certificate
+}
+
+/// Writes the pre-issued certificate that all members share.
+fn issue(site: &Site, hosts: &[std::net::Ipv4Addr]) {
+    let key = KeyPair::generate().unwrap();
+    let params =
+        CertificateParams::new(Vec::from_iter(hosts.iter().map(ToString::to_string)))
+            .unwrap();
+    let certificate = params
+        .signed_by(&key, &tls::authority().unwrap().1)
+        .unwrap();
+    fs::write(site.service.root().join("server.crt"), certificate.pem()).unwrap();
+    fs::write(site.service.root().join("server.key"), key.serialize_pem()).unwrap();
 }
 
 /// Makes the observer use TLS.

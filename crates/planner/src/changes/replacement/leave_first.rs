@@ -8,7 +8,7 @@ use crate::floor::stopping;
 use crate::health::{member_list, quorum, quorum_loss};
 use crate::members::giving_up;
 use crate::model::record::{
-    Exchange, Failures, Membership, ReplaceCause, Restore, Seat, StopCause,
+    Exchange, Failures, Membership, ReplaceCause, Seat, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{StopWouldCostQuorum, WaitingReason};
@@ -111,15 +111,13 @@ pub(super) fn reason(seat: &Seat) -> &'static str {
 
 /// A voter that was given up in place returns if the others lose their quorum before etcd has removed it.
 pub(crate) fn roll_back_without_quorum(draft: &mut Draft<'_>) {
-    let restore = draft.record.restore.as_ref();
-    let is_restoring = restore.is_some_and(Restore::is_under_way);
     for pod in draft.seat_names() {
         if let Membership::Lost {
             may_return: Some(voter),
             member_id,
             ..
         } = &draft.seat(pod).membership
-            && !is_restoring
+            && !draft.record.is_restoring()
             && draft.seat(pod).placement.is_some()
             && quorum_loss::outage(draft.model, |_| Vec::new()).is_some()
             && member_list::unconfirmed(draft).is_none_or(|list| {

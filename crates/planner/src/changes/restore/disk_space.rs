@@ -151,11 +151,7 @@ fn obstacle(
     pod: PodIndex,
     disk: &DiskRoom,
 ) -> Option<String> {
-    let is_served = draft
-        .record
-        .seats
-        .names()
-        .any(|pod| draft.status(pod).is_serving());
+    let is_served = draft.model.has_quorum();
     match restore.source()? {
         RestoreSource::Backup { bytes, .. } => {
             let flags = Flags {

@@ -270,7 +270,7 @@ pub fn judge_member(
     }
     let voters = quorum::voters(&model.record);
     // One is enough: it has just answered a read that needs a quorum.
-    if voters.iter().any(|voter| model.status(*voter).is_serving()) {
+    if model.has_quorum() {
         return Err(RestoreRefusal::HasQuorum);
     }
     if let Some(members) = why_shut_out(model) {

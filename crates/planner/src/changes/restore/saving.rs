@@ -378,9 +378,9 @@ fn may_upload(draft: &Draft<'_>) -> bool {
     let record = &draft.record;
     match &record.cluster {
         Cluster::Formed(new) => {
-            let is_restoring = record.restore.as_ref().is_some_and(Restore::is_under_way);
             record.staging.is_none()
-                && (!is_restoring || draft.now().since(new.since) >= REPORTS_WITHIN)
+                && (!record.is_restoring()
+                    || draft.now().since(new.since) >= REPORTS_WITHIN)
         }
         Cluster::Forming(_) => waits_for_space(record),
         Cluster::Unborn | Cluster::Abandoning { .. } => false,

@@ -169,3 +169,9 @@ impl Record {
         })
     }
 }
+
+impl super::Record {
+    pub(crate) fn is_restoring(&self) -> bool {
+        self.restore.as_ref().is_some_and(Restore::is_under_way)
+    }
+}

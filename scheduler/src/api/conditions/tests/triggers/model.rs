@@ -53,6 +53,17 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         let result = Err(ClientCheckError::CaExpired);
         scenario.apply(Event::ClientChecked { pod: POD, result });
     }),
+    (Code::CertificateUnusable, |scenario| {
+        let mut diagnostics = Diagnostics::default();
+        diagnostics.certificate_error = Some(Default::default());
+        scenario.advance(11);
+        scenario.report_health(POD, diagnostics);
+    }),
+    (Code::Flapping, |scenario| {
+        for term in 100..105 {
+            scenario.answer(&PODS, |answer| answer.raft_term = term);
+        }
+    }),
     (Code::ClockSkew, |scenario| {
         let mut diagnostics = Diagnostics::default();
         diagnostics.clock_ms = Some(scenario.model.clock.0 + 3_600_000);

@@ -1,0 +1,38 @@
+//! Members that keep failing and returning. No decision reads this.
+
+use etcd_conditions::{Action, Code, Condition, Remedy, Subject};
+use etcd_launch::PodIndex;
+
+use crate::health::quorum;
+use crate::model::Model;
+
+/// If most members have the fault, it is the cluster's, and replacing one would not help.
+pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+    let repeated = |pod| model.history(pod).interruptions.repeated(model.clock);
+    let mut pods = quorum::voters(&model.record);
+    let majority = quorum::majority(pods.len()).max(2);
+    pods.retain(|pod| repeated(*pod).is_some());
+    pods.sort_by_key(|pod| std::cmp::Reverse(repeated(*pod)));
+    let is_shared = pods.len() >= majority;
+    let condition = |&pod: &PodIndex| {
+        let ((gaps, elections), placement) = repeated(pod).zip(model.placement(pod))?;
+        let (subject, who, hosts) = if is_shared {
+            (
+                Subject::Service,
+                "the cluster ",
+                "the members' agents".to_owned(),
+            )
+        } else {
+            (pod.into(), "", format!("agent {}", placement.hostname))
+        };
+        let cause = format!(
+            "{who}keeps failing and recovering (in the last 2 minutes, gaps in service: {gaps}, leader elections: {elections})"
+        );
+        let check =
+            format!("Check {hosts} for packet loss, slow disks and CPU load, and read");
+        let remedy = Remedy::command(check, Action::logs(pod));
+        Some(Condition::new(Code::Flapping, subject, cause).with([remedy]))
+    };
+    let shown = pods.iter().take(if is_shared { 1 } else { pods.len() });
+    shown.filter_map(condition).collect()
+}

@@ -1,0 +1,49 @@
+//! A member's recent unplanned gaps in service, and the elections that it has seen.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::time::Timestamp;
+
+const WINDOW: Duration = Duration::from_secs(120);
+/// A series ends after this time without an interruption.
+const QUIET_PERIOD: Duration = Duration::from_secs(45);
+const MIN_GAPS: usize = 3;
+/// A busy host has a few short gaps.
+const MIN_DOWNTIME: Duration = Duration::from_secs(10);
+const MIN_ELECTIONS: usize = 4;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Interruptions {
+    gaps: Vec<Range<Timestamp>>,
+    is_in_gap: bool,
+    elections: Vec<Timestamp>,
+}
+
+impl Interruptions {
+    /// `since` is set while the member fails. A gap lasts until the first observation without it.
+    pub(crate) fn record(&mut self, since: Option<Timestamp>, now: Timestamp) {
+        let was_in_gap = std::mem::replace(&mut self.is_in_gap, since.is_some());
+        match self.gaps.last_mut() {
+            Some(last) if was_in_gap => last.end = now,
+            _ => self.gaps.extend(since.map(|since| since..now)),
+        }
+        self.gaps.retain(|gap| now.since(gap.end) <= WINDOW);
+        self.elections.retain(|at| now.since(*at) <= WINDOW);
+    }
+
+    pub(crate) fn record_election(&mut self, now: Timestamp) {
+        self.elections.push(now);
+    }
+
+    /// The numbers of gaps and of elections, if either is a fault.
+    pub(crate) fn repeated(&self, now: Timestamp) -> Option<(usize, usize)> {
+        let (gaps, elections) = (self.gaps.len(), self.elections.len());
+        let last_gap = self.gaps.last().map(|gap| &gap.end);
+        let is_current = now.since(*last_gap.max(self.elections.last())?) <= QUIET_PERIOD;
+        let downtime = self.gaps.iter().map(|gap| gap.end.since(gap.start));
+        let is_fault = gaps >= MIN_GAPS && downtime.sum::<Duration>() >= MIN_DOWNTIME
+            || elections >= MIN_ELECTIONS;
+        (is_current && is_fault).then_some((gaps, elections))
+    }
+}

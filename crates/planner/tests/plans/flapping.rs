@@ -1,0 +1,94 @@
+//! Faults that come and go.
+
+use std::time::Duration;
+
+use etcd_conditions::{Code, Verdict};
+use etcd_planner::commands::judging::Command;
+use etcd_planner::model::evidence::ClientCheckError;
+
+use super::ticking::{ONE, Service, Sources, answer_of, no_leader, only, refused};
+use super::*;
+
+/// The verdict after so many gaps of so many seconds, each followed by five good ones.
+fn flap(
+    service: &mut Service,
+    gaps: usize,
+    seconds: u64,
+    fault: impl Fn(PodIndex, &mut Sources),
+) -> Verdict {
+    for _ in 0..gaps {
+        service.pass(seconds, &fault);
+        service.pass(5, |_, _| {});
+    }
+    Verdict::of(&service.conditions)
+}
+
+#[test]
+fn gaps_count_if_they_are_many_and_long_enough() {
+    for (gaps, seconds, verdict) in [
+        (2, 20, Verdict::Healthy),
+        (3, 3, Verdict::Healthy),
+        (3, 4, Verdict::Degraded),
+        (10, 1, Verdict::Degraded),
+    ] {
+        assert_eq!(
+            flap(&mut Service::healthy(3), gaps, seconds, only(ONE, refused)),
+            verdict,
+            "{gaps} of {seconds} s"
+        );
+    }
+}
+
+#[test]
+fn the_fault_outlasts_the_gaps_and_then_clears() {
+    let mut service = Service::healthy(3);
+    flap(&mut service, 4, 5, |_, sources| no_leader(sources));
+    assert_eq!(service.pass(40, |_, _| {}), Verdict::Degraded);
+    assert_eq!(service.faults(), [Code::Flapping]);
+    service.assert_next_step(Code::Flapping, "gaps in service: 4");
+    service.assert_next_step(Code::Flapping, "the members' agents");
+    assert_eq!(service.pass(2, |_, _| {}), Verdict::Healthy);
+}
+
+#[test]
+fn slow_answers_are_gaps() {
+    let stall = |sources: &mut Sources| {
+        sources.client_check =
+            Some(Err(ClientCheckError::Stalled(Duration::from_secs(3))))
+    };
+    let mut service = Service::healthy(3);
+    assert_eq!(
+        flap(&mut service, 4, 1, only(ONE, stall)),
+        Verdict::Degraded
+    );
+    service.assert_next_step(Code::Flapping, "agent 10.0.0.1");
+}
+
+#[test]
+fn the_fourth_election_is_a_fault() {
+    let mut service = Service::healthy(3);
+    for elections in 1..=4 {
+        // Split votes skip terms.
+        let verdict = service.pass(10, |_, sources| {
+            answer_of(sources).raft_term = 5 * elections
+        });
+        assert_eq!(verdict == Verdict::Degraded, elections == 4);
+    }
+}
+
+#[test]
+fn it_starts_no_replacement_and_blocks_no_restart() {
+    let mut service = Service::healthy(3);
+    service.model.target.replace_after_ms = Some(10_000);
+    assert_eq!(
+        flap(&mut service, 12, 4, only(ONE, refused)),
+        Verdict::Degraded
+    );
+    assert!(!service.seat(ONE).is_to_be_replaced());
+    let (event, _) = Command::RestartPod { pod: PodIndex(2) }
+        .judge(&service.model, "alice".into())
+        .unwrap();
+    service.apply(event);
+    service.pass(1, |_, _| {});
+    assert_eq!(service.count("kill"), 1);
+}

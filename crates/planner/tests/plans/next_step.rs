@@ -1,0 +1,127 @@
+//! The next step belongs to the fault that decides the verdict, and uses its most specific cause.
+
+use etcd_api::next_step::slow_disk;
+use etcd_conditions::{Code, Pod, Verdict};
+use etcd_launch::Phase;
+use etcd_launch::health::CertificateError;
+use etcd_planner::commands::judging::Command;
+use etcd_planner::health::serving::NobodyIsServed;
+
+use super::ticking::{ONE, Service, Sources, only, refused};
+use super::*;
+
+fn files(name: &str) -> [String; 2] {
+    ["crt", "key"].map(|extension| format!("/{name}.{extension}"))
+}
+
+fn pre_issued() -> Service {
+    let mut service = Service::healthy(3);
+    service.model.target.tuning.certificate = Some(files("old"));
+    for seat in service.model.record.seats.values_mut() {
+        seat.wish.recipe = Some(service.model.target.recipe_for(seat));
+    }
+    service
+}
+
+fn reports_wrong_key(sources: &mut Sources) {
+    let mut error = CertificateError::default();
+    (error.files, error.prevents_start) = (files("old"), true);
+    error.cause = "the key does not match".into();
+    sources.executor.as_mut().unwrap().certificate_error = Some(error);
+}
+
+fn wrong_key(sources: &mut Sources) {
+    reports_wrong_key(sources);
+    refused(sources);
+    sources.serves_executor = Some(false);
+}
+
+#[test]
+fn a_wrong_key_is_no_lost_quorum() {
+    let mut service = pre_issued();
+    assert_eq!(
+        service.pass(40, |_, sources| wrong_key(sources)),
+        Verdict::Down
+    );
+    assert_eq!(service.faults(), [Code::CertificateUnusable]);
+    service.assert_next_step(Code::CertificateUnusable, "/old.key on every agent");
+    assert!(NobodyIsServed::seen(&service.model, &[]).is_err());
+}
+
+#[test]
+fn a_member_that_could_not_start_again_is_not_restarted() {
+    for fault in [reports_wrong_key, wrong_key] {
+        let mut service = pre_issued();
+        service.pass(20, only(ONE, fault));
+        let refusal = Command::RestartPod { pod: ONE }
+            .judge(&service.model, "alice".into())
+            .unwrap_err();
+        assert!(
+            refusal.to_string().contains("the key does not match"),
+            "{refusal}"
+        );
+    }
+}
+
+#[test]
+fn only_a_correcting_update_or_a_replacement_stops_it() {
+    type Change = fn(&mut Service);
+    let rows: [(Change, bool); 3] = [
+        (
+            |service| service.model.target.tuning.heartbeat_interval_ms += 1,
+            false,
+        ),
+        (
+            |service| service.model.target.tuning.certificate = Some(files("new")),
+            true,
+        ),
+        (
+            |service| {
+                service.apply(Event::ReplaceAsked {
+                    pod: ONE,
+                    how: Default::default(),
+                })
+            },
+            true,
+        ),
+    ];
+    for (row, (change, stops)) in rows.into_iter().enumerate() {
+        let mut service = pre_issued();
+        service.pass(20, only(ONE, wrong_key));
+        change(&mut service);
+        service.pass(200, only(ONE, wrong_key));
+        assert_eq!(service.count("kill") > 0, stops, "row {row}");
+    }
+}
+
+#[test]
+fn a_slow_disk_explains_only_its_own_member() {
+    for (slow, code) in [(0, Code::Degraded), (1, Code::SlowDisk)] {
+        let mut service = Service::healthy(3);
+        service.pass(40, only(ONE, refused));
+        service.conditions.push(slow_disk(
+            Pod(PodIndex(slow)),
+            &format!("10.0.0.{slow}"),
+            109,
+        ));
+        service.assert_next_step(code, "agent 10.0.0.1");
+    }
+}
+
+#[test]
+fn a_failed_launch_stays_the_cause_until_etcd_starts() {
+    let mut service = Service::healthy(3);
+    service.relaunch(ONE);
+    service.report(ONE, Phase::Preparing);
+    service.model.see(ONE, |seen| {
+        seen.task.as_mut().unwrap().state = TaskState::Starting
+    });
+    let failures = &mut service.seat(ONE).failures;
+    (failures.in_a_row, failures.last) = (1, Some("Failed to fetch".into()));
+    service.pass(30, only(ONE, refused));
+    service.assert_next_step(Code::BackOff, "Failed to fetch");
+    service.assert_next_step(Code::BackOff, "--executor");
+    service.report(ONE, Phase::EtcdStarted);
+    service.pass(1, only(ONE, refused));
+    assert!(!service.faults().contains(&Code::BackOff));
+}

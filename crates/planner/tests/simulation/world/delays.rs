@@ -1,0 +1,63 @@
+//! Effects that arrive seconds after the decision, while the world and the planner go on.
+
+use etcd_launch::MemberId;
+use etcd_planner::{Effect, EffectId};
+
+use super::{Stop, World};
+
+const MAX_DELAY_TICKS: u64 = 3;
+
+/// With the tick of their arrival. A crash of the scheduler loses them.
+pub(super) type Queue = Vec<(u64, EffectId, Effect)>;
+
+impl World {
+    pub(super) fn send(&mut self, id: EffectId, effect: Effect) -> Result<(), Stop> {
+        if let Effect::RemoveMember { member_id, .. } = effect {
+            self.check_removal(member_id)?;
+        }
+        let is_delayed =
+            self.faults.delays > 0 && self.chance.once_in(self.faults.delays);
+        let own = is_delayed.then(|| self.tick + 1 + self.chance.below(MAX_DELAY_TICKS));
+        // Calls to Mesos keep their order. Membership changes may overtake them, or fall behind.
+        let earlier = self
+            .delayed
+            .iter()
+            .filter(|(.., other)| other.changes_members() == effect.changes_members());
+        match own.max(earlier.map(|(at, ..)| *at).max()) {
+            Some(at) => self.delayed.push((at, id, effect)),
+            None => self.deliver(id, effect)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn deliver_delayed_effects(&mut self) -> Result<(), String> {
+        while let Some(next) = self.delayed.iter().position(|(at, ..)| *at <= self.tick) {
+            let (_, id, effect) = self.delayed.remove(next);
+            if let Err(Stop::Broken(why)) = self.deliver(id, effect) {
+                return Err(why);
+            }
+        }
+        Ok(())
+    }
+
+    /// No removal takes the last voter. Where nothing breaks unseen, none leaves the cluster without a quorum.
+    fn check_removal(&self, removed: MemberId) -> Result<(), String> {
+        let Some(cluster) = self.current_cluster() else {
+            return Ok(());
+        };
+        let others = cluster
+            .members
+            .iter()
+            .filter(|(id, member)| **id != removed && !member.is_learner);
+        let voters = others.clone().count();
+        let running = others
+            .filter(|(_, member)| member.running.is_some())
+            .count();
+        if voters == 0 || self.faults.planned_until > 0 && running <= voters / 2 {
+            return Err(format!(
+                "a removal leaves {running} of {voters} voters running"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! Faults that come and go with random periods.
+
+use std::collections::BTreeMap;
+
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::Verdict;
+use etcd_launch::MemberId;
+
+use super::World;
+use crate::etcd::Block;
+
+const WINDOW: usize = 120;
+
+/// Whether three or more gaps fill a quarter of the window, the last within 30 s. `true` is a second without service.
+fn must_be_reported(history: &[bool]) -> bool {
+    let window = &history[history.len().saturating_sub(WINDOW)..];
+    let gaps = window.chunk_by(bool::eq).filter(|run| run[0]);
+    gaps.clone().count() >= 3
+        && gaps.flatten().count() >= WINDOW / 4
+        && window.iter().rev().take(30).any(|is_out| *is_out)
+}
+
+impl World {
+    /// Suspends some members, or cuts them from their peers, again and again.
+    pub(crate) fn flap(&mut self) -> Result<(), String> {
+        self.run_until(300, |world| world.is_well())?;
+        let mut victims = self.member_ids();
+        let before = victims.clone();
+        victims.rotate_left(self.pick(before.len() as u64));
+        victims.truncate(1 + self.pick(before.len() as u64));
+        let suspends = self.chance.once_in(2);
+        let longest = [1 + self.chance.below(20), 1 + self.chance.below(30)];
+        let mut histories: BTreeMap<MemberId, Vec<bool>> = BTreeMap::new();
+        let end = self.tick + 150;
+        while self.tick < end {
+            for (members, longest) in [&victims[..], &[]].into_iter().zip(longest) {
+                self.disturb(members, suspends);
+                for _ in 0..=self.chance.below(longest) {
+                    self.step()?;
+                    self.check_flapping(&mut histories)?;
+                }
+            }
+        }
+        for _ in 0..WINDOW {
+            self.step()?;
+            self.check_flapping(&mut histories)?;
+        }
+        let conditions = self.conditions();
+        if Verdict::of(&conditions) != Verdict::Healthy || self.member_ids() != before {
+            return Err(format!("not as before the fault: {conditions:?}"));
+        }
+        Ok(())
+    }
+
+    /// The leader stalls once, which causes an election.
+    pub(crate) fn elect_once(&mut self) -> Result<(), String> {
+        self.run_until(300, |world| world.is_well())?;
+        let leader = self.current_cluster().unwrap().leader.unwrap();
+        let (begin, length) = (self.chance.below(20), 1 + self.chance.below(4));
+        for second in 0..60 {
+            let stalls = (begin..begin + length).contains(&second);
+            self.disturb(stalls.then_some(leader).as_slice(), true);
+            self.step()?;
+            let conditions = self.conditions();
+            if let Some(fault) = conditions.iter().find(|condition| condition.is_fault())
+            {
+                return Err(format!("false alarm after one election: {fault}"));
+            }
+        }
+        assert_ne!(self.current_cluster().unwrap().leader, Some(leader));
+        Ok(())
+    }
+
+    fn member_ids(&self) -> Vec<MemberId> {
+        self.current_cluster()
+            .unwrap()
+            .members
+            .keys()
+            .copied()
+            .collect()
+    }
+
+    fn disturb(&mut self, victims: &[MemberId], suspends: bool) {
+        self.etcd.blocks.clear();
+        for task in self.tasks.values() {
+            let identity = &task.spec.identity;
+            let is_victim = victims.contains(&identity.member_id);
+            let cluster = self.etcd.clusters.get_mut(&identity.cluster_id).unwrap();
+            cluster.members.get_mut(&identity.member_id).unwrap().hangs =
+                is_victim && suspends;
+            if is_victim && !suspends {
+                let host = Some(self.url_part(task.agent));
+                let directions = [(None, host.clone()), (host, None)];
+                self.etcd.blocks.extend(directions.map(|(from, to)| Block {
+                    from,
+                    to,
+                    scheme: None,
+                }));
+            }
+        }
+    }
+
+    fn check_flapping(
+        &mut self,
+        histories: &mut BTreeMap<MemberId, Vec<bool>>,
+    ) -> Result<(), String> {
+        let cluster = self.current_cluster().unwrap();
+        for (id, member) in &cluster.members {
+            histories
+                .entry(*id)
+                .or_default()
+                .push(cluster.leader.is_none() || !member.serves(self.tick));
+        }
+        if histories.values().any(|history| must_be_reported(history)) {
+            let conditions = self.conditions();
+            if Verdict::of(&conditions) < Verdict::Degraded
+                || most_urgent(&conditions).is_none()
+            {
+                return Err(format!("missed repeated gaps: {conditions:?}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! Faults under which a single check of a member often passes.
+
+use std::time::{Duration, Instant};
+
+use etcd_api::ServiceStatus;
+use etcd_conditions::Verdict;
+
+use super::faults::{DROP_PEER_TRAFFIC, Fault};
+use super::hosts::Site;
+
+const REPORTED_WITHIN: Duration = Duration::from_secs(50);
+const OBSERVED_FOR: Duration = Duration::from_secs(30);
+
+/// `disturb` is called once a second.
+async fn run(disturb: impl Fn(&Site, u64)) {
+    let mut site = Site::deploy(Fault::PeerTrafficStops).await;
+    let began = Instant::now();
+    for second in (0..).take_while(|_| began.elapsed() < REPORTED_WITHIN + OBSERVED_FOR) {
+        disturb(&site, second);
+        let status = site.service.status().await.unwrap();
+        let is_reported =
+            status.verdict >= Some(Verdict::Degraded) && status.next_step().is_some();
+        assert!(
+            is_reported || began.elapsed() < REPORTED_WITHIN,
+            "{}",
+            site.shell.run("dcos-etcd status; dcos-etcd events")
+        );
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    site.remove_filters();
+    let is_healthy = |status: &ServiceStatus| status.verdict == Some(Verdict::Healthy);
+    site.service
+        .wait_for("the fault clears", is_healthy)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn peer_traffic_stops_half_of_the_time() {
+    Box::pin(run(|site, second| match second % 10 {
+        0 => site
+            .agents
+            .iter()
+            .for_each(|agent| site.filter(*agent, DROP_PEER_TRAFFIC)),
+        5 => site.remove_filters(),
+        _ => {}
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn half_of_a_members_peer_packets_are_lost() {
+    Box::pin(run(|site, second| {
+        if second == 0 {
+            let rule = DROP_PEER_TRAFFIC.replace("drop", "numgen random mod 2 == 0 drop");
+            site.filter(site.agents[1], &rule);
+        }
+    }))
+    .await;
+}
