@@ -1,6 +1,11 @@
 //! The volume: the guard file, the marker, and data that was set aside. Only data that
 //! was set aside or staged is ever deleted.
 
+pub mod aside_removal;
+pub mod data_gate;
+pub(crate) mod kept_data;
+pub(crate) mod wal_reserve;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -13,8 +18,6 @@ use etcd_launch::{
     ClusterId, FORMAT, Guard, INITIALIZED_MARKER, Identity, MemberId, Phase,
     SupersededIdentity,
 };
-
-use crate::kept_data;
 
 /// The directory that etcd creates in its data directory.
 const MEMBER_DIRECTORY: &str = "member";

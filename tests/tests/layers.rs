@@ -82,6 +82,11 @@ fn scheduler() {
 }
 
 #[test]
+fn executor() {
+    check("## Executor layers", "executor/src");
+}
+
+#[test]
 fn cli() {
     check("## CLI layers", "crates/cli/src");
 }

@@ -10,11 +10,11 @@ use mesos_v1::{ExecutorEvent, ExecutorHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use crate::data_signs::shows_wrong_database;
-use crate::download::{download, key_label};
-use crate::lone_etcd::LoneEtcd;
-use crate::program_check::check_program;
-use crate::restoring;
+use crate::jobs::download::{download, key_label};
+use crate::jobs::lone_etcd::LoneEtcd;
+use crate::jobs::restoring;
+use crate::log::data_signs::shows_wrong_database;
+use crate::process::program_check::check_program;
 
 /// For the data of the backup, below the sandbox.
 const DIRECTORY: &str = "verification";

@@ -13,16 +13,16 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
-use crate::certificates::Keeper;
-use crate::health_report;
-use crate::member::{self, StopAsked};
-use crate::program_check;
-use crate::reporter::{EtcdSeen, MesosReporter, Reporter};
-use crate::spec_reading::read_spec;
-use crate::trial::Trials;
-use crate::verification;
-use crate::volume_room;
-use crate::{container_limits, log_rotation, volume_jobs};
+use crate::jobs::trial::Trials;
+use crate::jobs::{verification, volume_jobs};
+use crate::log::log_rotation;
+use crate::process::{container_limits, program_check};
+use crate::supervisor::certificates::Keeper;
+use crate::supervisor::member::{self, StopAsked};
+use crate::supervisor::reporter::{EtcdSeen, MesosReporter, Reporter};
+use crate::supervisor::volume_room;
+use crate::task::health_report;
+use crate::task::spec_reading::read_spec;
 
 /// How long to wait until the agent has the last report. If the agent is away for longer,
 /// Mesos itself reports the end of the task.
@@ -53,7 +53,7 @@ pub async fn run() -> anyhow::Result<()> {
         None => std::env::current_dir()?,
     };
     let agent_host = environment.agent.host().to_owned();
-    let (handle, mut events) = crate::agent_session::start(environment, &sandbox)?;
+    let (handle, mut events) = crate::task::agent_session::start(environment, &sandbox)?;
     let waited = tokio::time::timeout(TASK_WITHIN, first_task(&mut events)).await;
     let Ok(Some(task)) = waited else {
         info!("no task was launched; exiting");
@@ -128,7 +128,7 @@ async fn run_member(
         jobs: job_sender,
         shutdown_grace,
     };
-    let findings = crate::log_findings::LogFindings::default();
+    let findings = crate::log::log_findings::LogFindings::default();
     let life = async {
         match &spec {
             Ok(spec) => {

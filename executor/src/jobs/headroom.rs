@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::{HEADROOM_BYTES, JobState};
 use tokio::time::sleep;
 
-use crate::container_limits::{ContainerLimits, memory_in_use};
+use crate::process::container_limits::{ContainerLimits, memory_in_use};
 use crate::volume;
 
 /// Above what Go may use, and below the share at which the executor restarts etcd.

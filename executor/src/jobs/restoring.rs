@@ -16,12 +16,12 @@ use etcd_launch::{
 };
 use rustix::process::Signal;
 
-use crate::download::download_snapshot;
-use crate::etcd_arguments::etcd_arguments;
-use crate::etcd_process;
-use crate::lone_etcd::LoneEtcd;
+use crate::jobs::download::download_snapshot;
+use crate::jobs::lone_etcd::LoneEtcd;
+use crate::process::etcd_arguments::etcd_arguments;
+use crate::process::etcd_process;
+use crate::volume::wal_reserve;
 use crate::volume::{self, UNFINISHED};
-use crate::wal_reserve;
 
 /// From 3.6 on, `etcdctl` does not restore. It may say so, or do nothing.
 pub(crate) const MISSING_TOOL: &str = "etcdutl is missing. Add it to scheduler.etcd_dir";

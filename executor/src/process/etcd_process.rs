@@ -12,12 +12,12 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::container_limits::ContainerLimits;
-use crate::log_findings::LogFindings;
-use crate::log_level::{LogFilter, is_for_etcd};
-use crate::log_tail::LogTail;
-use crate::peer_links;
-use crate::refused_connections::RefusedConnections;
+use crate::log::log_findings::LogFindings;
+use crate::log::log_level::{LogFilter, is_for_etcd};
+use crate::log::log_tail::LogTail;
+use crate::log::peer_links;
+use crate::log::refused_connections::RefusedConnections;
+use crate::process::container_limits::ContainerLimits;
 
 /// The executor's own program, even after its file was moved or deleted.
 const THIS_PROGRAM: &str = "/proc/self/exe";
@@ -180,7 +180,7 @@ async fn pass_on(
     loop {
         line.clear();
         let read = log.read_until(b'\n', &mut line).await;
-        crate::log_redaction::redact(&mut line);
+        crate::log::log_redaction::redact(&mut line);
         let has_lost_peer = findings.read_line(&line, Instant::now());
         links.send_if_modified(|links| {
             peer_links::apply_log_line(links, &line) || has_lost_peer

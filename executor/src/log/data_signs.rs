@@ -4,7 +4,7 @@
 //! only restarts it would do so for ever. The messages are from the sources of etcd 3.4,
 //! 3.5 and 3.6. The tests produce most of them with real etcd.
 
-use crate::log_tail::is_reason;
+use crate::log::log_tail::is_reason;
 
 /// A problem with the data.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,15 +16,16 @@ use etcd_launch::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::certificates::{CLIENT_FILE, SERVER_CA_FILE};
-use crate::data_signs::{self, DataSign};
-use crate::etcd_arguments::etcd_arguments;
-use crate::etcd_process::{EtcdEnd, EtcdProcess};
-use crate::log_findings::LogFindings;
-use crate::log_in_memory::KeptEntries;
-use crate::reporter::{EtcdSeen, Reporter};
-use crate::wal_reserve;
-use crate::{aside_removal, backoff, program_check, progress, volume};
+use crate::log::data_signs::{self, DataSign};
+use crate::log::log_findings::LogFindings;
+use crate::process::etcd_arguments::etcd_arguments;
+use crate::process::etcd_process::{EtcdEnd, EtcdProcess};
+use crate::process::log_in_memory::KeptEntries;
+use crate::process::program_check;
+use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
+use crate::supervisor::reporter::{EtcdSeen, Reporter};
+use crate::supervisor::{backoff, progress};
+use crate::volume::{self, aside_removal, wal_reserve};
 use volume_check::unusable;
 
 mod fewer_entries;

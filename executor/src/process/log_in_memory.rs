@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use etcd_admin::wal;
 use etcd_launch::{EtcdVersion, Refusal, Tuning};
 
-use crate::container_limits::{ContainerLimits, memory_in_use};
+use crate::process::container_limits::{ContainerLimits, memory_in_use};
 
 /// The log may have this part of the container's memory.
 const SHARE: u64 = 4;

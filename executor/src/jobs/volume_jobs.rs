@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::{debug, info, warn};
 
-use crate::container_limits::ContainerLimits;
-use crate::upload::upload;
-use crate::{
-    download, headroom, kept_data, program_check, restoring, volume, wal_reserve,
-};
+use crate::jobs::upload::upload;
+use crate::jobs::{download, headroom, restoring};
+use crate::process::container_limits::ContainerLimits;
+use crate::process::program_check;
+use crate::volume::{self, kept_data, wal_reserve};
 
 /// The state of one kind of job.
 #[derive(Clone, Default)]

@@ -16,7 +16,7 @@ use mesos_v1::ExecutorHandle;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use crate::reporter::EtcdSeen;
+use crate::supervisor::reporter::EtcdSeen;
 use crate::volume;
 
 /// A member with a quorum writes more often, unless it has nothing to do.

@@ -9,8 +9,8 @@ use etcd_launch::{FORMAT, Phase, PodGeneration, PodIndex, Report};
 use mesos_v1::{ExecutorHandle, v1};
 use tokio::sync::watch;
 
-use crate::download;
-use crate::task_health::TaskHealth;
+use crate::jobs::download;
+use crate::supervisor::task_health::TaskHealth;
 
 /// Accepts reports, and knows when they are stored.
 pub trait Reporter {

@@ -12,9 +12,11 @@ use etcd_launch::health::{
 use etcd_launch::{DATA_DIRECTORY, ExecutorMessage, FORMAT, LaunchSpec};
 use tokio::time::{sleep, timeout};
 
-use crate::log_findings::LogFindings;
-use crate::reporter::MesosReporter;
-use crate::{certificate_check, process_state, volume};
+use crate::log::log_findings::LogFindings;
+use crate::process::process_state;
+use crate::supervisor::certificate_check;
+use crate::supervisor::reporter::MesosReporter;
+use crate::volume;
 
 /// Limits the messages about a link that flaps.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 
-use crate::download::client_for;
+use crate::jobs::download::client_for;
 
 const READ_AT_ONCE: usize = 1 << 20;
 

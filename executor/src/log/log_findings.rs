@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use etcd_launch::MemberId;
 use serde_json::Value;
 
-use crate::log_tail;
+use crate::log::log_tail;
 
 const MAX_QUOTE_BYTES: usize = 160;
 

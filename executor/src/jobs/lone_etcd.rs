@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use etcd_admin::MemberClient;
 
-use crate::etcd_process::EtcdProcess;
-use crate::log_tail;
+use crate::log::log_tail;
+use crate::process::etcd_process::EtcdProcess;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 const READY_WITHIN: Duration = Duration::from_secs(1800);

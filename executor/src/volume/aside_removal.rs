@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use etcd_admin::member::{MemberClient, MemberStatus};
 
-use crate::{kept_data, volume};
+use crate::volume::{self, kept_data};
 
 /// Delay between two checks whether the member votes. The check is not urgent, and a
 /// member may stay a learner for long.

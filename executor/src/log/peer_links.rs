@@ -7,7 +7,7 @@ use etcd_launch::MemberId;
 use etcd_launch::health::{LinkState, PeerLinks};
 use serde_json::Value;
 
-use crate::log_findings::without_source_port;
+use crate::log::log_findings::without_source_port;
 
 const MAX_ERROR_CHARS: usize = 200;
 

@@ -6,8 +6,10 @@ use etcd_admin::EtcdError;
 use etcd_admin::member::{Member as Listed, MemberClient};
 
 use super::{LIMITS, Member};
-use crate::log_in_memory::{KeptEntries, fills_the_memory, no_time_is_left, turn_of};
-use crate::reporter::Reporter;
+use crate::process::log_in_memory::{
+    KeptEntries, fills_the_memory, no_time_is_left, turn_of,
+};
+use crate::supervisor::reporter::Reporter;
 
 /// Enough to hand over the leadership. Entries keep coming while etcd stops.
 const GRACE_WITHOUT_MEMORY: Duration = Duration::from_secs(1);

@@ -10,10 +10,12 @@ use etcd_launch::{
 };
 
 use super::Member;
-use crate::data_gate::{self, Gate};
-use crate::log_in_memory;
-use crate::reporter::Reporter;
-use crate::{kept_data, peer_comparison, restoring, volume, volume_room, wal_reserve};
+use crate::jobs::restoring;
+use crate::process::log_in_memory;
+use crate::supervisor::reporter::Reporter;
+use crate::supervisor::{peer_comparison, volume_room};
+use crate::volume::data_gate::{self, Gate};
+use crate::volume::{self, kept_data, wal_reserve};
 
 /// The limit for checks of the data directory. Each former member's data is set aside
 /// once. If that is not enough, moving data does not help.

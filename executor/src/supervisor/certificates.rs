@@ -17,7 +17,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use crate::etcd_arguments::{CA_FILE, PEER_CA_FILE};
+use crate::process::etcd_arguments::{CA_FILE, PEER_CA_FILE};
 
 /// What may have signed the certificate that the member shows to clients.
 pub const SERVER_CA_FILE: &str = "server-ca.crt";
@@ -245,7 +245,7 @@ fn in_memory(text: &[u8]) -> Option<(OwnedFd, PathBuf)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::etcd_arguments::tests::spec;
+    use crate::process::etcd_arguments::tests::spec;
 
     #[test]
     fn certificates_are_renewed_in_time_and_when_the_clock_goes_back() {

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::container_limits::ContainerLimits;
+use crate::process::container_limits::ContainerLimits;
 
 /// The time limit for the connection, and again for the answer, which etcd has in memory.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);

@@ -17,11 +17,10 @@ use etcd_launch::{
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::download::download;
-use crate::etcd_arguments::etcd_arguments;
-use crate::etcd_process;
-use crate::log_tail::{self, LogTail};
-use crate::program_check;
+use crate::jobs::download::download;
+use crate::log::log_tail::{self, LogTail};
+use crate::process::etcd_arguments::etcd_arguments;
+use crate::process::{etcd_process, program_check};
 
 /// The directory for the check, below the sandbox. Only one check runs at a time.
 const TRIAL_DIRECTORY: &str = "trial";

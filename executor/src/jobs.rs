@@ -1,0 +1,10 @@
+//! Work with a temporary etcd or `etcdutl`: restore, export, verification and the trial of options.
+
+pub(crate) mod download;
+pub(crate) mod headroom;
+pub(crate) mod lone_etcd;
+pub mod restoring;
+pub mod trial;
+pub(crate) mod upload;
+pub mod verification;
+pub(crate) mod volume_jobs;

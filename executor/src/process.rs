@@ -1,0 +1,9 @@
+//! etcd's process: its binaries, arguments and limits.
+
+pub mod container_limits;
+pub mod etcd_arguments;
+pub mod etcd_process;
+pub mod log_in_memory;
+pub(crate) mod process_state;
+pub mod program_check;
+pub mod run_etcd;
