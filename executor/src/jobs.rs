@@ -1,6 +1,7 @@
 //! Work with a temporary etcd or `etcdutl`: restore, export, verification and the trial of options.
 
 pub(crate) mod download;
+pub(crate) mod error;
 pub(crate) mod headroom;
 pub(crate) mod lone_etcd;
 pub mod restoring;

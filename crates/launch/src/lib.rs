@@ -17,6 +17,7 @@
 //! * [`ids`] has the names of all these things.
 
 pub mod certificates;
+pub mod fault;
 pub mod guard;
 pub mod health;
 pub mod ids;
@@ -37,7 +38,7 @@ pub use guard::Guard;
 pub use ids::{ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256};
 pub use private_file::write_private;
 pub use program_file::write_program;
-pub use report::{Phase, Refusal, Report};
+pub use report::{Phase, Refusal, Report, ReportDetails};
 pub use room::{EtcdSigns, ExecutorMessage, OpenFiles, RoomReport};
 pub use spec::{
     AutoCompaction, ClusterStart, DataHistory, EtcdProgram, Founder, Identity,

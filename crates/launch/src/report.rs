@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::fault::{Fault, UNWRITABLE};
 use crate::ids::{ClusterId, MemberId, PodGeneration, PodIndex, Sha256};
 use crate::spec::LogPosition;
 
@@ -19,6 +20,39 @@ pub struct Report {
     pub generation: PodGeneration,
     /// The phase of the launch.
     pub phase: Phase,
+}
+
+/// Optional fields in the JSON of a task's last status. Releases before 1.5.0 neither send nor read them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReportDetails {
+    /// Whose fault a failure is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Fault>,
+}
+
+impl ReportDetails {
+    /// Those of a failure.
+    #[must_use]
+    pub fn of(fault: Fault) -> Self {
+        ReportDetails { fault: Some(fault) }
+    }
+
+    /// One object with the fields of both.
+    pub fn beside(self, report: &Report) -> impl Serialize {
+        #[derive(Serialize)]
+        struct Both<'a> {
+            #[serde(flatten)]
+            report: &'a Report,
+            #[serde(flatten)]
+            details: ReportDetails,
+        }
+        Both {
+            report,
+            details: self,
+        }
+    }
 }
 
 /// The phases of a launch, in their normal order.
@@ -191,7 +225,7 @@ impl Refusal {
     /// Whether not even root could change the volume: `EPERM`, `EIO` or `EROFS`. Executors of all releases
     /// pass on the number of the error in the text.
     pub fn is_volume_unwritable(&self) -> bool {
-        let errors = ["(os error 1)", "(os error 5)", "(os error 30)"];
+        let errors = UNWRITABLE.map(|number| format!("(os error {number})"));
         matches!(self, Refusal::VolumeUnusable { why } if errors.iter().any(|error| why.contains(error)))
     }
 }

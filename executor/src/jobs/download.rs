@@ -17,6 +17,8 @@ use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
 
+use super::error::JobError;
+
 /// How long the other side may say nothing.
 const SILENT_AT_MOST: Duration = Duration::from_secs(60);
 
@@ -46,31 +48,16 @@ pub(crate) fn key_label() -> v1::Labels {
     }
 }
 
-/// Writes what is at the URL into the file. A scheduler with a key in its URL encrypts what it sends, and
-/// its archives are unpacked.
-///
-/// # Errors
-///
-/// Why it could not. The text never has the URL, which can have a secret part.
-pub(crate) async fn download(url: &str, into: &Path) -> Result<(), String> {
-    let written = write(url, into, |_| {}).await;
-    written.map_err(|error| error.to_string())
-}
-
-/// The same for a snapshot of etcd. Its checksum is compared while it comes, so nobody has to read the file
+/// Downloads a snapshot of etcd. Its checksum is compared while it comes, so nobody has to read the file
 /// again for that.
-///
-/// # Errors
-///
-/// As [`download`], and if the snapshot is damaged.
 pub(crate) async fn download_snapshot(
     url: &str,
     into: &Path,
     progress: impl Fn(u64),
-) -> Result<(), String> {
+) -> Result<(), JobError> {
     let attempt = async || {
         let mut sum = SnapshotSum::default();
-        write(url, into, |piece| {
+        download(url, into, |piece| {
             sum.feed(piece);
             progress(sum.length());
         })
@@ -83,7 +70,7 @@ pub(crate) async fn download_snapshot(
         tracing::warn!("the download has ended early; trying once more");
         result = attempt().await;
     }
-    result.map_err(|why| format!("cannot download the snapshot: {why}"))
+    result.map_err(JobError::Download)
 }
 
 /// An agent may have no certificate authorities, and plain HTTP must still work there. Where it has
@@ -104,7 +91,9 @@ pub(crate) fn client_for(
     }
 }
 
-async fn write(
+/// A scheduler with a key in its URL encrypts what it sends, and its archives are unpacked. Errors never have the
+/// URL, which can be secret.
+pub(crate) async fn download(
     url: &str,
     into: &Path,
     mut look_at: impl FnMut(&[u8]),
@@ -229,15 +218,15 @@ mod tests {
             let key = SchedulerKey::new().unwrap();
             let url = key.add_to(&url);
             let heard = answer(listener, key, missing, as_archive);
-            let (downloaded, heard) = tokio::join!(download(&url, &file), heard);
+            let (downloaded, heard) = tokio::join!(download(&url, &file, |_| {}), heard);
             for secret in [&b"secret"[..], DATA] {
                 assert!(!heard.windows(secret.len()).any(|it| it == secret));
             }
             if missing == 0 {
-                assert_eq!(downloaded, Ok(()));
+                downloaded.unwrap();
                 assert_eq!(std::fs::read(&file).unwrap(), DATA);
             } else {
-                assert!(downloaded.unwrap_err().contains("is truncated"));
+                assert!(downloaded.unwrap_err().to_string().contains("is truncated"));
             }
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::{HEADROOM_BYTES, JobState};
 use tokio::time::sleep;
 
+use super::error::JobError;
 use crate::process::container_limits::{ContainerLimits, memory_in_use};
 use crate::volume;
 
@@ -19,7 +20,7 @@ const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
 
 /// Runs a job, and drops it before a limit is reached.
 pub(crate) async fn guarded<T>(
-    job: impl Future<Output = Result<T, String>>,
+    job: impl Future<Output = Result<T, JobError>>,
     data: &Path,
     volume_bytes: u64,
 ) -> Result<T, JobState> {
@@ -27,7 +28,7 @@ pub(crate) async fn guarded<T>(
         biased;
         why = memory_is_short() => Err(JobState::NoCapacity(why)),
         why = disk_is_short(data, volume_bytes) => Err(JobState::NoCapacity(why)),
-        done = job => done.map_err(JobState::Failed),
+        done = job => done.map_err(|error| JobState::Failed(error.fault().annotate(error))),
     }
 }
 

@@ -4,9 +4,9 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_admin::MemberClient;
+use anyhow::anyhow;
 
-use crate::log::log_tail;
+use super::error::JobError;
 use crate::process::etcd_process::EtcdProcess;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -16,7 +16,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 /// An etcd on loopback ports. It is the only member of its cluster.
 pub(crate) struct LoneEtcd {
     pub(crate) process: EtcdProcess,
-    url: String,
+    pub(crate) url: String,
 }
 
 impl LoneEtcd {
@@ -27,37 +27,26 @@ impl LoneEtcd {
         programs: &Path,
         mut arguments: Vec<String>,
         sandbox: &Path,
-    ) -> Result<Self, String> {
-        let port = free_port().map_err(|why| format!("no free port: {why}"))?;
+    ) -> std::io::Result<Self> {
+        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let url = format!("http://127.0.0.1:{port}");
         arguments.extend([
             format!("--listen-client-urls={url}"),
             format!("--advertise-client-urls={url}"),
             "--listen-peer-urls=http://127.0.0.1:0".to_owned(),
         ]);
-        let process = EtcdProcess::start(&programs.join("etcd"), &arguments, sandbox)
-            .map_err(|why| format!("cannot start etcd: {why}"))?;
+        let process = EtcdProcess::start(&programs.join("etcd"), &arguments, sandbox)?;
         Ok(LoneEtcd { process, url })
-    }
-
-    /// A client without a password.
-    pub(crate) async fn client(&self) -> Result<MemberClient, String> {
-        let client = MemberClient::connect(&self.url, None).await;
-        client.map_err(|why| why.to_string())
     }
 
     /// Waits until etcd has applied its whole log, which ends at this index or later, and returns the
     /// newest revision. A large log takes its time.
-    ///
-    /// # Errors
-    ///
-    /// What etcd said when it ended before.
-    pub(crate) async fn ready(&mut self, end: u64) -> Result<i64, String> {
+    pub(crate) async fn ready(&mut self, end: u64) -> Result<i64, JobError> {
         let url = format!("{}/metrics", self.url);
         let client = etcd_resolver::http_client().timeout(ANSWERS_WITHIN);
         // It listens on loopback, without TLS. The agent may have a proxy, or no authorities.
         let client = client.no_proxy().tls_certs_only([]).build();
-        let client = client.map_err(|why| why.to_string())?;
+        let client = client.map_err(anyhow::Error::from)?;
         let revision = Box::pin(async {
             loop {
                 if let Ok(answer) = client.get(&url).send().await
@@ -72,10 +61,10 @@ impl LoneEtcd {
         tokio::select! {
             revision = revision => Ok(revision),
             () = tokio::time::sleep(READY_WITHIN) => {
-                Err(format!("etcd was not ready within {READY_WITHIN:?}"))
+                Err(anyhow!("etcd was not ready within {READY_WITHIN:?}").into())
             }
             end = self.process.ended() => {
-                Err(format!("etcd {}: {}", end.exit, log_tail::why(&end.last_log_lines)))
+                Err(JobError::Exited("etcd", end.exit, self.process.cause.clone().into()))
             }
         }
     }
@@ -99,11 +88,6 @@ fn revision_at_end(metrics: &str, end: u64) -> Option<i64> {
         reason = "no cluster comes near to 2^53"
     )]
     (leads && applied >= committed.max(end as f64)).then_some(revision as i64)
-}
-
-fn free_port() -> std::io::Result<u16> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    Ok(listener.local_addr()?.port())
 }
 
 #[cfg(test)]

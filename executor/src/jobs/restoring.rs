@@ -9,22 +9,22 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
+use anyhow::{Context, anyhow, ensure};
 use etcd_admin::pages::{Contents, Pages, in_place};
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, largest_staged};
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE,
 };
 use rustix::process::Signal;
+use tokio::task::spawn_blocking;
 
+use super::error::JobError;
 use crate::jobs::download::download_snapshot;
 use crate::jobs::lone_etcd::LoneEtcd;
 use crate::process::etcd_arguments::etcd_arguments;
-use crate::process::etcd_process;
+use crate::process::etcd_process::EtcdProcess;
 use crate::volume::wal_reserve;
 use crate::volume::{self, UNFINISHED};
-
-/// From 3.6 on, `etcdctl` does not restore. It may say so, or do nothing.
-pub(crate) const MISSING_TOOL: &str = "etcdutl is missing. Add it to scheduler.etcd_dir";
 
 /// `etcdutl` names the new member and its cluster as etcd does.
 const AS_FOR_ETCD: [&str; 4] = [
@@ -36,7 +36,7 @@ const AS_FOR_ETCD: [&str; 4] = [
 
 /// Restores a snapshot and deletes it, or the data of a former member.
 ///
-/// Must be awaited on the main thread, see [`etcd_process`].
+/// Must be awaited on the main thread, see [`EtcdProcess`].
 ///
 /// # Errors
 ///
@@ -46,9 +46,11 @@ pub async fn restore(
     version: Option<EtcdVersion>,
     sandbox: &Path,
 ) -> Result<(), String> {
-    prepare(spec, version, sandbox).await?;
     let data = sandbox.join(DATA_DIRECTORY);
-    volume::put_in_place(&data, &data.join(UNFINISHED)).map_err(|error| error.to_string())
+    let prepared = prepare(spec, version, sandbox).await;
+    prepared
+        .and_then(|()| Ok(volume::put_in_place(&data, &data.join(UNFINISHED))?))
+        .map_err(|error| error.to_string())
 }
 
 /// A file with clients' data. It is deleted on every way out, also if its task is stopped.
@@ -76,14 +78,12 @@ pub(crate) async fn prepare(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
     sandbox: &Path,
-) -> Result<(), String> {
+) -> Result<(), JobError> {
     let data = sandbox.join(DATA_DIRECTORY);
     if let Some(owner) = &spec.reseed_from {
         let former = volume::data_of(&data, owner)
-            .ok_or("the volume has no data of the former member")?;
-        return reseed(spec, version, sandbox, &former)
-            .await
-            .map_err(|error| error.to_string());
+            .context("the volume has no data of the former member")?;
+        return reseed(spec, version, sandbox, &former).await;
     }
     // An agent that enforces disk limits allows the sandbox only `scheduler.executor_disk`.
     let snapshot = TemporaryFile(if fits_on_volume(spec, &data) {
@@ -94,7 +94,7 @@ pub(crate) async fn prepare(
     match &spec.snapshot_url {
         Some(url) => download_snapshot(url, &snapshot.0, |_| {}).await?,
         None if !snapshot.0.is_file() => {
-            return Err(format!("the archive does not contain {SNAPSHOT_FILE}"));
+            return Err(anyhow!("the archive does not contain {SNAPSHOT_FILE}").into());
         }
         // The scheduler has not seen it.
         None => judge(spec, &snapshot.0).await?,
@@ -112,20 +112,18 @@ async fn reseed(
     version: Option<EtcdVersion>,
     sandbox: &Path,
     former: &Path,
-) -> io::Result<()> {
+) -> Result<(), JobError> {
     let (data, database) = (sandbox.join(DATA_DIRECTORY), former.join(volume::DATABASE));
     let reused = former.join(REUSED);
     if !reused.try_exists()? {
         let finished = finish(spec, former, sandbox).await;
         wal_reserve::remove_spare_files(former);
-        finished.map_err(io::Error::other)?;
+        finished?;
     }
     if volume::free_space(&data, spec.history.volume_bytes, 1)?
         >= fs::metadata(&database)?.len() + NEW_WAL_BYTES
     {
-        return build(spec, version, sandbox, &database)
-            .await
-            .map_err(io::Error::other);
+        return build(spec, version, sandbox, &database).await;
     }
     tracing::warn!("the volume has no space for a copy; reusing the former database");
     let original = File::options().read(true).write(true).open(&database)?;
@@ -140,15 +138,13 @@ async fn reseed(
     for file in fs::read_dir(&reused)? {
         fs::remove_file(file?.path())?;
     }
-    build(spec, version, sandbox, &skeleton.0)
-        .await
-        .map_err(io::Error::other)?;
+    build(spec, version, sandbox, &skeleton.0).await?;
     let restored = data.join(UNFINISHED).join(volume::DATABASE);
     in_place::merge_skeleton(&original, &File::open(&restored)?)?;
     fs::remove_file(&restored)?;
     // The former directory keeps its name for the file, in case this cluster never forms.
     fs::hard_link(&database, &restored)?;
-    File::open(restored.with_file_name(""))?.sync_all()
+    Ok(File::open(restored.with_file_name(""))?.sync_all()?)
 }
 
 /// Has `etcdutl` write the data directory of the member in `spec` to [`UNFINISHED`].
@@ -157,7 +153,7 @@ pub(crate) async fn build(
     version: Option<EtcdVersion>,
     sandbox: &Path,
     snapshot: &Path,
-) -> Result<(), String> {
+) -> Result<(), JobError> {
     let programs = sandbox.join(&spec.etcd.directory);
     let unfinished = sandbox.join(DATA_DIRECTORY).join(UNFINISHED);
     // An executor that ended in the middle has left it.
@@ -179,53 +175,41 @@ pub(crate) async fn build(
     let tool = tool(&programs)?;
     run(&tool, &arguments, sandbox).await?;
     let database = unfinished.join(volume::DATABASE);
-    let restored = fs::metadata(&database).map_err(|_| MISSING_TOOL.to_owned())?;
+    let restored = fs::metadata(&database).map_err(|_| JobError::MissingTool)?;
     // Otherwise etcd would refuse each write, although most of the pages may be free.
     if restored.len() >= spec.tuning.quota_backend_bytes {
         run(&tool, &["defrag".to_owned(), directory], sandbox).await?;
     }
     if let Some(index) = spec.first_raft_index {
-        let directory = unfinished.clone();
-        let advanced = tokio::task::spawn_blocking(move || {
-            etcd_admin::advance_raft_index(&directory, index)
-        });
-        let advanced = advanced.await.map_err(|why| why.to_string())?;
-        advanced.map_err(|why| {
-            format!("cannot advance the raft index of the restored data: {why}")
-        })?;
+        let advance = move || etcd_admin::advance_raft_index(&unfinished, index);
+        spawn_blocking(advance).await.map_err(io::Error::from)??;
     }
     Ok(())
 }
 
 /// `None` if the pages of the database cannot be parsed.
-async fn read_contents(database: PathBuf) -> Result<Option<Contents>, String> {
-    let read = tokio::task::spawn_blocking(move || {
-        Pages::read(File::open(database)?).map(Pages::finish)
-    });
-    let contents = read.await.map_err(|error| error.to_string())?;
-    Ok(contents.map_err(|error| error.to_string())?.ok())
+async fn read_contents(database: PathBuf) -> io::Result<Option<Contents>> {
+    spawn_blocking(move || Ok(Pages::read(File::open(database)?)?.finish().ok())).await?
 }
 
 /// Whether the service can go on with a snapshot that its options name.
-async fn judge(spec: &LaunchSpec, snapshot: &Path) -> Result<(), String> {
+async fn judge(spec: &LaunchSpec, snapshot: &Path) -> anyhow::Result<()> {
     // What cannot be understood is left to etcd.
     let Some(contents) = read_contents(snapshot.to_owned()).await? else {
         return Ok(());
     };
     let quota = spec.tuning.quota_backend_bytes;
-    if contents.live_bytes >= quota {
-        let (live, quota) = (contents.live_bytes.div_ceil(1 << 20), quota >> 20);
-        return Err(format!(
-            "it has {live} MB, and etcd.quota is {quota} MB. Set etcd.quota to more than {live}"
-        ));
-    }
-    if contents.has_users
-        && !(spec.tuning.client_cert_auth && spec.tls.has_certificates())
-    {
-        let why = "it has authentication enabled. Set etcd.tls_enabled, \
-                   etcd.client_cert_auth and etcd.auth_enabled";
-        return Err(why.to_owned());
-    }
+    let live = contents.live_bytes.div_ceil(1 << 20);
+    ensure!(
+        contents.live_bytes < quota,
+        "it has {live} MB, and etcd.quota is {} MB. Set etcd.quota to more than {live}",
+        quota >> 20
+    );
+    ensure!(
+        !contents.has_users
+            || spec.tuning.client_cert_auth && spec.tls.has_certificates(),
+        "it has authentication enabled. Set etcd.tls_enabled, etcd.client_cert_auth and etcd.auth_enabled"
+    );
     Ok(())
 }
 
@@ -235,9 +219,9 @@ pub(crate) async fn finish(
     spec: &LaunchSpec,
     former: &Path,
     sandbox: &Path,
-) -> Result<i64, String> {
+) -> Result<i64, JobError> {
     let programs = &sandbox.join(&spec.etcd.directory);
-    let uncommitted = etcd_admin::commit_all(former).map_err(|why| why.to_string())?;
+    let uncommitted = etcd_admin::commit_all(former)?;
     tracing::info!(
         uncommitted,
         "keeping all WAL entries; clients may have an answer for uncommitted ones"
@@ -252,7 +236,7 @@ pub(crate) async fn finish(
     // It waits for an election timeout before it finds that it is alone.
     arguments
         .extend(["--heartbeat-interval=10", "--election-timeout=100"].map(str::to_owned));
-    let log = etcd_admin::log_end(former).map_err(|why| why.to_string())?;
+    let log = etcd_admin::log_end(former)?;
     let mut etcd = LoneEtcd::start(programs, arguments, sandbox)?;
     let end = log.commit.min(log.index);
     let revision = etcd.ready(end).await?;
@@ -261,13 +245,13 @@ pub(crate) async fn finish(
     let contents = read_contents(former.join(volume::DATABASE)).await?;
     let applied = contents.map(|contents| contents.applied_index);
     let version = etcd_admin::program::version_of(&programs.join("etcd")).await;
-    if has_whole_log(applied, end, version.ok().flatten(), &exit) {
+    if has_whole_log(applied, end, version.ok().flatten(), etcd.process.status) {
         Ok(revision)
     } else {
-        Err(format!(
+        Err(JobError::Other(anyhow!(
             "the database may lack the end of the WAL, entry {end}, after the etcd that applied it has ended ({exit}). \
              Check the free space of the volume"
-        ))
+        )))
     }
 }
 
@@ -277,14 +261,13 @@ fn has_whole_log(
     applied: Option<u64>,
     end: u64,
     version: Option<EtcdVersion>,
-    exit: &str,
+    status: Option<ExitStatus>,
 ) -> bool {
     match applied {
         Some(applied) if applied >= end => true,
         Some(_) if version >= Some(EtcdVersion::new(3, 5, 0)) => false,
-        _ => [0, Signal::TERM.as_raw()]
-            .into_iter()
-            .any(|status| etcd_process::describe(ExitStatus::from_raw(status)) == exit),
+        _ => status
+            .is_some_and(|exit| [0, Signal::TERM.as_raw()].contains(&exit.into_raw())),
     }
 }
 
@@ -293,45 +276,25 @@ fn is_for_both(argument: &str) -> bool {
 }
 
 /// The program that restores snapshots.
-pub(crate) fn tool(programs: &Path) -> Result<PathBuf, String> {
+pub(crate) fn tool(programs: &Path) -> Result<PathBuf, JobError> {
     // Before 3.5, `etcdctl` did it.
     let tools = ["etcdutl", "etcdctl"].map(|tool| programs.join(tool));
     let mut tools = tools.into_iter().filter(|tool| tool.is_file());
-    tools.next().ok_or_else(|| MISSING_TOOL.to_owned())
+    tools.next().ok_or(JobError::MissingTool)
 }
 
 /// Has it restore something.
 ///
-/// Must be awaited on the main thread, see [`etcd_process`].
+/// Must be awaited on the main thread, see [`EtcdProcess`].
 pub(crate) async fn run(
     tool: &Path,
     arguments: &[String],
     sandbox: &Path,
-) -> Result<(), String> {
-    tracing::info!(command = %arguments.join(" "), "restoring a snapshot");
-    let mut command = etcd_process::command(tool, arguments, sandbox);
-    let ended = command.env("ETCDCTL_API", "3").output().await;
-    let ended = ended.map_err(|error| error.to_string())?;
-    if ended.status.success() {
-        return Ok(());
+) -> Result<(), JobError> {
+    let mut process = EtcdProcess::start(tool, arguments, sandbox)?;
+    let exit = process.ended().await.exit;
+    match process.status {
+        Some(status) if status.success() => Ok(()),
+        _ => Err(JobError::Exited("etcdutl", exit, process.cause.into())),
     }
-    if ended.status.code().is_none() {
-        return Err(format!(
-            "etcdutl was {}",
-            etcd_process::describe(ended.status)
-        ));
-    }
-    Err(why_it_failed(&String::from_utf8_lossy(&ended.stderr)).to_owned())
-}
-
-/// A crash ends with a stack trace, and its cause comes before that.
-fn why_it_failed(stderr: &str) -> &str {
-    let is_crash =
-        |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
-    let last = || stderr.lines().rfind(|line| !line.trim().is_empty());
-    stderr
-        .lines()
-        .find(is_crash)
-        .or_else(last)
-        .unwrap_or("etcdutl failed without output")
 }

@@ -14,19 +14,18 @@ use etcd_launch::{
     ClusterStart, ClusterToken, DATA_DIRECTORY, Founder, LaunchSpec, TlsStage,
     TrialProgram, TrialRecipe, TrialRequest, TrialVerdict,
 };
-use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::io::{AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::jobs::download::download;
-use crate::log::log_tail::{self, LogTail};
+use crate::log::log_tail::LogTail;
+use crate::log::messages::Finding;
+use crate::log::pipeline;
 use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::{etcd_process, program_check};
 
 /// The directory for the check, below the sandbox. Only one check runs at a time.
 const TRIAL_DIRECTORY: &str = "trial";
-
-/// etcd logs this message once it has accepted all its options.
-const SERVES: &str = "serving client traffic";
 
 /// If etcd has not ended after this time, it has accepted its options. It may not serve
 /// yet because of a slow disk.
@@ -184,10 +183,7 @@ async fn watch(mut child: Child) -> TrialVerdict {
                 Ok(status) => etcd_process::describe(status),
                 Err(error) => error.to_string(),
             };
-            refused(format!(
-                "etcd {exit}: {}",
-                log_tail::why(&tail.into_lines())
-            ))
+            refused(format!("etcd {exit}: {}", tail.cause().quote()))
         }
     };
     // An error means that it has ended already, which is fine.
@@ -197,13 +193,12 @@ async fn watch(mut child: Child) -> TrialVerdict {
 
 /// Whether etcd served before its log ended.
 async fn serves(log: impl AsyncRead + Unpin, tail: &mut LogTail) -> bool {
-    let mut lines = BufReader::new(log).lines();
-    while let Ok(Some(line)) = lines.next_line().await {
-        if line.contains(SERVES) {
+    let mut log = BufReader::new(log);
+    while let Some(entry) = pipeline::next_entry(&mut log).await {
+        if entry.finding == Some(Finding::Serving) {
             return true;
         }
-        tail.feed(line.as_bytes());
-        tail.feed(b"\n");
+        tail.push(entry);
     }
     false
 }
@@ -214,7 +209,8 @@ async fn fetch(program: &TrialProgram, directory: &Path) -> Result<(), String> {
         Some(_) => "archive",
         None => "etcd",
     });
-    download(&program.uri, &fetched).await?;
+    let downloaded = download(&program.uri, &fetched, |_| {}).await;
+    downloaded.map_err(|error| error.to_string())?;
     std::fs::set_permissions(&fetched, Permissions::from_mode(0o755))
         .map_err(|error| error.to_string())?;
     program_check::check_program(&fetched, Some(&program.sha256))

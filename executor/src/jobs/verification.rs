@@ -4,16 +4,21 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use etcd_launch::SNAPSHOT_FILE;
+use etcd_admin::MemberClient;
+use etcd_launch::fault::Fault;
+use etcd_launch::{ReportDetails, SNAPSHOT_FILE};
+use mesos_v1::v1::TaskState::{TaskFailed, TaskFinished, TaskRunning};
+use serde_json::json;
+
 use etcd_launch::verification::{DataSeen, Verified, VerifyBackup};
 use mesos_v1::{ExecutorEvent, ExecutorHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
+use super::error::JobError;
 use crate::jobs::download::{download, key_label};
 use crate::jobs::lone_etcd::LoneEtcd;
 use crate::jobs::restoring;
-use crate::log::data_signs::shows_wrong_database;
 use crate::process::program_check::check_program;
 
 /// For the data of the backup, below the sandbox.
@@ -45,27 +50,27 @@ pub async fn run(
         }
     };
     report(status(
-        v1::TaskState::TaskRunning,
+        TaskRunning,
         format!("restoring backup {}", request.backup),
     ));
     let verified = tokio::select! {
         verified = verify(request, sandbox) => verified,
-        () = asked_to_stop(events) => Err("it was asked to stop".to_owned()),
+        () = asked_to_stop(events) => Err(anyhow::anyhow!("it was asked to stop").into()),
     };
     remove_data(sandbox).await;
-    report(match verified {
-        Ok(verified) => v1::TaskStatus {
-            // This is plain data, so creating the JSON cannot fail.
-            data: serde_json::to_vec(&verified).ok().map(Into::into),
-            ..status(
-                v1::TaskState::TaskFinished,
-                match verified {
-                    Verified::Restored(_) => "the backup was restored".to_owned(),
-                    Verified::Damaged { why } => why,
-                },
-            )
-        },
-        Err(why) => status(v1::TaskState::TaskFailed, why),
+    let (state, why) = match &verified {
+        Ok(_) => (TaskFinished, "the backup was restored".to_owned()),
+        Err(error) if error.fault() == Fault::Data => (TaskFinished, error.to_string()),
+        Err(error) => (TaskFailed, error.to_string()),
+    };
+    let data = match verified.map_err(|error| error.fault()) {
+        Ok(seen) => json!(Verified::Restored(seen)),
+        Err(Fault::Data) => json!(Verified::Damaged { why: why.clone() }),
+        Err(fault) => json!(ReportDetails::of(fault)),
+    };
+    report(v1::TaskStatus {
+        data: Some(data.to_string().into()),
+        ..status(state, why)
     });
 }
 
@@ -91,12 +96,10 @@ async fn asked_to_stop(events: &mut mpsc::Receiver<ExecutorEvent>) {
     }
 }
 
-/// The error says why nothing is known of the backup.
-async fn verify(request: &VerifyBackup, sandbox: &Path) -> Result<Verified, String> {
+async fn verify(request: &VerifyBackup, sandbox: &Path) -> Result<DataSeen, JobError> {
     let programs = sandbox.join(&request.etcd.directory);
     for (name, checksum) in &request.etcd.checksums {
-        check_program(&programs.join(name), Some(checksum))
-            .map_err(|it| it.to_string())?;
+        check_program(&programs.join(name), Some(checksum))?;
     }
     let of_member = [
         "--name=verification".to_owned(),
@@ -109,68 +112,23 @@ async fn verify(request: &VerifyBackup, sandbox: &Path) -> Result<Verified, Stri
         .to_vec();
     arguments.extend(of_member.clone());
     let tool = restoring::tool(&programs)?;
-    let downloaded = download(&request.snapshot_url, &sandbox.join(SNAPSHOT_FILE)).await;
-    downloaded.map_err(|why| format!("cannot download the snapshot: {why}"))?;
-    if let Err(why) = restoring::run(&tool, &arguments, sandbox).await {
-        return damaged(why);
-    }
+    let file = sandbox.join(SNAPSHOT_FILE);
+    let downloaded = download(&request.snapshot_url, &file, |_| {}).await;
+    downloaded.map_err(JobError::Download)?;
+    restoring::run(&tool, &arguments, sandbox).await?;
     if !sandbox.join(DIRECTORY).exists() {
-        return Err(restoring::MISSING_TOOL.to_owned());
+        return Err(JobError::MissingTool);
     }
 
     let mut etcd = LoneEtcd::start(&programs, of_member.to_vec(), sandbox)?;
-    let revision = match etcd.ready(0).await {
-        Ok(revision) => revision,
-        Err(why) => return damaged(why),
-    };
-    let content = etcd.client().await?.content(request.revision).await;
+    let revision = etcd.ready(0).await?;
+    let client = MemberClient::connect(&etcd.url, None).await?;
+    let content = client.content(request.revision).await;
     if let Err(why) = &content {
         warn!(%why, "the keys are not counted");
     }
     etcd.process.kill();
     etcd.process.ended().await;
-    Ok(Verified::Restored(DataSeen {
-        revision,
-        content: content.ok(),
-    }))
-}
-
-/// Only a proof condemns a backup. A wrong checksum may be the agent's fault, so the scheduler compares that
-/// itself after any other failure.
-fn damaged(why: String) -> Result<Verified, String> {
-    if shows_wrong_database(&why) {
-        Ok(Verified::Damaged { why })
-    } else {
-        Err(why)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_wrong_content_is_damage() {
-        for (message, is_damage) in [
-            ("Error: invalid database", true),
-            (
-                "panic: freepages: failed to get all reachable pages (page 7: out of bounds: 5)",
-                true,
-            ),
-            (
-                "Error: open member/snap/db: too many open files in system",
-                false,
-            ),
-            ("Error: expected sha256 [1 2], got [3 4]", false),
-            ("runtime: failed to create new OS thread", false),
-            (
-                "etcd exited with 1: listen tcp 127.0.0.1:4711: bind: address already in use",
-                false,
-            ),
-            ("fatal error: fault", false),
-            ("etcdutl failed without output", false),
-        ] {
-            assert_eq!(damaged(message.to_owned()).is_ok(), is_damage, "{message}");
-        }
-    }
+    let content = content.ok();
+    Ok(DataSeen { revision, content })
 }

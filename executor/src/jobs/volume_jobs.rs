@@ -158,19 +158,15 @@ impl Worker<'_> {
         // Without a limit, the download may be deleted before it ever reaches the disk.
         growing.extend(ContainerLimits::read().memory.map(|_| file.clone()));
         let staging = async {
-            let version = program_check::check_programs(self.spec, self.sandbox).await;
-            let version = version.map_err(|why| why.to_string())?;
+            let version = program_check::check_programs(self.spec, self.sandbox).await?;
             download::download_snapshot(&job.url, &file, |bytes| {
                 self.stage.transferred(bytes, job.bytes)
             })
             .await?;
             self.stage.set(JobState::Processing);
             restoring::build(&next, version, self.sandbox, &file).await?;
-            tokio::fs::remove_file(&file)
-                .await
-                .map_err(|why| why.to_string())?;
-            volume::finish_staging(&self.data, &next.identity)
-                .map_err(|why| why.to_string())
+            tokio::fs::remove_file(&file).await?;
+            Ok(volume::finish_staging(&self.data, &next.identity)?)
         };
         tokio::select! {
             ended = headroom::guarded(Box::pin(staging), &self.data, limit) => ended,

@@ -1,18 +1,14 @@
 //! What etcd's log says about a failure: why the last process exited, which error repeats, and which peers
 //! fail their probes.
-//!
-//! Only the fields `msg` and `error` are quoted. Other fields can have the names of keys.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use etcd_launch::MemberId;
-use serde_json::Value;
 
-use crate::log::log_tail;
-
-const MAX_QUOTE_BYTES: usize = 160;
+use super::entry::{Entry, Level, truncate};
+use super::messages::Finding;
 
 /// An error that was not logged for this long has ended.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(30);
@@ -32,19 +28,14 @@ const PROBE_FAILURE_EXPIRES_AFTER: Duration = Duration::from_secs(7);
 /// The prober can report a peer twice more after it has come back.
 const PROBES_FAIL_FOR: Duration = Duration::from_secs(9);
 
-const DATABASE_IS_LOCKED: &str =
-    "db file is flocked by another process, or taking too long";
-
 /// The findings of all etcd processes of one task. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogFindings(Arc<Mutex<Findings>>);
 
 #[derive(Debug, Default)]
 struct Findings {
-    /// The first fatal message of the running process.
-    fatal: Option<String>,
     exit_reason: Option<String>,
-    is_locked_out: bool,
+    lock_wait: Option<String>,
     /// By `msg`.
     errors: BTreeMap<String, Streak>,
     failed_probes: BTreeMap<MemberId, Streak>,
@@ -84,47 +75,25 @@ impl LogFindings {
         findings
     }
 
-    /// Reads one line. Returns whether a peer has now failed its probes for long enough to count as down.
-    pub(crate) fn read_line(&self, line: &[u8], now: Instant) -> bool {
-        let line = String::from_utf8_lossy(line);
-        // etcd logs this once, and nothing more until it has the lock.
-        self.current(now).is_locked_out = line.contains(DATABASE_IS_LOCKED);
-        let is_fatal = log_tail::is_reason(&line);
-        let is_error = [r#"{"level":"warn""#, r#"{"level":"error""#]
-            .iter()
-            .any(|level| line.starts_with(level));
-        let is_reconnection = line.contains("established TCP streaming connection");
-        if !is_fatal && !is_error && !is_reconnection {
-            return false;
-        }
-        let entry: Value = serde_json::from_str(&line).unwrap_or_default();
-        let field = |name: &str| entry[name].as_str().unwrap_or_default();
-        let error = without_source_port(field("error"));
-        let (message, error) = (field("msg"), error.as_str());
-        let quote = truncate(&match (message, error) {
-            ("", _) => line.trim_end().to_owned(),
-            (message, "") => message.to_owned(),
-            (message, error) => format!("{message}: {error}"),
-        });
-        let peer = field("remote-peer-id").parse::<MemberId>().ok();
+    ///  Returns whether a peer has now failed its probes for long enough to count as down.
+    pub(crate) fn record(&self, entry: &Entry, now: Instant) -> bool {
+        let (message, error) = (&entry.message, entry.error.as_str());
+        let is = |finding| entry.finding == Some(finding);
         let mut findings = self.current(now);
-        if is_fatal {
-            findings.fatal.get_or_insert(quote);
-            return false;
-        }
-        if let Some(peer) = peer.filter(|_| is_reconnection) {
+        findings.lock_wait = is(Finding::DatabaseLocked).then(|| entry.quote());
+        if let Some(peer) = entry.peer.filter(|_| is(Finding::StreamUp)) {
             findings.failed_probes.remove(&peer);
         }
-        if error.is_empty() || CLIENT_ERRORS.contains(&error) {
+        let is_error = entry.level >= Some(Level::Warn) && !error.is_empty();
+        if !is_error || CLIENT_ERRORS.contains(&error) {
             return false;
         }
         let before = findings.errors.remove(message);
         if findings.errors.len() < MAX_ERRORS {
-            let streak = Streak::extended(before, quote, now);
+            let streak = Streak::extended(before, entry.quote(), now);
             findings.errors.insert(message.to_owned(), streak);
         }
-        let Some(peer) = peer.filter(|_| message == "prober detected unhealthy status")
-        else {
+        let Some(peer) = entry.peer.filter(|_| is(Finding::ProbeFailed)) else {
             return false;
         };
         let before = findings.failed_probes.remove(&peer);
@@ -136,10 +105,9 @@ impl LogFindings {
     }
 
     /// The log of a process has ended.
-    pub(crate) fn process_exited(&self, now: Instant) {
-        let mut findings = self.current(now);
-        *findings = Findings {
-            exit_reason: findings.fatal.take(),
+    pub(crate) fn process_exited(&self, fatal: Option<&Entry>) {
+        *self.current(Instant::now()) = Findings {
+            exit_reason: fatal.map(Entry::quote),
             ..Findings::default()
         };
     }
@@ -152,15 +120,13 @@ impl LogFindings {
     /// The error that has been repeating for the longest time.
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
         let findings = self.current(now);
-        if findings.is_locked_out {
-            return Some(DATABASE_IS_LOCKED.to_owned());
-        }
         let errors = findings.errors.values();
         let repeated = errors.filter(|streak| {
             streak.last > streak.first && now - streak.last < ERROR_IS_QUOTED_FOR
         });
-        let oldest = repeated.min_by_key(|streak| streak.first)?;
-        Some(oldest.text.clone())
+        let oldest = repeated.min_by_key(|streak| streak.first);
+        let oldest = oldest.map(|streak| &streak.text);
+        findings.lock_wait.as_ref().or(oldest).cloned()
     }
 
     /// Peers that fail all probes, with the error. Their streams can stay open for minutes while packets are
@@ -175,28 +141,6 @@ impl LogFindings {
     }
 }
 
-/// Go names a connection `SOURCE:PORT->TARGET:PORT`. The first port changes with each attempt, which would make
-/// one fault look like many.
-pub(crate) fn without_source_port(error: &str) -> String {
-    if let Some((source, target)) = error.split_once("->")
-        && let Some((host, port)) = source.rsplit_once(':')
-        && port.parse::<u16>().is_ok()
-    {
-        return format!("{host}->{target}");
-    }
-    error.to_owned()
-}
-
-/// Keeps the end too, since Go puts the cause of an error last.
-fn truncate(text: &str) -> String {
-    if text.len() <= MAX_QUOTE_BYTES {
-        return text.to_owned();
-    }
-    let head = text.floor_char_boundary(MAX_QUOTE_BYTES / 2);
-    let tail = text.ceil_char_boundary(text.len() - MAX_QUOTE_BYTES / 2);
-    format!("{} ... {}", &text[..head], &text[tail..])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,22 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_fatal_message_is_the_reason_of_that_exit_only() {
-        let (findings, now) = (LogFindings::default(), Instant::now());
-        for line in [
-            r#"{"level":"panic","msg":"failed to open database","error":"open db: permission denied","stacktrace":"a"}"#,
-            "panic: failed to open database",
-        ] {
-            findings.read_line(line.as_bytes(), now);
+    fn the_wait_for_a_lock_is_quoted_until_the_next_line() {
+        let (findings, at) = (LogFindings::default(), clock());
+        for (line, is_quoted) in
+            [("db file is flocked", true), ("opened backend db", false)]
+        {
+            findings.record(&Entry::parse(line), at(0));
+            assert_eq!(findings.repeated_error(at(60)).is_some(), is_quoted);
         }
-        assert_eq!(findings.exit_reason(now), None);
-        findings.process_exited(now);
-        assert_eq!(
-            findings.exit_reason(now).as_deref(),
-            Some("failed to open database: open db: permission denied")
-        );
-        findings.process_exited(now);
-        assert_eq!(findings.exit_reason(now), None);
     }
 
     #[test]
@@ -244,7 +180,7 @@ mod tests {
             let (findings, at) = (LogFindings::default(), clock());
             let line = PROBE.replace("i/o timeout", error);
             for second in [0, 5, 10] {
-                findings.read_line(line.as_bytes(), at(second));
+                findings.record(&Entry::parse(&line), at(second));
             }
             assert_eq!(findings.unreachable_peers(at(10))[0].1, expected);
         }
@@ -260,7 +196,7 @@ mod tests {
             quote.starts_with("discovery failed")
                 && quote.ends_with("member count is unequal")
         );
-        assert!(quote.len() < MAX_QUOTE_BYTES + 10);
+        assert!(quote.len() < 210);
     }
 
     #[test]
@@ -275,7 +211,7 @@ mod tests {
             (3, failed, Some("failed to apply: no space")),
             (40, slow, None),
         ] {
-            findings.read_line(line.as_bytes(), at(second));
+            findings.record(&Entry::parse(line), at(second));
             assert_eq!(findings.repeated_error(at(second)).as_deref(), expected);
         }
     }
@@ -294,7 +230,7 @@ mod tests {
             (25, PROBE, false, true),
             (33, "", false, false),
         ] {
-            assert_eq!(findings.read_line(line.as_bytes(), at(second)), is_news);
+            assert_eq!(findings.record(&Entry::parse(line), at(second)), is_news);
             let expected = is_down.then(|| (MemberId(0xb1), "i/o timeout".to_owned()));
             assert_eq!(
                 findings.unreachable_peers(at(second)),

@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use memchr::memmem::find;
+
 const MASK: &[u8] = b"[redacted]";
 
 /// `raftReq`, `raft-request` and `V2request` are whole requests.
@@ -56,13 +58,8 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
     }
 }
 
-fn find(line: &[u8], wanted: &[u8]) -> Option<usize> {
-    line.windows(wanted.len())
-        .position(|window| window == wanted)
-}
-
 /// Where the content of a field's string is. Within another string, its quotes would be escaped.
-fn string_of(line: &[u8], field: &str) -> Option<Range<usize>> {
+pub(super) fn string_of(line: &[u8], field: &str) -> Option<Range<usize>> {
     let key = format!("\"{field}\":");
     let after_key = find(line, key.as_bytes())? + key.len();
     let rest = line[after_key..].trim_ascii_start().strip_prefix(b"\"")?;

@@ -3,6 +3,8 @@
 
 use std::collections::VecDeque;
 
+use super::entry::Entry;
+
 /// The number of last lines in a report, without the reason.
 const LAST_LINES: usize = 12;
 
@@ -10,23 +12,9 @@ const LAST_LINES: usize = 12;
 /// kilobytes. Agent and master keep some hundred reports in memory.
 const LINE_LIMIT: usize = 400;
 
-/// The start of a line in which etcd reports why it ends: zap's JSON, then the two forms
-/// of the Go runtime, and those of Go's flag parser.
-const REASONS: [&str; 8] = [
-    r#"{"level":"fatal""#,
-    r#"{"level":"panic""#,
-    "panic: ",
-    "fatal error: ",
-    "flag provided but not defined",
-    "invalid value ",
-    "invalid boolean value ",
-    // `run_etcd` could not execute it.
-    "etcd-executor: ",
-];
-
 /// Whether this line reports why etcd ends.
 pub fn is_reason(line: &str) -> bool {
-    REASONS.iter().any(|start| line.starts_with(start))
+    Entry::parse(line).is_fatal
 }
 
 /// The line that tells best why etcd ended: its reason, or else the last one. Other parts
@@ -41,47 +29,56 @@ pub fn why(lines: &[String]) -> &str {
 pub struct LogTail {
     /// The start of an incomplete line.
     line: Vec<u8>,
-    last: VecDeque<String>,
+    last: VecDeque<Entry>,
     /// The first reason, since later ones say less. After it Go prints a stack trace that
     /// is longer than any report.
-    reason: Option<String>,
+    reason: Option<Entry>,
 }
 
 impl LogTail {
     /// Adds the next part of the log.
-    pub fn feed(&mut self, mut piece: &[u8]) {
-        while let Some(end) = piece.iter().position(|byte| *byte == b'\n') {
-            self.extend(&piece[..end]);
-            self.end_line();
-            piece = &piece[end + 1..];
+    pub fn feed(&mut self, piece: &[u8]) {
+        for byte in piece {
+            if *byte == b'\n' {
+                let line = std::mem::take(&mut self.line);
+                self.push(Entry::parse(&String::from_utf8_lossy(&line)));
+            } else if self.line.len() < LINE_LIMIT {
+                self.line.push(*byte);
+            }
         }
-        self.extend(piece);
     }
 
-    fn extend(&mut self, part: &[u8]) {
-        let room = LINE_LIMIT - self.line.len();
-        self.line.extend_from_slice(&part[..part.len().min(room)]);
-    }
-
-    fn end_line(&mut self) {
-        let line = String::from_utf8_lossy(&self.line).into_owned();
-        self.line.clear();
-        if self.reason.is_none() && is_reason(&line) {
-            self.reason = Some(line.clone());
+    pub(crate) fn push(&mut self, mut entry: Entry) {
+        let end = entry.line.floor_char_boundary(LINE_LIMIT);
+        entry.line.truncate(end);
+        if self.reason.is_none() && entry.is_fatal {
+            self.reason = Some(entry.clone());
         }
         if self.last.len() == LAST_LINES {
             self.last.pop_front();
         }
-        self.last.push_back(line);
+        self.last.push_back(entry);
+    }
+
+    pub(crate) fn fatal(&self) -> Option<&Entry> {
+        self.reason.as_ref()
+    }
+
+    /// What tells best why the process has ended.
+    pub(crate) fn cause(&self) -> Entry {
+        let last = self.last.iter().rfind(|entry| !entry.line.is_empty());
+        self.fatal().or(last).cloned().unwrap_or_default()
     }
 
     /// The lines for the report: the reason, then the last lines, oldest first.
     pub fn into_lines(mut self) -> Vec<String> {
         if !self.line.is_empty() {
-            self.end_line();
+            self.feed(b"\n");
         }
-        let missing = self.reason.filter(|reason| !self.last.contains(reason));
-        missing.into_iter().chain(self.last).collect()
+        let is_missing =
+            |reason: &Entry| self.last.iter().all(|entry| entry.line != reason.line);
+        let entries = self.reason.filter(is_missing).into_iter().chain(self.last);
+        entries.map(|entry| entry.line).collect()
     }
 }
 

@@ -3,10 +3,8 @@
 
 use std::collections::HashSet;
 
-use serde_json::Value;
-
-/// What all these lines have.
-const REFUSED: &str = "rejected connection";
+use super::entry::Entry;
+use super::messages::Finding::{PeerRejected, Rejected};
 
 /// Clients are few, unless somebody plays with us.
 const REMEMBERED: usize = 1000;
@@ -18,23 +16,17 @@ pub struct RefusedConnections(HashSet<(String, String)>);
 impl RefusedConnections {
     /// Whether an earlier line has told the same.
     pub fn repeats(&mut self, line: &[u8]) -> bool {
-        let is_refusal = line
-            .windows(REFUSED.len())
-            .any(|it| it == REFUSED.as_bytes());
-        if !is_refusal {
-            return false;
-        }
-        let line: Value = serde_json::from_slice(line).unwrap_or_default();
-        let (client, why) = (line["remote-addr"].as_str(), line["error"].as_str());
-        let Some((client, why)) = client.zip(why) else {
+        self.is_repeat(&Entry::parse(&String::from_utf8_lossy(line)))
+    }
+
+    pub(super) fn is_repeat(&mut self, entry: &Entry) -> bool {
+        let (Some(Rejected | PeerRejected), Some(address)) =
+            (entry.finding, &entry.client)
+        else {
             return false;
         };
-        // Each connection has another port.
-        let address = client
-            .rsplit_once(':')
-            .map_or(client, |(address, _)| address);
         // Reasons can have ports and times, too.
-        let why = why.replace(|it: char| it.is_ascii_digit(), "");
+        let why = entry.error.replace(|it: char| it.is_ascii_digit(), "");
         if self.0.len() >= REMEMBERED {
             self.0.clear();
         }

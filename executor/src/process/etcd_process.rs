@@ -1,35 +1,35 @@
 //! One run of the etcd process, from start to end.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_launch::health::PeerLinks;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::io::BufReader;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::log::entry::Entry;
 use crate::log::log_findings::LogFindings;
-use crate::log::log_level::{LogFilter, is_for_etcd};
+use crate::log::log_level::{self, is_for_etcd};
 use crate::log::log_tail::LogTail;
-use crate::log::peer_links;
-use crate::log::refused_connections::RefusedConnections;
+use crate::log::pipeline;
 use crate::process::container_limits::ContainerLimits;
 
 /// The executor's own program, even after its file was moved or deleted.
 const THIS_PROGRAM: &str = "/proc/self/exe";
-
-/// How much of etcd's log is copied at a time. A pipe holds at most 64 KiB.
-const LOG_PIECE: usize = 16 * 1024;
 
 /// A running etcd.
 #[derive(Debug)]
 pub struct EtcdProcess {
     child: Child,
     log: JoinHandle<LogTail>,
+    /// Once it has ended: how, and what its log says of that.
+    pub(crate) status: Option<ExitStatus>,
+    pub(crate) cause: Entry,
 }
 
 /// How an etcd ended.
@@ -63,20 +63,19 @@ impl EtcdProcess {
         links: watch::Sender<PeerLinks>,
         findings: LogFindings,
     ) -> io::Result<Self> {
-        tracing::info!(command = %arguments.join(" "), "starting etcd");
+        tracing::info!(command = %arguments.join(" "), "starting {}", program.file_name().unwrap_or_default().display());
         let mut child = command(program, arguments, sandbox).spawn()?;
         let stderr = child
             .stderr
             .take()
             .ok_or_else(|| io::Error::other("the new process has no standard error"))?;
+        let level = log_level::minimum(arguments);
+        let log = pipeline::run(BufReader::new(stderr), links, findings, level);
         Ok(EtcdProcess {
             child,
-            log: tokio::spawn(pass_on(
-                stderr,
-                links,
-                findings,
-                LogFilter::new(arguments),
-            )),
+            log: tokio::spawn(log),
+            status: None,
+            cause: Entry::default(),
         })
     }
 
@@ -88,18 +87,16 @@ impl EtcdProcess {
     /// Waits until etcd has ended.
     pub async fn ended(&mut self) -> EtcdEnd {
         let exit = match self.child.wait().await {
-            Ok(status) => describe(status),
+            Ok(status) => describe(*self.status.insert(status)),
             Err(error) => format!("its exit status is unknown: {error}"),
         };
         // The log ends with the process, unless a grandchild holds it open.
         let lines = tokio::time::timeout(Duration::from_secs(1), &mut self.log).await;
-        let last_log_lines = match lines {
-            Ok(Ok(tail)) => tail.into_lines(),
-            _ => Vec::new(),
-        };
+        let tail = lines.ok().and_then(Result::ok).unwrap_or_default();
+        self.cause = tail.cause();
         EtcdEnd {
             exit,
-            last_log_lines,
+            last_log_lines: tail.into_lines(),
         }
     }
 
@@ -141,6 +138,8 @@ pub(crate) fn command(program: &Path, arguments: &[String], directory: &Path) ->
         .arg(program)
         .args(arguments.iter().filter(|argument| is_for_etcd(argument)))
         .current_dir(directory)
+        // For the `etcdctl` that restores before 3.5.
+        .env("ETCDCTL_API", "3")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -160,42 +159,5 @@ pub(crate) fn describe(status: ExitStatus) -> String {
         (Some(code), _) => format!("exited with code {code}"),
         (None, Some(signal)) => format!("killed by signal {signal}"),
         (None, None) => status.to_string(),
-    }
-}
-
-/// Copies etcd's log to the executor's standard error, and remembers the last lines.
-///
-/// This continues even if standard error fails, for example on a full disk. If no process
-/// read its log, etcd would end.
-async fn pass_on(
-    log: impl AsyncRead + Unpin,
-    links: watch::Sender<PeerLinks>,
-    findings: LogFindings,
-    filter: LogFilter,
-) -> LogTail {
-    let mut tail = LogTail::default();
-    let mut refused = RefusedConnections::default();
-    let mut log = BufReader::with_capacity(LOG_PIECE, log);
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        let read = log.read_until(b'\n', &mut line).await;
-        crate::log::log_redaction::redact(&mut line);
-        let has_lost_peer = findings.read_line(&line, Instant::now());
-        links.send_if_modified(|links| {
-            peer_links::apply_log_line(links, &line) || has_lost_peer
-        });
-        match read {
-            Ok(0) | Err(_) => {
-                findings.process_exited(Instant::now());
-                links.send_replace(PeerLinks::default());
-                return tail;
-            }
-            Ok(_) if filter.hides(&line) || refused.repeats(&line) => {}
-            Ok(_) => {
-                let _ = io::stderr().write_all(&line);
-                tail.feed(&line);
-            }
-        }
     }
 }

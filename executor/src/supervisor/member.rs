@@ -12,6 +12,7 @@ use etcd_admin::member::{
 use etcd_launch::certificates::SELF_SIGNED_FILE;
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, Guard, LaunchSpec, LogPosition, Phase, Refusal,
+    ReportDetails,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -26,8 +27,9 @@ use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
 use crate::volume::{self, aside_removal, wal_reserve};
-use volume_check::unusable;
+use error::MemberError;
 
+mod error;
 mod fewer_entries;
 mod volume_check;
 
@@ -86,6 +88,10 @@ pub(crate) async fn run_with_findings(
 ) {
     reporter.report(Phase::Preparing);
     program_check::link_tools(spec, sandbox);
+    let refuse = |error: MemberError| {
+        let (fault, refusal) = error.into_report();
+        reporter.report_with(Phase::Refused(refusal), ReportDetails::of(fault));
+    };
     let named;
     let (spec, unknown) = match spec.identity.is_unknown() {
         false => (spec, None),
@@ -98,7 +104,7 @@ pub(crate) async fn run_with_findings(
                 });
                 (&*named, Some(guard))
             }
-            Err(refusal) => return reporter.report(Phase::Refused(refusal)),
+            Err(error) => return refuse(error),
         },
     };
     let mut member = Member {
@@ -116,19 +122,17 @@ pub(crate) async fn run_with_findings(
         compares: true,
         unknown,
     };
-    let last = match member.live().await {
-        Ok(exit) => Phase::Stopped { exit },
-        Err(refusal) => Phase::Refused(refusal),
-    };
-    reporter.report(last);
+    match member.live().await {
+        Ok(exit) => reporter.report(Phase::Stopped { exit }),
+        Err(error) => refuse(error),
+    }
 }
 
 /// The scheduler has lost its state, and only the volume tells which member has to go on there.
-fn guard_of_volume(sandbox: &Path) -> Result<Guard, Refusal> {
-    let guard = volume::read_guard(&sandbox.join(DATA_DIRECTORY)).map_err(unusable)?;
-    guard.ok_or_else(|| Refusal::DataMissing {
-        what: "no member has ever started there".to_owned(),
-    })
+fn guard_of_volume(sandbox: &Path) -> Result<Guard, MemberError> {
+    let guard = volume::read_guard(&sandbox.join(DATA_DIRECTORY))?;
+    let what = "no member has ever started there".to_owned();
+    Ok(guard.ok_or(Refusal::DataMissing { what })?)
 }
 
 struct Member<'a, R> {
@@ -168,10 +172,10 @@ enum LifeEnd {
 
 impl<R: Reporter> Member<'_, R> {
     /// Runs until a stop is requested. Returns `Err` if etcd must not run.
-    async fn live(&mut self) -> Result<String, Refusal> {
+    async fn live(&mut self) -> Result<String, MemberError> {
         if self.spec.paused {
             self.reporter.report(match &self.unknown {
-                Some(guard) => volume::held(&self.data, guard).map_err(unusable)?,
+                Some(guard) => volume::held(&self.data, guard)?,
                 None => Phase::Paused,
             });
             self.stop_asked().await;
@@ -197,7 +201,6 @@ impl<R: Reporter> Member<'_, R> {
                 LifeEnd::Stopped { end } => return Ok(end.exit),
                 LifeEnd::Renewed => {}
                 LifeEnd::Crashed { end, served } => {
-                    self.judge_data(&end, served)?;
                     if self.wait_after_crash(end, served).await {
                         return Ok("etcd was not running".to_owned());
                     }
@@ -207,9 +210,13 @@ impl<R: Reporter> Member<'_, R> {
     }
 
     /// Refuses data that etcd itself has reported as damaged or incomplete.
-    fn judge_data(&mut self, end: &EtcdEnd, served: Duration) -> Result<(), Refusal> {
+    fn judge_data(
+        &mut self,
+        etcd: &EtcdProcess,
+        served: Duration,
+    ) -> Result<(), Refusal> {
         let at = |index| LogPosition { term: 0, index };
-        match data_signs::read(&end.last_log_lines) {
+        match data_signs::of(&etcd.cause) {
             // etcd is not even started once more, since the next leader might not notice.
             Some(DataSign::Behind { acknowledged, last }) => Err(Refusal::DataBehind {
                 ends_at: at(last),
@@ -268,7 +275,7 @@ impl<R: Reporter> Member<'_, R> {
         (kept, arguments)
     }
 
-    async fn one_life(&mut self) -> Result<LifeEnd, Refusal> {
+    async fn one_life(&mut self) -> Result<LifeEnd, MemberError> {
         let program = self.sandbox.join(&self.spec.etcd.directory).join("etcd");
         let (kept, arguments) = self.arguments();
         let mut etcd = EtcdProcess::start_with_links(
@@ -289,13 +296,13 @@ impl<R: Reporter> Member<'_, R> {
             // Boxed, since its large state would be part of every outer future.
             answer = Box::pin(self.first_answer()) => answer,
             end = etcd.ended() => {
+                self.judge_data(&etcd, Duration::ZERO)?;
                 return Ok(LifeEnd::Crashed { end, served: Duration::ZERO });
             }
             asked = self.stop_asked() => return Ok(self.stop(&mut etcd, asked).await),
         };
-        let checked = first_answer.and_then(|(client, answer)| {
-            self.check_identity(answer).map(|answer| (client, answer))
-        });
+        let checked = first_answer
+            .and_then(|(client, answer)| Ok((client, self.check_identity(answer)?)));
         let (client, answering) = match checked {
             Ok(answer) => answer,
             Err(refusal) => {
@@ -330,6 +337,9 @@ impl<R: Reporter> Member<'_, R> {
         };
         self.reporter.note(EtcdSeen::default());
         self.reached = reached;
+        if let LifeEnd::Crashed { served, .. } = end {
+            self.judge_data(&etcd, served)?;
+        }
         Ok(end)
     }
 
@@ -381,7 +391,7 @@ impl<R: Reporter> Member<'_, R> {
     /// `None` if it answers only to users that the executor does not have.
     async fn first_answer(
         &self,
-    ) -> Result<(MemberClient, Option<MemberStatus>), Refusal> {
+    ) -> Result<(MemberClient, Option<MemberStatus>), MemberError> {
         let started = Instant::now();
         let mut wal_seen = false;
         loop {

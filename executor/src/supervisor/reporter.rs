@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use etcd_launch::health::PeerLinks;
-use etcd_launch::{FORMAT, Phase, PodGeneration, PodIndex, Report};
+use etcd_launch::{FORMAT, Phase, PodGeneration, PodIndex, Report, ReportDetails};
 use mesos_v1::{ExecutorHandle, v1};
 use tokio::sync::watch;
 
@@ -16,6 +16,11 @@ use crate::supervisor::task_health::TaskHealth;
 pub trait Reporter {
     /// Sends a report without blocking. If the agent is away, it gets the report later.
     fn report(&self, phase: Phase);
+
+    /// The same with details.
+    fn report_with(&self, phase: Phase, _details: ReportDetails) {
+        self.report(phase);
+    }
     /// Waits until all reports so far are stored outside the executor.
     fn settled(&self) -> impl Future<Output = ()>;
     /// Notes what etcd does at this moment.
@@ -110,6 +115,10 @@ impl Reporter for MesosReporter {
     }
 
     fn report(&self, phase: Phase) {
+        self.report_with(phase, ReportDetails::default());
+    }
+
+    fn report_with(&self, phase: Phase, details: ReportDetails) {
         tracing::info!(%phase, "reported");
         let report = Report {
             format: FORMAT,
@@ -121,7 +130,9 @@ impl Reporter for MesosReporter {
             task_id: self.task_id.clone(),
             message: Some(report.phase.to_string()),
             // This is plain data with string keys, so creating the JSON cannot fail.
-            data: serde_json::to_vec(&report).ok().map(Into::into),
+            data: serde_json::to_vec(&details.beside(&report))
+                .ok()
+                .map(Into::into),
             labels: Some(download::key_label()),
             ..Default::default()
         };

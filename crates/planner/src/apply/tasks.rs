@@ -1,6 +1,7 @@
 //! What task statuses, and failures of agents and executors, change in the model.
 
 use etcd_config::Megabytes;
+use etcd_launch::fault::Fault;
 use etcd_launch::{Phase, PodIndex, Refusal};
 
 use crate::changes::agents;
@@ -77,6 +78,14 @@ impl Host {
 }
 
 impl Model {
+    /// Takes the executor's word on whose fault a task's failure is, before the event with that status.
+    pub fn set_task_fault(&mut self, task_id: &TaskId, fault: Fault) {
+        let pod = self.pod_of_live_launch(task_id);
+        if let Some(history) = pod.and_then(|pod| self.history_mut(pod)) {
+            history.fault = Some(fault);
+        }
+    }
+
     pub(super) fn apply_status(&mut self, status: TaskStatus, now: Timestamp) {
         let verification = self.observed.verification.as_ref();
         if verification.is_some_and(|it| it.task_id == status.task_id) {
@@ -376,7 +385,8 @@ impl Model {
                 }
                 _ => None,
             });
-        if let Some(fault) = refusal.and_then(VolumeFault::of) {
+        let fault = self.history_mut(index).and_then(|own| own.fault.take());
+        if let Some(fault) = refusal.and_then(|refusal| VolumeFault::of(refusal, fault)) {
             self.record.set_volume_fault(index, Some(fault));
         }
         let Some(seat) = self.record.seats.get_mut(index) else {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use etcd_launch::fault::Fault;
 use etcd_launch::{MemberId, PodGeneration, PodIndex};
 
 use super::interruptions::Interruptions;
@@ -85,6 +86,8 @@ pub(crate) struct MemberHistory {
     /// Of the newest check.
     pub(crate) client_check_error: Option<ClientCheckError>,
     pub(crate) restarts: Restarts,
+    /// Of the task's end that is applied next.
+    pub(crate) fault: Option<Fault>,
     pub(crate) interruptions: Interruptions,
     /// The last term in which its current task had a leader.
     pub(crate) term: Option<u64>,

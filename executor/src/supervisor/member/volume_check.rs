@@ -1,15 +1,14 @@
 //! What happens on the volume before each start of etcd.
 
-use std::fmt::Display;
+use std::io;
 use std::time::Duration;
 
 use etcd_admin::data_dir;
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
-use etcd_launch::{
-    DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal, SupersededIdentity,
-};
+use etcd_launch::{DataHistory, FORMAT, Guard, LogPosition, Phase, SupersededIdentity};
 
-use super::Member;
+use super::{Member, MemberError};
+use crate::jobs::error::JobError;
 use crate::jobs::restoring;
 use crate::process::log_in_memory;
 use crate::supervisor::reporter::Reporter;
@@ -23,11 +22,6 @@ const GATE_ROUNDS: usize = 16;
 
 /// How often a member that waits for the space of kept data looks whether it is released.
 const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_millis(200);
-
-pub(super) fn unusable(why: impl Display) -> Refusal {
-    let why = why.to_string();
-    Refusal::VolumeUnusable { why }
-}
 
 impl<R: Reporter> Member<'_, R> {
     /// What is known about the volume now. The launch spec only says what was known before
@@ -43,7 +37,7 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Prepares the data directory for a start, or refuses it. Returns false if a stop
     /// was requested first.
-    pub(super) async fn pass_gate(&mut self) -> Result<bool, Refusal> {
+    pub(super) async fn pass_gate(&mut self) -> Result<bool, MemberError> {
         let history = self.history();
         // The restore of a backup leaves the reserve to its rollback.
         if self.spec.restore_from.is_none() {
@@ -54,21 +48,19 @@ impl<R: Reporter> Member<'_, R> {
         Ok(may_start)
     }
 
-    async fn judge_volume(&mut self, history: &DataHistory) -> Result<bool, Refusal> {
+    async fn judge_volume(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
         for _ in 0..GATE_ROUNDS {
-            let guard = volume::read_guard(&self.data).map_err(unusable)?;
-            let found = data_dir::inspect(&self.data).map_err(unusable)?;
+            let guard = volume::read_guard(&self.data)?;
+            let found = data_dir::inspect(&self.data)?;
             let identity = &self.spec.identity;
             match data_gate::decide(identity, history, guard.as_ref(), &found) {
-                Gate::Refuse(refusal) => return Err(refusal),
+                Gate::Refuse(refusal) => return Err(refusal.into()),
                 Gate::SetAside(owner) => {
                     if !self.stage_backup().await? {
                         return Ok(false);
                     }
-                    let kept = kept_data::wanted(self.spec, &self.data, owner)
-                        .map_err(unusable)?;
-                    let aside = volume::set_aside_marked(&self.data, &owner, kept)
-                        .map_err(unusable)?;
+                    let kept = kept_data::wanted(self.spec, &self.data, owner)?;
+                    let aside = volume::set_aside_marked(&self.data, &owner, kept)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
                     wal_reserve::remove_spare_files(&aside);
                     let is_failed_restore = self.spec.reseed_from.is_some_and(|source| {
@@ -80,21 +72,22 @@ impl<R: Reporter> Member<'_, R> {
                         && !volume::is_marked_initialized(&aside)
                     {
                         // It has had no leader and no client, and the rollback may need its space.
-                        volume::delete_set_aside(&aside).map_err(unusable)?;
+                        volume::delete_set_aside(&aside)?;
                     }
                 }
                 Gate::Resume => return self.resume(history).await,
                 Gate::StartFresh => return self.start_fresh(history).await,
             }
         }
-        Err(unusable(
-            "old data is still in the way after it was set aside",
-        ))
+        Err(
+            io::Error::other("old data is still in the way after it was set aside")
+                .into(),
+        )
     }
 
     /// Where the volume can hold both, former data stays in place until the backup has passed its check. Returns false if
     /// a stop was requested first.
-    async fn stage_backup(&self) -> Result<bool, Refusal> {
+    async fn stage_backup(&self) -> Result<bool, MemberError> {
         if self.has_started || volume::staged(&self.data, &self.spec.identity).is_dir() {
             return Ok(true);
         }
@@ -110,12 +103,12 @@ impl<R: Reporter> Member<'_, R> {
             return Ok(false);
         };
         prepared.map_err(|why| self.fail_restore(why))?;
-        volume::finish_staging(&self.data, &self.spec.identity).map_err(unusable)?;
+        volume::finish_staging(&self.data, &self.spec.identity)?;
         Ok(true)
     }
 
     /// Goes on with the member's own data.
-    async fn resume(&mut self, history: &DataHistory) -> Result<bool, Refusal> {
+    async fn resume(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
         self.remove_leftovers();
         let Some(log) = self.unless_stopped(self.check_log()).await else {
             return Ok(false);
@@ -124,7 +117,7 @@ impl<R: Reporter> Member<'_, R> {
             tracing::warn!("etcd exited during its first start; bootstrapping it again");
             // First: a guard that has seen a log takes an empty volume for a loss.
             self.write_guard(false)?;
-            volume::remove_member(&self.data).map_err(unusable)?;
+            volume::remove_member(&self.data)?;
             return self.start_fresh(history).await;
         };
         self.reached = Some(reached);
@@ -139,7 +132,7 @@ impl<R: Reporter> Member<'_, R> {
     }
 
     /// Begins without data, or with what is restored.
-    async fn start_fresh(&mut self, history: &DataHistory) -> Result<bool, Refusal> {
+    async fn start_fresh(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
         let is_restored =
             self.spec.restore_from.is_some() || self.spec.reseed_from.is_some();
         let is_staged =
@@ -149,21 +142,20 @@ impl<R: Reporter> Member<'_, R> {
             self.make_room(history)?;
         }
         self.write_guard(false)?;
-        if is_restored
-            && !volume::use_staged(&self.data, &self.spec.identity).map_err(unusable)?
-        {
+        if is_restored && !volume::use_staged(&self.data, &self.spec.identity)? {
             self.reporter.report(Phase::Restoring);
             let restored = async {
                 while self.make_room(history)? {
                     tokio::time::sleep(LOOK_FOR_SPACE_EVERY).await;
                 }
-                let restored = restoring::restore(self.spec, self.version, self.sandbox);
+                let restored = restoring::prepare(self.spec, self.version, self.sandbox);
                 restored.await.map_err(|why| self.fail_restore(why))
             };
             let Some(restored) = self.unless_stopped(restored).await else {
                 return Ok(false);
             };
             restored?;
+            volume::put_in_place(&self.data, &self.data.join(volume::UNFINISHED))?;
         }
         // All have the same data, and none answers before the others.
         self.compares &= !is_restored;
@@ -175,21 +167,17 @@ impl<R: Reporter> Member<'_, R> {
     }
 
     /// Frees the temporary files of an attempt, and names a full disk as its cause.
-    fn fail_restore(&self, why: String) -> Refusal {
+    fn fail_restore(&self, source: JobError) -> MemberError {
         self.remove_leftovers();
         match volume::free_space(&self.data, 0, 1) {
-            Ok(free) if free < NEW_WAL_BYTES => unusable(format!(
-                "its disk has only {} MB free, and the restore needs at least {} MB: {why}",
-                free >> 20,
-                NEW_WAL_BYTES >> 20
-            )),
-            _ => Refusal::NotRestored { why },
+            Ok(free) if free < NEW_WAL_BYTES => MemberError::DiskFull { free, source },
+            _ => MemberError::Restore(source),
         }
     }
 
     /// Deletes old data that is in the way, if that is allowed. Returns whether the space of kept data is
     /// needed too.
-    fn make_room(&self, history: &DataHistory) -> Result<bool, Refusal> {
+    fn make_room(&self, history: &DataHistory) -> io::Result<bool> {
         if !history.superseded_can_go {
             return Ok(false);
         }
@@ -198,24 +186,22 @@ impl<R: Reporter> Member<'_, R> {
             0 => 0,
             database => restore_bytes(database, 1, true),
         };
-        let make = || -> std::io::Result<bool> {
-            let copies = match needed {
-                0 => 1,
-                _ => volume_room::copies_of_snapshot(self.sandbox)?,
-            };
-            let is_kept = volume::directories_set_aside(data)?
-                .iter()
-                .any(|it| kept_data::is_kept(it));
-            volume::make_room(data, limit, needed, copies)?;
-            if !is_kept {
-                wal_reserve::release(data);
-            }
-            let on_disk = restore_bytes(self.spec.restored_bytes, copies, true);
-            let is_short = volume::free_space(data, limit, 1)? < needed
-                || volume::free_space(data, 0, 1)? < on_disk;
-            Ok(is_kept && needed > 0 && is_short)
+
+        let copies = match needed {
+            0 => 1,
+            _ => volume_room::copies_of_snapshot(self.sandbox)?,
         };
-        make().map_err(unusable)
+        let is_kept = volume::directories_set_aside(data)?
+            .iter()
+            .any(|it| kept_data::is_kept(it));
+        volume::make_room(data, limit, needed, copies)?;
+        if !is_kept {
+            wal_reserve::release(data);
+        }
+        let on_disk = restore_bytes(self.spec.restored_bytes, copies, true);
+        let is_short = volume::free_space(data, limit, 1)? < needed
+            || volume::free_space(data, 0, 1)? < on_disk;
+        Ok(is_kept && needed > 0 && is_short)
     }
 
     /// Deletes what an earlier executor has staged. Later starts may run beside this executor's staging.
@@ -229,12 +215,12 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Checks that the log on the volume has everything that the member had. Returns the
     /// newest known position, or `None` if the log was never used.
-    async fn check_log(&self) -> Result<Option<LogPosition>, Refusal> {
+    async fn check_log(&self) -> Result<Option<LogPosition>, MemberError> {
         let data = self.data.clone();
         // This reads some 64 MiB. It runs on another thread, so that a stop does not have
         // to wait.
         let read = tokio::task::spawn_blocking(move || etcd_admin::log_end(&data));
-        let end = read.await.map_err(unusable)?.map_err(unusable)?;
+        let end = read.await.map_err(io::Error::from)??;
         if let Some(damage) = &end.damage {
             let (file, problem) = (damage.file.display(), &damage.problem);
             tracing::warn!(%file, problem, "etcd's WAL cannot be read to its end");
@@ -246,18 +232,18 @@ impl<R: Reporter> Member<'_, R> {
         }
         let data = self.data.clone();
         let fits = tokio::task::spawn_blocking(move || log_in_memory::check_start(&data));
-        fits.await.map_err(unusable)??;
+        fits.await.map_err(io::Error::from)??;
         let proven = data_gate::proven_by(&end);
         Ok(Some(self.reached.unwrap_or_default().or_later(proven)))
     }
 
-    pub(super) fn write_guard(&self, wal_seen: bool) -> Result<(), Refusal> {
+    pub(super) fn write_guard(&self, wal_seen: bool) -> io::Result<()> {
         let guard = Guard {
             format: FORMAT,
             identity: self.spec.identity.clone(),
             wal_seen,
             members: Some(self.spec.peers.len()),
         };
-        volume::write_guard(&self.data, &guard).map_err(unusable)
+        volume::write_guard(&self.data, &guard)
     }
 }

@@ -11,6 +11,7 @@ use etcd_backup::Manifest;
 use etcd_backup::catalog::View;
 use etcd_keys::Wanted;
 use etcd_launch::SNAPSHOT_FILE;
+use etcd_launch::fault::Fault;
 use etcd_launch::verification::{DataSeen, Verified};
 use etcd_planner::Event;
 use etcd_planner::alarms::megabytes;
@@ -27,6 +28,7 @@ use super::recorder::Recorder;
 use super::repository::Repository;
 use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::adapters::mesos::translate::statuses;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
 use crate::controllers::jobs::JobKind;
@@ -306,7 +308,8 @@ impl Verifier {
             }
             Ok(state) => {
                 let why = format!("{}: {}", state.as_str_name(), status.message());
-                self.tell(Told::HasEnded(Err(why)));
+                let fault = statuses::details(status).fault.unwrap_or(Fault::Unknown);
+                self.tell(Told::HasEnded(Err(fault.annotate(why))));
             }
             Err(_) => {}
         }

@@ -299,6 +299,10 @@ impl EventLoop {
             {
                 error.clone_into(&mut translated.words);
             }
+            let details = statuses::details(status);
+            if let Some(fault) = details.fault {
+                self.model.set_task_fault(&translated.task_id, fault);
+            }
             // Mesos has no reason of its own for this.
             if status.message().contains("Failed to fetch") {
                 let url = &self.wiring.files.base_url;

@@ -1,5 +1,6 @@
 //! What an executor found wrong with a volume at its last look. Each launch looks again.
 
+use etcd_launch::fault::Fault;
 use etcd_launch::{PodIndex, Refusal};
 use serde::{Deserialize, Serialize};
 
@@ -19,13 +20,16 @@ pub enum VolumeFault {
 }
 
 impl VolumeFault {
-    pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
+    pub(crate) fn of(refusal: &Refusal, fault: Option<Fault>) -> Option<Self> {
+        let fault = fault.unwrap_or_else(|| Fault::of_refusal(refusal));
         Some(match refusal {
             Refusal::DataMissing { .. } => VolumeFault::Missing,
             Refusal::DataBehind { .. } | Refusal::DataDamaged { .. } => {
                 VolumeFault::Damaged
             }
-            _ if refusal.is_volume_unwritable() => VolumeFault::Unwritable,
+            Refusal::VolumeUnusable { .. } if fault == Fault::UnwritableVolume => {
+                VolumeFault::Unwritable
+            }
             Refusal::VolumeUnusable { .. } | Refusal::ForeignData { .. } => {
                 VolumeFault::Unusable
             }

@@ -1,0 +1,104 @@
+//! Whose fault the failure of a launch or a job is.
+
+use std::error::Error;
+use std::{fmt, io};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Refusal;
+
+/// `EPERM`, `EIO` and `EROFS`.
+pub(crate) const UNWRITABLE: [i32; 3] = [1, 5, 30];
+/// `EAGAIN`, `ENOMEM`, `EACCES`, `ENFILE`, `EMFILE`, `EFBIG`, `ENOSPC` and `EDQUOT` of Linux.
+const OF_HOST: [i32; 8] = [11, 12, 13, 23, 24, 27, 28, 122];
+
+/// Where the cause of a failure is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Fault {
+    /// The same data would fail on any host.
+    Data,
+    /// It says nothing about the data.
+    Host,
+    /// The host's, and not even root could change the volume.
+    UnwritableVolume,
+    /// Neither is proven, or a later release has sent another value.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Fault {
+    /// By the first error of the system among an error's sources.
+    pub fn of_error(error: &(dyn Error + 'static)) -> Self {
+        match error
+            .downcast_ref::<io::Error>()
+            .and_then(io::Error::raw_os_error)
+        {
+            Some(number) if UNWRITABLE.contains(&number) => Fault::UnwritableVolume,
+            Some(number) if OF_HOST.contains(&number) => Fault::Host,
+            _ => error.source().map_or(Fault::Unknown, Fault::of_error),
+        }
+    }
+
+    /// By a refusal alone. This is the only place that interprets the text of an executor before 1.5.0.
+    #[must_use]
+    pub fn of_refusal(refusal: &Refusal) -> Self {
+        match refusal {
+            _ if refusal.is_volume_unwritable() => Fault::UnwritableVolume,
+            Refusal::DataBehind { .. } | Refusal::DataDamaged { .. } => Fault::Data,
+            Refusal::PortTaken { .. } | Refusal::AddressUnusable { .. } => Fault::Host,
+            _ => Fault::Unknown,
+        }
+    }
+
+    /// The message of a failed restore, and what it says about the backup.
+    pub fn annotate(self, message: impl fmt::Display) -> String {
+        match self {
+            Fault::Host | Fault::UnwritableVolume => {
+                format!("{message} (a fault of the host, not of the data)")
+            }
+            Fault::Data | Fault::Unknown => message.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{FORMAT, Phase, Report, ReportDetails};
+
+    #[test]
+    fn old_and_new_executors_agree_on_an_unwritable_volume() {
+        for number in 1..130 {
+            let error = io::Error::from_raw_os_error(number);
+            let old = Fault::of_refusal(&Refusal::VolumeUnusable {
+                why: error.to_string(),
+            });
+            for fault in [old, Fault::of_error(&error)] {
+                assert_eq!(
+                    fault == Fault::UnwritableVolume,
+                    [1, 5, 30].contains(&number)
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn each_side_reads_the_report_of_the_other() {
+        let report = Report {
+            format: FORMAT,
+            pod: Default::default(),
+            generation: Default::default(),
+            phase: Phase::Preparing,
+        };
+        let new = serde_json::to_string(&ReportDetails::of(Fault::Host).beside(&report))
+            .unwrap();
+        assert_eq!(serde_json::from_str::<Report>(&new).unwrap(), report);
+        let fault =
+            |json: &str| serde_json::from_str::<ReportDetails>(json).unwrap().fault;
+        assert_eq!(fault(&new), Some(Fault::Host));
+        assert_eq!(fault(&serde_json::to_string(&report).unwrap()), None);
+        assert_eq!(fault(r#"{"fault": "network"}"#), Some(Fault::Unknown));
+    }
+}

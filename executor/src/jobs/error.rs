@@ -1,0 +1,98 @@
+//! Why a restore, an export or a verification has failed.
+
+use std::io;
+
+use etcd_admin::EtcdError;
+use etcd_launch::Refusal;
+use etcd_launch::fault::Fault;
+
+use crate::log::entry::Entry;
+use crate::log::messages::Finding;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JobError {
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("{0}")]
+    Etcd(#[from] EtcdError),
+    #[error("{0}")]
+    Binary(#[from] Refusal),
+    /// From 3.6 on, `etcdctl` does not restore. It may say so, or do nothing.
+    #[error("etcdutl is missing. Add it to scheduler.etcd_dir")]
+    MissingTool,
+    #[error("cannot download the snapshot: {0}")]
+    Download(#[source] anyhow::Error),
+    /// The binary, how it has ended, and why.
+    #[error("{} {}: {}", .0, .1, .2.quote())]
+    Exited(&'static str, String, Box<Entry>),
+    #[error("{0}")]
+    Other(#[from] anyhow::Error),
+}
+
+impl JobError {
+    /// Only a proof blames the data. A wrong checksum may come from the host's memory or disk.
+    pub(crate) fn fault(&self) -> Fault {
+        match self {
+            JobError::Exited(.., cause) => match cause.finding {
+                Some(Finding::WrongDatabase) => Fault::Data,
+                Some(Finding::HostError) => Fault::Host,
+                _ => Fault::Unknown,
+            },
+            JobError::Binary(_) | JobError::MissingTool => Fault::Host,
+            _ => Fault::of_error(self),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wrong_content_is_the_fault_of_the_data() {
+        for (line, fault) in [
+            ("Error: invalid database", Fault::Data),
+            (
+                "panic: freepages: failed to get all reachable pages (page 7: out of bounds: 5)",
+                Fault::Data,
+            ),
+            (
+                "Error: open member/snap/db: too many open files in system",
+                Fault::Host,
+            ),
+            ("Error: invalid database: input/output error", Fault::Host),
+            ("Error: expected sha256 [1 2], got [3 4]", Fault::Unknown),
+            ("runtime: failed to create new OS thread", Fault::Unknown),
+            (
+                "listen tcp 127.0.0.1:4711: bind: address already in use",
+                Fault::Unknown,
+            ),
+            ("fatal error: fault", Fault::Unknown),
+            ("", Fault::Unknown),
+        ] {
+            assert_eq!(
+                JobError::Exited("etcdutl", String::new(), Entry::parse(line).into())
+                    .fault(),
+                fault,
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_error_of_the_system_is_found_among_the_sources() {
+        let full = || io::Error::from_raw_os_error(28);
+        let unreadable = || EtcdError::DataDirUnreadable {
+            path: "wal".into(),
+            source: full(),
+        };
+        for error in [
+            full().into(),
+            unreadable().into(),
+            io::Error::other(unreadable()).into(),
+            JobError::Download(full().into()),
+        ] {
+            assert_eq!(error.fault(), Fault::Host, "{error:?}");
+        }
+    }
+}

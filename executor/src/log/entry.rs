@@ -1,0 +1,112 @@
+//! One line of etcd's log, parsed.
+
+use etcd_launch::MemberId;
+
+use super::log_redaction::string_of;
+use super::messages::{self, Finding};
+
+const MAX_QUOTE_BYTES: usize = 200;
+
+/// How the Go runtime, Go's flag parser and `run_etcd` say why the process ends.
+const FATAL_PREFIXES: [&str; 6] = [
+    "panic: ",
+    "fatal error: ",
+    "flag provided but not defined",
+    "invalid value ",
+    "invalid boolean value ",
+    "etcd-executor: ",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    Debug,
+    Info,
+    Warn,
+    Error,
+    Panic,
+    Fatal,
+}
+
+impl Level {
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        Some(match name {
+            "debug" => Level::Debug,
+            "info" => Level::Info,
+            "warn" | "warning" => Level::Warn,
+            "error" | "dpanic" => Level::Error,
+            "panic" => Level::Panic,
+            "fatal" => Level::Fatal,
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Entry {
+    pub(crate) line: String,
+    pub(crate) level: Option<Level>,
+    pub(crate) is_fatal: bool,
+    /// The whole line, unless that is JSON.
+    pub(crate) message: String,
+    pub(crate) error: String,
+    pub(crate) finding: Option<Finding>,
+    pub(crate) peer: Option<MemberId>,
+    /// Whether it is about the Raft stream that this member dials.
+    pub(crate) is_outgoing: bool,
+    /// The source address of a connection, without its port.
+    pub(crate) client: Option<String>,
+}
+
+impl Entry {
+    /// Fields are searched as text, since a truncated line is no valid JSON.
+    pub(crate) fn parse(line: &str) -> Self {
+        let field = |name| {
+            let raw = &line[string_of(line.as_bytes(), name)?];
+            Some(serde_json::from_str(&format!("\"{raw}\"")).unwrap_or(raw.to_owned()))
+        };
+        let level = field("level").and_then(|name| Level::parse(&name));
+        let message = field("msg").unwrap_or_else(|| line.to_owned());
+        let error = without_source_port(&field("error").unwrap_or_default());
+        let peer = field("remote-peer-id").or_else(|| field("removed-remote-peer-id"));
+        Entry {
+            line: line.to_owned(),
+            level,
+            is_fatal: level >= Some(Level::Panic)
+                || FATAL_PREFIXES.iter().any(|start| line.starts_with(start)),
+            finding: messages::classify(&format!("{message}: {error}")),
+            message,
+            error,
+            peer: peer.and_then(|id| id.parse().ok()),
+            is_outgoing: field("stream-reader-type").as_deref() == Some("stream Message"),
+            client: field("remote-addr")
+                .and_then(|address| Some(address.rsplit_once(':')?.0.to_owned())),
+        }
+    }
+
+    /// Only the message and the error, since other fields can have the names of keys.
+    pub(crate) fn quote(&self) -> String {
+        truncate(format!("{}: {}", self.message, self.error).trim_end_matches(": "))
+    }
+}
+
+/// Go names a connection `SOURCE:PORT->TARGET:PORT`. The first port changes with each attempt, which would make
+/// one fault look like many.
+fn without_source_port(error: &str) -> String {
+    if let Some((source, target)) = error.split_once("->")
+        && let Some((host, port)) = source.rsplit_once(':')
+        && port.parse::<u16>().is_ok()
+    {
+        return format!("{host}->{target}");
+    }
+    error.to_owned()
+}
+
+/// Keeps the end too, since Go puts the cause of an error last.
+pub(super) fn truncate(text: &str) -> String {
+    if text.len() <= MAX_QUOTE_BYTES {
+        return text.to_owned();
+    }
+    let head = text.floor_char_boundary(MAX_QUOTE_BYTES / 2);
+    let tail = text.ceil_char_boundary(text.len() - MAX_QUOTE_BYTES / 2);
+    format!("{} ... {}", &text[..head], &text[tail..])
+}

@@ -1,0 +1,39 @@
+//! Why a member cannot run.
+
+use std::io;
+
+use etcd_admin::EtcdError;
+use etcd_launch::Refusal;
+use etcd_launch::fault::Fault;
+use etcd_launch::volume_jobs::NEW_WAL_BYTES;
+
+use crate::jobs::error::JobError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MemberError {
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+    #[error("{0}")]
+    Volume(#[from] io::Error),
+    #[error("{0}")]
+    DataDirectory(#[from] EtcdError),
+    #[error("{0}")]
+    Restore(#[source] JobError),
+    #[error("its disk has only {} MB free, and the restore needs at least {} MB: {source}", .free >> 20, NEW_WAL_BYTES >> 20)]
+    DiskFull { free: u64, source: JobError },
+}
+
+impl MemberError {
+    pub(super) fn into_report(self) -> (Fault, Refusal) {
+        let why = self.to_string();
+        match self {
+            Self::Refused(refusal) => (Fault::of_refusal(&refusal), refusal),
+            Self::Restore(error) => {
+                let why = error.fault().annotate(why);
+                (error.fault(), Refusal::NotRestored { why })
+            }
+            Self::DiskFull { .. } => (Fault::Host, Refusal::VolumeUnusable { why }),
+            _ => (Fault::of_error(&self), Refusal::VolumeUnusable { why }),
+        }
+    }
+}
