@@ -110,7 +110,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         row(
             "scheduler's memory above rest, also while the store is down",
             format!("{memory:.1} MB"),
-            Goal::near(36.0, memory),
+            Goal::near(24.0, memory),
         ),
         row(
             "a moment from 1 GB and one million changes, built and read",

@@ -43,6 +43,7 @@ mod keys;
 mod migration;
 mod offers;
 mod package;
+mod pairs;
 mod recovery;
 mod replacement;
 mod requests;
@@ -62,6 +63,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use etcd_tests::programs;
 
+use crate::pairs::Pairs;
 use crate::replacement::Way;
 
 /// One build of our programs.
@@ -186,7 +188,7 @@ async fn of_each(
 /// How many rounds are asked for, of what is measured alone.
 fn rounds() -> Result<usize> {
     let Some(given) = std::env::args().nth(2) else {
-        return Ok(rolling_update::ROUNDS);
+        return Ok(pairs::SHORT);
     };
     let rounds = given.parse().ok().filter(|rounds| *rounds > 0);
     rounds.with_context(|| format!("{given:?} is no number of rounds"))
@@ -224,18 +226,12 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// A time beside its baseline. `published` is their ratio on the benchmarks page.
-    pub(crate) fn ratio(
-        figure: String,
-        ours: Duration,
-        by_hand: Duration,
-        published: f64,
-    ) -> Self {
-        let ratio = ours.div_duration_f64(by_hand);
+    /// Times beside their baseline. `published` is their ratio on the benchmarks page.
+    pub(crate) fn ratio(figure: String, pairs: &Pairs, published: f64) -> Self {
         Row {
             figure,
-            measured: format!("{ours:.1?}; by hand {by_hand:.1?}: {ratio:.2} times"),
-            goal: Some(Goal::near(published, ratio)),
+            measured: pairs.to_string(),
+            goal: Some(Goal::near(published, pairs.ratio())),
         }
     }
 }

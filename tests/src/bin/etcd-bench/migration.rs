@@ -5,17 +5,38 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use etcd_tests::Service;
 
-use crate::Row;
 use crate::backups::save_by_hand;
 use crate::by_hand::ByHand;
 use crate::data::Values;
+use crate::pairs::{self, Pairs};
 use crate::replacement::LARGE_QUOTA_MB;
+use crate::{Row, shown};
 
 pub(crate) async fn row(
     service: &mut Service,
     follower: &str,
     values: Values,
 ) -> Result<Row> {
+    let (mut served, mut totals) = (Pairs::default(), Vec::new());
+    for _ in 0..pairs::LONG {
+        let [ours, by_hand, total] = Box::pin(migrate(service, follower)).await?;
+        served.push(ours, by_hand);
+        totals.push(total);
+    }
+    let mut row = Row::ratio(
+        format!("migration of 1 GB until the new cluster serves, {values:?}"),
+        &served,
+        2.1,
+    );
+    row.measured += &format!(
+        ". With the comparison and a safety backup of 1 GB: {}",
+        shown(&totals)
+    );
+    Ok(row)
+}
+
+/// Until our cluster serves, the same by hand, and until the command has ended.
+async fn migrate(service: &mut Service, follower: &str) -> Result<[Duration; 3]> {
     let file = service.root().join("snapshot.db");
     let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
     let started = Instant::now();
@@ -37,15 +58,5 @@ pub(crate) async fn row(
         Ok::<Duration, _>(started.elapsed())
     };
     let (_, ours) = tokio::try_join!(operator.succeed(&command), serves)?;
-    let mut row = Row::ratio(
-        format!("migration of 1 GB until the new cluster serves, {values:?}"),
-        ours,
-        by_hand,
-        2.1,
-    );
-    row.measured += &format!(
-        ". With the comparison and a safety backup of 1 GB: {:.1?}",
-        started.elapsed()
-    );
-    Ok(row)
+    Ok([ours, by_hand, started.elapsed()])
 }

@@ -16,14 +16,16 @@ use rustix::process::Signal;
 use crate::backups::{save_by_hand, wait_until_idle};
 use crate::by_hand::ByHand;
 use crate::data::{Values, fill};
+use crate::pairs::{self, Pairs};
 use crate::replacement::{LARGE_QUOTA_MB, LARGE_VOLUME_MB};
 use crate::scheduler::ticks;
 use crate::spent::TICK;
 use crate::{Build, Goal, Row, median};
 
 const MEGABYTES: u64 = 500;
-const ROUNDS: usize = 3;
 const MEMBERS: usize = 3;
+/// For random values, which Python packs fastest.
+const AGAINST_PYTHON: f64 = 0.6;
 /// An operator needs longer to decide. Meanwhile the scheduler notices the loss.
 const DOWN_FOR: Duration = Duration::from_secs(15);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -85,17 +87,35 @@ async fn measure(
     wait_until_idle(&service).await?;
 
     let (operator, file) = (service.command_line()?, service.root().join("snapshot.db"));
-    let (mut by_hand, mut ours, mut cpu) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        by_hand.push(save_by_hand(&urls[0], &file)?);
+    let [mut backups, mut packed, mut recoveries] = <[Pairs; 3]>::default();
+    let (mut cpu, mut lost_cpu, mut packed_bytes) = (Vec::new(), Vec::new(), 0);
+    for round in 0..pairs::SHORT {
+        let by_hand = save_by_hand(&urls[0], &file)?;
         let (before, started) = (scheduler_cpu(&service)?, Instant::now());
         operator.succeed("backup create").await?;
-        ours.push(started.elapsed());
+        let ours = started.elapsed();
+        backups.push(ours, by_hand);
         cpu.push(scheduler_cpu(&service)?.saturating_sub(before));
+        if round < pairs::LONG {
+            let started = Instant::now();
+            packed_bytes = pack_with_python(&file)?;
+            packed.push(ours, by_hand + started.elapsed());
+        }
     }
     let gigabytes = f64::from(u32::try_from(fs::metadata(&file)?.len() >> 20)?) / 1024.0;
     fs::remove_file(file)?;
-    let (lost, lost_by_hand, lost_cpu) = Box::pin(recover(&mut service, urls)).await?;
+    let archive = service.root().join("backup.tar.gz");
+    operator
+        .succeed(&format!("backup download latest {}", archive.display()))
+        .await?;
+    for _ in 0..pairs::LONG {
+        let (ours, by_hand, cpu) = Box::pin(recover(&mut service, urls.clone())).await?;
+        recoveries.push(ours, by_hand);
+        lost_cpu.push(cpu);
+        operator.succeed("plan watch restore").await?;
+        service.wait_until_healthy().await?;
+        operator.succeed("backup create").await?;
+    }
     // A cgroup can be removed only after its process.
     service.kill_scheduler()?;
 
@@ -112,9 +132,18 @@ async fn measure(
     let [backup, backup_cpu, recovery, recovery_cpu] = if is_limited {
         [1.7, 1.2, 1.2, 0.35]
     } else {
-        [1.2, 1.2, 1.7, 0.48]
+        [1.2, 1.2, 1.3, 0.48]
     };
-    let by_hand = median(by_hand);
+    let mut against_python = Row::ratio(
+        format!("backup against a snapshot and Python's tarfile, {case}"),
+        &packed,
+        AGAINST_PYTHON,
+    );
+    against_python.measured += &format!(
+        ". Archives: {} MB; by hand {} MB",
+        fs::metadata(archive)?.len() >> 20,
+        packed_bytes >> 20
+    );
     let cpu_row = |what: &str, cpu: Duration, by_hand: Duration, published: f64| {
         let ratio = cpu.div_duration_f64(by_hand);
         let per_gigabyte = cpu.as_secs_f64() / gigabytes;
@@ -127,16 +156,34 @@ async fn measure(
         }
     };
     Ok(vec![
-        Row::ratio(format!("backup, {case}"), median(ours), by_hand, backup),
-        cpu_row("backup", median(cpu), by_hand, backup_cpu),
+        Row::ratio(format!("backup, {case}"), &backups, backup),
+        against_python,
+        cpu_row("backup", median(cpu), backups.baseline(), backup_cpu),
         Row::ratio(
             format!("all members lost, until the first write, {case}"),
-            lost,
-            lost_by_hand,
+            &recoveries,
             recovery,
         ),
-        cpu_row("restore", lost_cpu, lost_by_hand, recovery_cpu),
+        cpu_row(
+            "restore",
+            median(lost_cpu),
+            recoveries.baseline(),
+            recovery_cpu,
+        ),
     ])
+}
+
+/// What DC/OS' `dcos-etcdctl backup` does after its snapshot. Returns the size of the archive.
+fn pack_with_python(snapshot: &std::path::Path) -> Result<u64> {
+    let archive = snapshot.with_extension("tar.gz");
+    let status = Command::new("python3")
+        .args(["-m", "tarfile", "--create"])
+        .args([&archive, snapshot])
+        .status()?;
+    ensure!(status.success(), "python3: {status}");
+    let bytes = fs::metadata(&archive)?.len();
+    fs::remove_file(archive)?;
+    Ok(bytes)
 }
 
 fn scheduler_cpu(service: &Service) -> Result<Duration> {
@@ -151,12 +198,6 @@ async fn recover(
     urls: Vec<String>,
 ) -> Result<(Duration, Duration, Duration)> {
     let (operator, root) = (service.command_line()?, service.root().to_owned());
-    operator
-        .succeed(&format!(
-            "backup download latest {}/backup.tar.gz",
-            root.display()
-        ))
-        .await?;
     let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
     let bare_urls = bare.urls();
     let members: Vec<_> = (0..MEMBERS)

@@ -12,6 +12,7 @@ use etcd_tests::witness::client_urls;
 use crate::backups::{large_service, save_by_hand};
 use crate::by_hand::ByHand;
 use crate::data::Values;
+use crate::pairs::{self, Pairs};
 use crate::replacement::LARGE_QUOTA_MB;
 use crate::writer::Writer;
 use crate::{Build, Row, migration};
@@ -40,21 +41,25 @@ async fn restore(
     let operator = service.command_line()?;
     let file = service.root().join("snapshot.db");
     save_by_hand(follower, &file)?;
-    operator.succeed("backup create").await?;
-    let (gap, total) = restore_and_go_back(service, &operator, leader).await?;
-    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
-    let by_hand = longest_gap(bare.urls(), bare.restore(&file)).await?;
+    let (mut gaps, mut totals) = (Pairs::default(), Pairs::default());
+    for _ in 0..pairs::LONG {
+        operator.succeed("backup create").await?;
+        let (gap, total) =
+            restore_and_go_back(service, &operator, leader.clone()).await?;
+        let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
+        let by_hand = longest_gap(bare.urls(), bare.restore(&file)).await?;
+        gaps.push(gap, by_hand);
+        totals.push(total, by_hand);
+    }
     Ok([
         Row::ratio(
             format!("longest time without a write during a restore of 1 GB, {values:?}"),
-            gap,
-            by_hand,
+            &gaps,
             0.24,
         ),
         Row::ratio(
             format!("the whole restore with its safety backup, {values:?}"),
-            total,
-            by_hand,
+            &totals,
             4.0,
         ),
     ])

@@ -13,16 +13,16 @@ use etcd_api::plans::PlanInfo;
 use etcd_tests::service::task_ids;
 use etcd_tests::witness::client_urls;
 use etcd_tests::{Service, service};
+use futures_util::future::try_join_all;
 
 use crate::bare_etcd::{HEARTBEAT_MS, SMALL_QUOTA_MB};
 use crate::birth::LOOK_AGAIN;
 use crate::by_hand::ByHand;
 use crate::gaps::{AT_MOST, Clients, at_rest};
+use crate::pairs::Pairs;
 use crate::requests::{Asked, Requests};
-use crate::{Goal, Row, median, shown};
-
-/// Of an update by us and by hand.
-pub(crate) const ROUNDS: usize = 3;
+use crate::writer::Writer;
+use crate::{Goal, Row, median};
 
 /// A member counts as back once it has been well for so long: etcd's own number.
 const STABLE_FOR: Duration = Duration::from_secs(5);
@@ -35,32 +35,20 @@ struct Update {
     took: Duration,
     /// The longest time between two acknowledged writes meanwhile.
     gap: Duration,
+    /// How long a member took no write: the median of the three.
+    away: Duration,
     /// What became of other requests.
     asked: Asked,
-}
-
-#[derive(Default)]
-struct Updates {
-    took: Vec<Duration>,
-    gaps: Vec<Duration>,
-    asked: Asked,
-}
-
-impl Updates {
-    fn add(&mut self, update: &Update) {
-        self.took.push(update.took);
-        self.gaps.push(update.gap);
-        self.asked += update.asked;
-    }
 }
 
 impl std::fmt::Display for Update {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{:.1} s, gap {} ms, requests failed {}",
+            "{:.1} s, gap {} ms, away {} ms, requests failed {}",
             self.took.as_secs_f64(),
             self.gap.as_millis(),
+            self.away.as_millis(),
             self.asked
         )
     }
@@ -72,108 +60,103 @@ pub(crate) async fn rows(rounds: usize) -> Result<Vec<Row>> {
     service.start_scheduler(None)?;
     service.wait_until_healthy().await?;
     let mut bare = ByHand::founded(&service, SMALL_QUOTA_MB).await?;
-    let (mut ours, mut by_hand) = (Updates::default(), Updates::default());
+    let mut updates = Vec::new();
     for round in 0..rounds {
         let heartbeat = [OTHER_HEARTBEAT_MS, HEARTBEAT_MS][round % 2];
-        let bare_update = update_by_hand(&mut bare, round, heartbeat).await?;
-        by_hand.add(&bare_update);
+        let bare_update =
+            measure(bare.urls(), round, bare.update_all(heartbeat, STABLE_FOR)).await?;
         let our_update = update(&mut service, round, heartbeat).await?;
-        ours.add(&our_update);
+
         let round = round + 1;
         eprintln!(
             "rolling updates {round} of {rounds}: by hand {bare_update}; ours {our_update}"
         );
+        updates.push((our_update, bare_update));
     }
-    Ok(rows_of(&ours, &by_hand))
+    Ok(rows_of(&updates))
 }
 
-fn rows_of(ours: &Updates, by_hand: &Updates) -> Vec<Row> {
-    // Shorter gaps come from the shared disk, also by hand. An election takes longer.
-    let goal = Goal {
-        text: "every run under 1 s",
-        met: ours.gaps.iter().all(|gap| *gap < AT_MOST),
-    };
-    let row = |figure: &str, measured: String, goal| Row {
+fn rows_of(updates: &[(Update, Update)]) -> Vec<Row> {
+    let [mut took, mut gaps, mut away] = <[Pairs; 3]>::default();
+    let [mut requests, mut by_hand] = <[Asked; 2]>::default();
+    for (ours, bare) in updates {
+        took.push(ours.took, bare.took);
+        gaps.push(ours.gap, bare.gap);
+        away.push(ours.away, bare.away);
+        requests += ours.asked;
+        by_hand += bare.asked;
+    }
+    let row = |figure: &str, measured, text, met| Row {
         figure: figure.to_owned(),
         measured,
-        goal,
+        goal: Some(Goal { text, met }),
     };
-    let times = median(ours.took.iter().copied()).as_secs_f64()
-        / median(by_hand.took.iter().copied()).as_secs_f64();
     vec![
-        row("rolling update of three members", shown(&ours.took), None),
+        Row::ratio("rolling update of three members".to_owned(), &took, 1.5),
         row(
-            "the same by hand, with the same waits",
-            shown(&by_hand.took),
-            None,
+            "a restarted member takes no write",
+            away.to_string(),
+            "at most 2 times",
+            away.ratio() <= 2.0,
         ),
         row(
-            "ours against by hand",
-            format!("{times:.2} times"),
-            Some(Goal::near(1.5, times)),
+            "longest gap between two writes",
+            gaps.to_string(),
+            "at most 3 times, and every run under 1 s",
+            gaps.ratio() <= 3.0 && updates.iter().all(|(ours, _)| ours.gap < AT_MOST),
         ),
         row(
-            "longest gap between two writes: rolling update",
-            shown(&ours.gaps),
-            Some(goal),
-        ),
-        row(
-            "longest gap between two writes: the same by hand",
-            shown(&by_hand.gaps),
-            None,
-        ),
-        row(
-            "requests that failed, tried once more elsewhere: rolling update",
-            ours.asked.to_string(),
-            Some(Goal {
-                text: "at most 3",
-                met: ours.asked.failed <= 3,
-            }),
-        ),
-        row(
-            "requests that failed, tried once more elsewhere: the same by hand",
-            by_hand.asked.to_string(),
-            None,
+            "requests that failed, tried once more elsewhere",
+            format!("{requests}; by hand {by_hand}"),
+            "none",
+            requests.failed == 0,
         ),
     ]
 }
 
-async fn update_by_hand(
-    bare: &mut ByHand,
+async fn measure(
+    urls: Vec<String>,
     round: usize,
-    heartbeat: u64,
+    update: impl Future<Output = Result<()>>,
 ) -> Result<Update> {
-    let clients = Clients::start(bare.urls(), round).await?;
-    let requests = Requests::start(&bare.urls());
+    // What an earlier run has written would be flushed during this one.
+    rustix::fs::sync();
+    let writers: Vec<Writer> = urls.iter().cloned().map(Writer::through).collect();
+    let clients = Clients::start(urls.clone(), round).await?;
+    let requests = Requests::start(&urls);
     let started = Instant::now();
-    bare.update_all(heartbeat, STABLE_FOR).await?;
+    update.await?;
     let took = started.elapsed();
     let asked = requests.finish().await?;
-    let gap = clients.finish(bare.urls()).await?;
-    Ok(Update { took, gap, asked })
+    let away = median(try_join_all(writers.into_iter().map(Writer::finish)).await?);
+    let gap = clients.finish(urls).await?;
+    Ok(Update {
+        took,
+        gap,
+        away,
+        asked,
+    })
 }
 
 async fn update(service: &mut Service, round: usize, heartbeat: u64) -> Result<Update> {
     let before = at_rest(service).await?;
-    let clients = Clients::start(client_urls(&before), round).await?;
-    let requests = Requests::start(&client_urls(&before));
-    let started = Instant::now();
-    let options = format!("{{\"etcd\": {{\"heartbeat_interval\": {heartbeat}}}}}");
-    let path = "/v1/configurations/target";
-    let (code, body) = service.put(path, None, &options).await?;
-    ensure!(code.is_success(), "{code}: {body}");
-    let old = task_ids(&before);
-    // The plan is complete for a moment more after the change was taken.
-    while !is_complete(service, &old).await? {
-        if started.elapsed() > service::PATIENCE {
-            bail!("the update is not complete\n{}", service.end_of_log());
+    let update = async {
+        let started = Instant::now();
+        let options = format!("{{\"etcd\": {{\"heartbeat_interval\": {heartbeat}}}}}");
+        let path = "/v1/configurations/target";
+        let (code, body) = service.put(path, None, &options).await?;
+        ensure!(code.is_success(), "{code}: {body}");
+        let old = task_ids(&before);
+        // The plan is complete for a moment more after the change was taken.
+        while !is_complete(service, &old).await? {
+            if started.elapsed() > service::PATIENCE {
+                bail!("the update is not complete\n{}", service.end_of_log());
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
-    }
-    let took = started.elapsed();
-    let asked = requests.finish().await?;
-    let gap = clients.finish(client_urls(&before)).await?;
-    Ok(Update { took, gap, asked })
+        Ok(())
+    };
+    Box::pin(measure(client_urls(&before), round, update)).await
 }
 
 /// Whether all was done, and none of these tasks is left.

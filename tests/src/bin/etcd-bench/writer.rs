@@ -36,7 +36,14 @@ impl Writer {
     /// Begins at the member with this number.
     pub(crate) fn start(urls: Vec<String>, first: usize) -> Self {
         let (over, is_over) = watch::channel(false);
-        let task = tokio::spawn(write(urls, first, is_over));
+        let task = tokio::spawn(write(urls, first, BETWEEN_WRITES, is_over));
+        Writer { over, task }
+    }
+
+    /// Writes only through one member, and less often.
+    pub(crate) fn through(url: String) -> Self {
+        let (over, is_over) = watch::channel(false);
+        let task = tokio::spawn(write(vec![url], 0, 10 * BETWEEN_WRITES, is_over));
         Writer { over, task }
     }
 
@@ -50,7 +57,12 @@ impl Writer {
     }
 }
 
-async fn write(urls: Vec<String>, first: usize, over: watch::Receiver<bool>) -> Written {
+async fn write(
+    urls: Vec<String>,
+    first: usize,
+    pause: Duration,
+    over: watch::Receiver<bool>,
+) -> Written {
     let mut written = Written::default();
     let mut last: Option<Instant> = None;
     let (mut turn, mut member) = (first, None);
@@ -63,11 +75,11 @@ async fn write(urls: Vec<String>, first: usize, over: watch::Receiver<bool>) -> 
             }
             last = Some(now);
             written.acknowledged += 1;
-            tokio::time::sleep(BETWEEN_WRITES).await;
+            tokio::time::sleep(pause).await;
         } else {
             member = None;
             turn += 1;
-            tokio::time::sleep(AFTER_FAILURE).await;
+            tokio::time::sleep(AFTER_FAILURE.max(pause)).await;
         }
     }
     written

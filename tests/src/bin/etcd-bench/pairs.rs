@@ -1,0 +1,45 @@
+//! Runs of ours and of a baseline, in turns, so that the machine's changing speed affects both.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::{median, shown};
+
+/// How many pairs an operation of seconds gets.
+pub(crate) const SHORT: usize = 5;
+/// The same for one of minutes.
+pub(crate) const LONG: usize = 3;
+
+#[derive(Default)]
+pub(crate) struct Pairs {
+    ours: Vec<Duration>,
+    by_hand: Vec<Duration>,
+}
+
+impl Pairs {
+    pub(crate) fn push(&mut self, ours: Duration, by_hand: Duration) {
+        self.ours.push(ours);
+        self.by_hand.push(by_hand);
+    }
+
+    pub(crate) fn baseline(&self) -> Duration {
+        median(self.by_hand.iter().copied())
+    }
+
+    /// Of the medians.
+    pub(crate) fn ratio(&self) -> f64 {
+        median(self.ours.iter().copied()).div_duration_f64(self.baseline())
+    }
+}
+
+impl fmt::Display for Pairs {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "{}; by hand {}: {:.2} times",
+            shown(&self.ours),
+            shown(&self.by_hand),
+            self.ratio()
+        )
+    }
+}
