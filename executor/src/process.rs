@@ -6,4 +6,5 @@ pub mod etcd_process;
 pub mod log_in_memory;
 pub(crate) mod process_state;
 pub mod program_check;
+pub(crate) mod reuse;
 pub mod run_etcd;

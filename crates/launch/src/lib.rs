@@ -24,6 +24,7 @@ pub mod ids;
 mod private_file;
 mod program_file;
 pub mod report;
+pub mod reuse;
 pub mod room;
 #[cfg(feature = "sealing")]
 pub mod sealed_snapshot;

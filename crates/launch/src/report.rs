@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fault::{Fault, UNWRITABLE};
 use crate::ids::{ClusterId, MemberId, PodGeneration, PodIndex, Sha256};
+use crate::reuse::ReusableBinaries;
 use crate::spec::LogPosition;
 
 /// The progress of a launch. It is JSON in `TaskStatus.data`, so Mesos stores it and
@@ -30,13 +31,19 @@ pub struct ReportDetails {
     /// Whose fault a failure is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
+    /// After a requested stop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub binaries: Option<ReusableBinaries>,
 }
 
 impl ReportDetails {
     /// Those of a failure.
     #[must_use]
     pub fn of(fault: Fault) -> Self {
-        ReportDetails { fault: Some(fault) }
+        ReportDetails {
+            fault: Some(fault),
+            binaries: None,
+        }
     }
 
     /// One object with the fields of both.

@@ -10,6 +10,7 @@ use etcd_admin::member::{
     CallLimits, ClientIdentity, MemberClient, MemberStatus, TlsFiles,
 };
 use etcd_launch::certificates::SELF_SIGNED_FILE;
+use etcd_launch::reuse::LINKED_VARIABLE;
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, Guard, LaunchSpec, LogPosition, Phase, Refusal,
     ReportDetails,
@@ -23,6 +24,7 @@ use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::etcd_process::{EtcdEnd, EtcdProcess};
 use crate::process::log_in_memory::KeptEntries;
 use crate::process::program_check;
+use crate::process::reuse::Inventory;
 use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
@@ -122,8 +124,16 @@ pub(crate) async fn run_with_findings(
         compares: true,
         unknown,
     };
+    let inventory = Inventory::take(&spec.etcd, sandbox);
     match member.live().await {
-        Ok(exit) => reporter.report(Phase::Stopped { exit }),
+        Ok(exit) => {
+            let mut details = ReportDetails::default();
+            // A paused pod has not verified them.
+            if let Some(inventory) = inventory.filter(|_| member.has_started) {
+                details.binaries = inventory.into_offer().await;
+            }
+            reporter.report_with(Phase::Stopped { exit }, details);
+        }
         Err(error) => refuse(error),
     }
 }
@@ -181,8 +191,15 @@ impl<R: Reporter> Member<'_, R> {
             self.stop_asked().await;
             return Ok("etcd was paused".to_owned());
         }
-        let sandbox = self.sandbox;
-        let programs = program_check::check_programs(self.spec, sandbox);
+        let mut needed = Box::new(self.spec.clone());
+        // Only a restore runs the tools, and its staging verifies them itself.
+        if std::env::var_os(LINKED_VARIABLE).is_some()
+            && needed.restore_from.is_none()
+            && needed.reseed_from.is_none()
+        {
+            needed.etcd.checksums.retain(|name, _| name == "etcd");
+        }
+        let programs = program_check::check_programs(&needed, self.sandbox);
         let Some(version) = self.unless_stopped(programs).await else {
             return Ok(NOT_STARTED.to_owned());
         };

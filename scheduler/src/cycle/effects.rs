@@ -347,6 +347,12 @@ fn operation_messages(
         Operation::Launch(order) => {
             let mut fetch = source.fetch(&order.programs)?;
             let mut order = order.clone();
+            let prelude = source.artifacts.reusable.prepare(
+                &order.placement.reservation_id,
+                &mut fetch,
+                &mut order.spec.etcd,
+                std::time::Instant::now(),
+            );
             match &order.spec.restore_from {
                 Some(from) if from.starts_with(ARTIFACT_PATH) => {
                     order.spec.snapshot_url = Some(format!("{}{from}", source.base_url));
@@ -354,7 +360,8 @@ fn operation_messages(
                 Some(from) => fetch.uris.push(FetchUri::snapshot(from)),
                 None => {}
             }
-            let task = tasks::task_info(frame, &order, &fetch)?;
+            let mut task = tasks::task_info(frame, &order, &fetch)?;
+            tasks::prepend_command(&mut task, &prelude);
             vec![v1::offer::Operation::launch(vec![task])]
         }
         other => operations::messages(&frame.reserver, pod, other, feedback),

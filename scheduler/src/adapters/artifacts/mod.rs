@@ -22,6 +22,7 @@ pub(crate) mod broadcast;
 mod kept;
 mod program;
 mod recipients;
+mod reuse;
 pub(crate) mod source;
 
 pub use kept::KeptPrograms;
@@ -180,6 +181,7 @@ pub struct Artifacts {
     /// Snapshots are asked for with it.
     pub(crate) key: SchedulerKey,
     pub(crate) recipients: recipients::Recipients,
+    pub(crate) reusable: reuse::Reusable,
     pub(crate) broadcaster: broadcast::Broadcaster,
 }
 
@@ -224,6 +226,7 @@ impl Artifacts {
             paths: Mutex::default(),
             key: SchedulerKey::new()?,
             recipients: Default::default(),
+            reusable: Default::default(),
             broadcaster: Default::default(),
         })
     }

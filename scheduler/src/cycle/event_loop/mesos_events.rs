@@ -280,13 +280,12 @@ impl EventLoop {
                 .recipients
                 .note(&status.task_id.value, key);
         }
+        let seat = self.model.record.seats.iter().find(|(_, seat)| {
+            seat.running()
+                .is_some_and(|launch| launch.task_id.0 == status.task_id.value)
+        });
         // Health updates are for load balancers. The planner probes members itself.
         if status.reason() == v1::task_status::Reason::TaskHealthCheckStatusUpdated {
-            let mut seats = self.model.record.seats.iter();
-            let seat = seats.find(|(_, seat)| {
-                seat.running()
-                    .is_some_and(|it| it.task_id.0 == status.task_id.value)
-            });
             if let Some(((pod, _), why)) =
                 seat.zip(statuses::label(status, RESTART_REASON))
             {
@@ -300,6 +299,17 @@ impl EventLoop {
                 error.clone_into(&mut translated.words);
             }
             let details = statuses::details(status);
+            if let Some(binaries) = details.binaries
+                && let Some(placement) =
+                    seat.and_then(|(_, seat)| seat.placement.as_ref())
+            {
+                let reusable = &self.wiring.files.artifacts.reusable;
+                reusable.offer(
+                    placement.reservation_id.clone(),
+                    binaries,
+                    std::time::Instant::now(),
+                );
+            }
             if let Some(fault) = details.fault {
                 self.model.set_task_fault(&translated.task_id, fault);
             }

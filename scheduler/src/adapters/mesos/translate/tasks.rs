@@ -49,6 +49,16 @@ pub fn task_info(
     })
 }
 
+pub(crate) fn prepend_command(task: &mut v1::TaskInfo, prelude: &str) {
+    let command = task
+        .executor
+        .as_mut()
+        .and_then(|executor| executor.command.as_mut()?.value.as_mut());
+    if let Some(command) = command {
+        command.insert_str(0, prelude);
+    }
+}
+
 fn executor_info(
     frame: &LaunchFrame,
     order: &LaunchOrder,

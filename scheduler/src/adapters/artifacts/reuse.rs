@@ -1,0 +1,156 @@
+//! Lets a launch link the binaries of the task that has just stopped on its reservation.
+//!
+//! Fetching writes some 90 MB while the cluster has no fault tolerance. An offer is used once, so if it is wrong, that
+//! launch fails its checksums and the next one fetches.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use etcd_launch::EtcdProgram;
+use etcd_launch::reuse::{ID_VARIABLE, LINKED_VARIABLE, ReusableBinaries};
+use etcd_planner::offer::ReservationId;
+
+use super::{EXECUTOR_FILE, Fetch};
+
+/// An agent that is short of space soon deletes the sandboxes of ended tasks.
+const EXPIRES_AFTER: Duration = Duration::from_secs(10);
+
+type Offers = BTreeMap<ReservationId, (Instant, ReusableBinaries)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Reusable(Mutex<Offers>);
+
+impl Reusable {
+    fn current(&self, now: Instant) -> MutexGuard<'_, Offers> {
+        let mut offers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        offers.retain(|_, (at, _)| now - *at < EXPIRES_AFTER);
+        offers
+    }
+
+    pub(crate) fn offer(
+        &self,
+        reservation: ReservationId,
+        binaries: ReusableBinaries,
+        now: Instant,
+    ) {
+        self.current(now).insert(reservation, (now, binaries));
+    }
+
+    /// Returns the beginning of the launch command. If that links the binaries, `fetch` and `etcd` are changed for it.
+    pub(crate) fn prepare(
+        &self,
+        reservation: &ReservationId,
+        fetch: &mut Fetch,
+        etcd: &mut EtcdProgram,
+        now: Instant,
+    ) -> String {
+        let id = hex::encode(super::digest(&format!("{:?}", (&fetch.checks, &etcd))));
+        let export = format!("export {ID_VARIABLE}={id}; ");
+        let Some((_, offer)) = self
+            .current(now)
+            .remove(reservation)
+            .filter(|(_, offer)| offer.id == id)
+        else {
+            return export;
+        };
+        let mut names = Vec::from_iter(etcd.checksums.keys().cloned());
+        if names.is_empty() {
+            // The last executor has hashed the files of the verified archive.
+            names.push(etcd.directory.clone());
+            etcd.checksums = offer.checksums;
+        }
+        names.push(EXECUTOR_FILE.to_owned());
+        fetch.uris.clear();
+        fetch.checks.retain(|(file, _)| file == EXECUTOR_FILE);
+        let quote = |name| {
+            format!(
+                "'{}' ",
+                format!("{}/{name}", offer.sandbox).replace('\'', r"'\''")
+            )
+        };
+        let paths: String = names.iter().map(quote).collect();
+        // XFS quotas and bind mounts allow no links between sandboxes.
+        format!(
+            "{export}export {LINKED_VARIABLE}=1; cp -Rl -- {paths}. 2>/dev/null || cp -R -- {paths}.; "
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::MetadataExt;
+
+    use etcd_launch::Sha256;
+
+    use super::*;
+    use crate::adapters::artifacts::FetchUri;
+
+    fn sum(digit: &str) -> Sha256 {
+        serde_json::from_value(digit.repeat(64).into()).unwrap()
+    }
+
+    #[test]
+    fn a_fresh_offer_of_the_same_binaries_is_used_once() {
+        let root = tempfile::tempdir().unwrap();
+        let old = root.path().join("it's old");
+        fs::create_dir_all(old.join("v3")).unwrap();
+        for file in [EXECUTOR_FILE, "v3/etcd"] {
+            fs::write(old.join(file), "").unwrap();
+        }
+        let (reusable, reservation, now) = (
+            Reusable::default(),
+            ReservationId("r".into()),
+            Instant::now(),
+        );
+        let launch = |archive, seconds| {
+            let checks = vec![
+                (EXECUTOR_FILE.to_owned(), sum("1")),
+                ("v3.tgz".to_owned(), sum(archive)),
+            ];
+            let mut fetch = Fetch {
+                uris: vec![FetchUri::snapshot("v3.tgz")],
+                checks,
+            };
+            let mut etcd = EtcdProgram {
+                directory: "v3".into(),
+                checksums: BTreeMap::new(),
+            };
+            let command = reusable.prepare(
+                &reservation,
+                &mut fetch,
+                &mut etcd,
+                now + Duration::from_secs(seconds),
+            );
+            let shell = std::process::Command::new("sh")
+                .args(["-c", &format!("{command}printf ${ID_VARIABLE}")])
+                .current_dir(&root)
+                .output();
+            (
+                String::from_utf8(shell.unwrap().stdout).unwrap(),
+                fetch,
+                etcd,
+            )
+        };
+        let mut offer = ReusableBinaries::default();
+        (offer.id, offer.sandbox) = (launch("2", 0).0, old.display().to_string());
+        offer.checksums.insert("etcd".into(), sum("3"));
+        for (archive, seconds, is_linked) in
+            [("9", 0, false), ("2", 10, false), ("2", 9, true)]
+        {
+            reusable.offer(reservation.clone(), offer.clone(), now);
+            let (_, fetch, etcd) = launch(archive, seconds);
+            assert_eq!(
+                (fetch.uris.is_empty(), etcd.checksums == offer.checksums),
+                (is_linked, is_linked)
+            );
+            assert_eq!(fetch.checks[0].0, EXECUTOR_FILE);
+            assert_eq!(
+                fs::metadata(old.join("v3/etcd")).unwrap().nlink() == 2,
+                is_linked
+            );
+            assert!(!launch("2", seconds).1.uris.is_empty());
+        }
+    }
+}
