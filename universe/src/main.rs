@@ -49,6 +49,9 @@ fn main() -> Result<()> {
                 let (file, content_type) = (format.file(), format.content_type());
                 println!("{file} must be served as {content_type}");
             }
+            println!(
+                "All other files need a content type too, such as application/octet-stream"
+            );
         }
         Do::Render { release, options } => {
             let read = |path: PathBuf| -> Result<Value> {

@@ -381,6 +381,8 @@ codes! {
     NotManaged before NoCluster = "not_managed", Some(Info), Degraded, Health, "The scheduler has no state, and does not know whether earlier members serve";
     CertificateUnusable before CaExpired = "certificate_unusable", Some(Serious), Degraded, Health, "A pre-issued certificate is unreadable, or does not match its key or its host";
     Flapping before Overdue = "flapping", Some(Warning), Degraded, Health, "A member or the cluster has had repeated gaps in service, or elections, within two minutes";
+    RoleQuota before DatabaseFillsUp = "role_quota", Some(Warning), Healthy, Notice, "The quota of the service's Mesos role allows no further member";
+    SharedRole before StateOnOneDisk = "shared_role", Some(Warning), Healthy, Setup, "Other frameworks have the service's role, and are offered its idle volumes";
 }
 
 #[cfg(test)]

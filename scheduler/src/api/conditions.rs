@@ -3,6 +3,7 @@
 mod backups;
 mod members;
 mod rebuild;
+mod role;
 mod scheduler;
 mod setup;
 #[cfg(test)]
@@ -54,6 +55,7 @@ struct SchedulerFacts {
     last_verification: Option<bool>,
     unencrypted_backups: Option<String>,
     rebuild: rebuild::RebuildFacts,
+    role: mesos::role::RoleFacts,
     /// What controllers have found themselves.
     reported: Vec<Condition>,
 }
@@ -109,6 +111,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         notice(Code::PartialRestore, backups.partial_restore_warning()),
     ];
     let outdated_files = backups.context.findings.borrow().outdated_files.clone();
+    let role = backups.context.findings.borrow().role.clone();
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
 
     let catalog = backups.repository.catalog();
@@ -139,6 +142,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             last_verification: catalog.last_verification(),
             unencrypted_backups: catalog.unencrypted(),
             rebuild: rebuild::RebuildFacts::of(state),
+            role,
             reported: reported
                 .into_iter()
                 .flatten()
@@ -166,6 +170,7 @@ fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
         members::slow_disks,
         members::unsafe_flags,
         rebuild::check,
+        role::neighbours,
         scheduler::access,
         scheduler::authorities,
         scheduler::restarts,
@@ -180,6 +185,7 @@ fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {
     }
     explain_expiry(facts, &mut conditions);
     members::explain_outage(facts, &mut conditions);
+    role::explain_quota(facts, &mut conditions);
     conditions.sort_by_key(|condition| condition.code);
     conditions
 }

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
+use crate::adapters::mesos::role::RoleFacts;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Jobs;
@@ -33,6 +34,7 @@ pub(crate) const STAYS_FREE_BYTES: u64 = 128 << 20;
 #[derive(Default)]
 pub(crate) struct Findings {
     pub(crate) outdated_files: Vec<Condition>,
+    pub(crate) role: RoleFacts,
     /// The options whose files have changed since the operator copied them.
     pub(crate) changed_since_kept: Vec<String>,
     /// Why the backup store may lack the current CAs and options.

@@ -49,6 +49,13 @@ pub(super) async fn subscribe(
         api.published.clone(),
         results.clone(),
     ));
+    let findings = api.backups.context.findings.clone();
+    tokio::spawn(crate::adapters::mesos::role::watch(
+        OperatorClient::new(masters.clone(), &access)?,
+        framework::role_of_new_places(&options.service),
+        api.published.clone(),
+        move |role| findings.send_modify(|findings| findings.role = role),
+    ));
     let framework = framework::framework_info(options, &model.record);
     let as_service = SessionConfig {
         access: access.clone(),

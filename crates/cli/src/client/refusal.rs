@@ -163,6 +163,10 @@ fn text(answered: &Answered<'_>, said: &Said, through: &Through) -> String {
                  \"{service}\". Specify a service name with '--name=<name>'"
             ),
         },
+        413 if said.code.is_none() => format!(
+            "{}\n- A proxy, such as Admin Router, limits the size of uploads. Give --url the scheduler's own address, or restore from the backup store.",
+            failed(answered, words)
+        ),
         500 | 502 | 504 if said.code.is_none() => unreached(answered, words, through),
         _ => match (&said.code, words) {
             (Some(_), Some(words)) => words.to_owned(),
@@ -255,6 +259,17 @@ mod tests {
             body,
         };
         of(&answered, through)
+    }
+
+    #[test]
+    fn a_proxys_upload_limit_has_advice() {
+        let refusal = refused(
+            &Request::post(&["v1", "backups"]),
+            &Through::Scheduler,
+            413,
+            "<html>",
+        );
+        assert!(refusal.text.contains("--url"), "{}", refusal.text);
     }
 
     #[test]

@@ -60,7 +60,7 @@ fn a_failure_during_the_drain_stops_the_removal() {
 
 #[test]
 fn a_surplus_member_leaves_first_only_if_it_stays_down() {
-    for (seconds, first) in [(2, 4), (17, 3)] {
+    for (seconds, first) in [(2, 4), (22, 3)] {
         let mut service = shrinking(3);
         service.pass(seconds, cluster(ALL, &[3]));
         service.pass(10, cluster(ALL, &[]));

@@ -96,6 +96,12 @@ pub fn places(record: &Record) -> impl Iterator<Item = &Placement> {
 pub fn framework_info(options: &Options, record: &Record) -> v1::FrameworkInfo {
     let service = &options.service;
     let failover_timeout = options.scheduler.framework_failover_timeout;
+    // DC/OS' masters offer nothing without a CPU and a port, but a member may need only more memory. An empty list
+    // overrides their `--min_allocatable_resources`, from Mesos 1.8 on.
+    let any_amount = v1::OfferFilters {
+        min_allocatable_resources: Some(Default::default()),
+    };
+    let roles = roles(service, record);
     v1::FrameworkInfo {
         id: record.framework_id.as_ref().map(|id| v1::FrameworkId {
             value: id.0.clone(),
@@ -107,7 +113,11 @@ pub fn framework_info(options: &Options, record: &Record) -> v1::FrameworkInfo {
             .clone()
             .unwrap_or_else(|| service.user.clone()),
         principal: Some(service.principal()),
-        roles: roles(service, record),
+        offer_filters: roles
+            .iter()
+            .map(|role| (role.clone(), any_amount.clone()))
+            .collect(),
+        roles,
         checkpoint: Some(true),
         failover_timeout: Some(failover_timeout.0 as f64),
         hostname: Some(host(options)),

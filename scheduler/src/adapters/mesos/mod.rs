@@ -9,6 +9,7 @@ pub(crate) mod executor_tls;
 pub mod framework;
 pub mod log_lines;
 pub mod logs;
+pub(crate) mod role;
 pub mod translate;
 pub mod unused;
 pub mod witness;

@@ -7,6 +7,7 @@ use etcd_backup::catalog::Warning;
 use etcd_conditions::{Code, Condition};
 use etcd_launch::PodIndex;
 
+use crate::adapters::mesos::role::Headroom;
 use crate::adapters::store::StandbyReport;
 use crate::api::conditions::{Facts, SchedulerFacts, evaluate};
 use crate::samples;
@@ -16,6 +17,16 @@ type Trigger = fn(&mut SchedulerFacts);
 pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::SlowDisk, |facts| {
         facts.slow_disks.push((PodIndex(0), 900))
+    }),
+    (Code::SharedRole, |facts| {
+        facts.role.neighbours.insert("1".into(), "kafka".into());
+    }),
+    (Code::RoleQuota, |facts| {
+        facts.role.headroom.push(Headroom {
+            role: "team".into(),
+            resource: "cpus".into(),
+            left: 0.0,
+        })
     }),
     (Code::CaUnusable, |facts| {
         facts.ca_failure = Some("no key".into())

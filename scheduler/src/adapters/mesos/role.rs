@@ -1,0 +1,129 @@
+//! The quota of the service's role, and the other frameworks in it. Only conditions read these.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesos_v1::OperatorClient;
+use serde::Deserialize;
+use tokio::time::{sleep, timeout};
+
+use crate::state::published::PublishedReceiver;
+
+const INTERVAL_WHILE_WAITING: Duration = Duration::from_secs(5);
+const INTERVAL_AT_REST: Duration = Duration::from_secs(60);
+
+/// Empty where Mesos does not show them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RoleFacts {
+    pub(crate) headroom: Vec<Headroom>,
+    /// The names of other frameworks, by their IDs.
+    pub(crate) neighbours: BTreeMap<String, String>,
+}
+
+/// What a quota leaves of one resource, in CPUs or megabytes.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Headroom {
+    pub(crate) role: String,
+    pub(crate) resource: String,
+    pub(crate) left: f64,
+}
+
+#[derive(Default, Deserialize)]
+struct Page {
+    roles: Vec<Role>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Role {
+    name: String,
+    frameworks: Vec<String>,
+    quota: Quota,
+}
+
+/// Mesos has these from 1.9 on.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Quota {
+    limit: BTreeMap<String, f64>,
+    consumed: BTreeMap<String, f64>,
+}
+
+impl Page {
+    /// The quotas of the roles above apply too.
+    fn headroom(&self, own: &str) -> Vec<Headroom> {
+        let roles = self.roles.iter().filter(|role| {
+            role.name == own || own.starts_with(&format!("{}/", role.name))
+        });
+        let limits = roles
+            .flat_map(|role| role.quota.limit.iter().map(move |limit| (role, limit)));
+        limits
+            .map(|(role, (resource, limit))| Headroom {
+                role: role.name.clone(),
+                resource: resource.clone(),
+                left: (limit - role.quota.consumed.get(resource).unwrap_or(&0.0))
+                    .max(0.0),
+            })
+            .collect()
+    }
+}
+
+/// Runs until the event loop ends.
+pub(crate) async fn watch(
+    master: OperatorClient,
+    role: String,
+    mut published: PublishedReceiver,
+    publish: impl Fn(RoleFacts),
+) {
+    let mut facts = RoleFacts::default();
+    while published.has_changed().is_ok() {
+        sleep(INTERVAL_WHILE_WAITING).await;
+        let page = master.roles_page().await.unwrap_or_default();
+        let page: Page = serde_json::from_slice(&page).unwrap_or_default();
+        facts.headroom = page.headroom(&role);
+        let own = published.borrow().record.framework_id.clone();
+        let ids = page
+            .roles
+            .into_iter()
+            .filter(|listed| listed.name == role)
+            .flat_map(|listed| listed.frameworks);
+        let others: Vec<String> = ids
+            .filter(|id| own.as_ref().is_some_and(|own| own.0 != *id))
+            .collect();
+        // The list of frameworks can be large, so it is read only for a new name.
+        if others.iter().any(|id| !facts.neighbours.contains_key(id)) {
+            facts.neighbours = others.iter().map(|id| (id.clone(), id.clone())).collect();
+            let frameworks = master.get_frameworks().await.unwrap_or_default().frameworks;
+            let infos = frameworks
+                .into_iter()
+                .map(|framework| framework.framework_info);
+            facts
+                .neighbours
+                .extend(infos.filter_map(|info| Some((info.id?.value, info.name))));
+        }
+        facts.neighbours.retain(|id, _| others.contains(id));
+        publish(facts.clone());
+        let _ =
+            timeout(INTERVAL_AT_REST, published.wait_for(|now| now.is_waiting())).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quota_of_a_parent_role_applies() {
+        let quota = serde_json::json!({"limit": {"mem": 900.0}, "consumed": {"mem": 800.0, "cpus": 1.0}});
+        let page = serde_json::json!({"roles": [{"name": "team", "quota": quota}, {"name": "te", "quota": quota}, {"name": "team/etcd"}]});
+        let page: Page = serde_json::from_value(page).unwrap();
+        assert_eq!(
+            page.headroom("team/etcd"),
+            [Headroom {
+                role: "team".into(),
+                resource: "mem".into(),
+                left: 100.0
+            }]
+        );
+    }
+}

@@ -1,0 +1,70 @@
+//! The service's Mesos role: its quota, and who shares it.
+
+use etcd_conditions::{Code, Condition, Remedy};
+use etcd_planner::target::Needs;
+
+use super::Facts;
+
+pub(super) fn neighbours(facts: &Facts<'_>) -> Vec<Condition> {
+    // Marathon subscribes with the role of each group, and leaves the reservations of others alone.
+    let names = facts.scheduler.role.neighbours.values().map(String::as_str);
+    let names: Vec<&str> = names.filter(|name| *name != "marathon").collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let cause = format!(
+        "The service shares its role with {}. A service built on DC/OS SDK 0.57.0 to 0.57.2 destroys the volumes of stopped members in its role",
+        names.join(", ")
+    );
+    let remedy = Remedy::manual("Upgrade such a service, or move it to another role");
+    vec![Condition::of_service(Code::SharedRole, cause).with([remedy])]
+}
+
+/// What a member needs of a resource, in the unit of quotas.
+fn amount(needs: &Needs, resource: &str) -> f64 {
+    match resource {
+        "cpus" => (needs.cpus.0 + needs.executor_cpus.0) as f64 / 1000.0,
+        "mem" => (needs.mem.0 + needs.executor_mem.0) as f64,
+        "disk" => (needs.volume.0 + needs.executor_disk.0) as f64,
+        _ => 0.0,
+    }
+}
+
+/// The quota that keeps a member from getting what the options want, beyond what it `has`.
+fn shortage(facts: &Facts<'_>, has: Option<&Needs>) -> Option<(String, Remedy)> {
+    let round = |amount: f64| (amount * 1000.0).round() / 1000.0;
+    facts.scheduler.role.headroom.iter().find_map(|quota| {
+        let (role, resource, left) = (&quota.role, &quota.resource, round(quota.left));
+        let needed = round(amount(&facts.published.target.needs, resource) - has.map_or(0.0, |has| amount(has, resource)));
+        let unit = if resource == "cpus" { "" } else { "MB of " };
+        let cause = format!("The quota of role {role} leaves {left} {unit}{resource} of the {needed} needed");
+        (left < needed).then(|| (cause, Remedy::manual(format!("Raise the Mesos quota of role {role}"))))
+    })
+}
+
+/// Mesos cuts each offer down to what a quota leaves, so its agent looks full.
+pub(super) fn explain_quota(facts: &Facts<'_>, conditions: &mut Vec<Condition>) {
+    for condition in conditions.iter_mut() {
+        let seat = condition
+            .pod()
+            .and_then(|pod| facts.published.record.seats.get(pod));
+        let reserved = seat.and_then(|seat| Some(&seat.placement.as_ref()?.needs));
+        let has = match condition.code {
+            Code::NoRoomToGrow | Code::NoPlaceToMove => reserved,
+            Code::NoOffer
+            | Code::NoSuitableOffer
+            | Code::LookingElsewhere
+            | Code::NotReplaced => None,
+            Code::Overdue if seat.is_some() && reserved.is_none() => None,
+            _ => continue,
+        };
+        if let Some((cause, remedy)) = shortage(facts, has) {
+            condition.cause = format!("{}. {cause}", condition.cause);
+            condition.remedies.insert(0, remedy);
+        }
+    }
+    conditions.extend(shortage(facts, None).map(|(cause, remedy)| {
+        let cause = format!("{cause} for another member. No member can move to another agent, and a backup's verification may wait");
+        Condition::of_service(Code::RoleQuota, cause).with([remedy])
+    }));
+}

@@ -1,0 +1,62 @@
+//! Offers as the masters of DC/OS make them.
+
+use etcd_api::ServiceStatus;
+use etcd_local::cluster::{ClusterOptions, Host};
+use etcd_tests::Service;
+use etcd_tests::service::{is_healthy, pod};
+use etcd_tests::stranger::{Stranger, StrangerOptions};
+use serde_json::json;
+
+use crate::shell::Shell;
+
+async fn set_quota(service: &mut Service, mem: u32) {
+    let quota = json!({"role": "etcd-role", "limits": {"mem": {"value": mem}}});
+    let call = json!({"type": "UPDATE_QUOTA", "update_quota": {"force": false, "quota_configs": [quota]}});
+    service.cluster.master().call(&call).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_member_grows_without_a_free_cpu_and_a_quota_is_named() {
+    // A member and its executor take all CPUs of an agent, and 288 MB.
+    let options = ClusterOptions::of(vec![Host::new().cpus(1.1); 2])
+        .master_flag("--min_allocatable_resources=cpus:0.01;mem:32;ports:1");
+    let mut service = Service::on(options).await.unwrap();
+    service.set_option("node", "count", json!(1));
+    set_quota(&mut service, 400).await;
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_until_healthy().await.unwrap();
+    let shell = Shell::for_service(&service, "");
+    shell.run("dcos-etcd update start --set node.mem=320 --wait --timeout 90");
+
+    shell.run("dcos-etcd pod replace etcd-0 --elsewhere");
+    let names_quota = |status: &ServiceStatus| {
+        status.next_step().is_some_and(|step| {
+            step.cause.contains("leaves 48 MB of mem of the 352 needed")
+                && step.advice.contains("quota of role etcd-role")
+        })
+    };
+    service
+        .wait_for("the next step names the quota", names_quota)
+        .await
+        .unwrap();
+    set_quota(&mut service, 2000).await;
+    let has_moved = |now: &ServiceStatus| {
+        is_healthy(now) && pod(now, "etcd-0").unwrap().host != before.pods[0].host
+    };
+    service
+        .wait_for("the member has moved", has_moved)
+        .await
+        .unwrap();
+
+    let neighbour = StrangerOptions {
+        role: "etcd-role",
+        rounds: 1,
+        hold_seconds: 120.0,
+    };
+    let _stranger =
+        Stranger::start(service.cluster.master_address(), service.root(), &neighbour)
+            .unwrap();
+    shell.wait_for("dcos-etcd doctor || true", |report| {
+        report.contains("shares its role with")
+    });
+}
