@@ -37,9 +37,9 @@ pub fn read(last_log_lines: &[String]) -> Option<DataSign> {
 
 pub(crate) fn of(entry: &Entry) -> Option<DataSign> {
     let words = match entry.finding.filter(|_| entry.is_fatal)? {
-        Finding::Behind => return behind(&entry.message),
+        Finding::Behind if let Some(sign) = behind(&entry.message) => return Some(sign),
         Finding::Differs => entry.quote() + WHO_IS_WRONG,
-        Finding::Damaged | Finding::WrongDatabase => entry.quote(),
+        Finding::Behind | Finding::Damaged | Finding::WrongDatabase => entry.quote(),
         _ => return None,
     };
     Some(DataSign::Damaged { words })
