@@ -297,8 +297,8 @@ codes! {
     PlacementUnconfirmed = "placement_unconfirmed", Some(Info), Healthy, Waiting(Working("finding an agent")) => Fixed(120), "The agent has not confirmed the reservation yet";
     PreparingRestore = "preparing_restore", Some(Info), Healthy, Waiting(Working("checking and staging the data")) => BySize(300), "A restore is checked and staged while the members serve";
     Reconciling = "reconciling", Some(Info), Healthy, Waiting(Pending) => Fixed(120), "Mesos has not reported the task's status yet";
-    RemovalBlocked = "removal_blocked", Some(Info), Healthy, Waiting(Pending) => Fixed(60), "The lost member cannot be removed from the cluster yet";
-    RemovingLostMember = "removing_lost_member", Some(Info), Healthy, Waiting(Working("removing the old member")) => Fixed(60), "The old member is being removed from the cluster";
+    RemovalBlocked = "removal_blocked", Some(Info), Healthy, Waiting(Pending) => Fixed(60), "The member cannot be removed from the cluster yet";
+    RemovingLostMember = "removing_lost_member", Some(Info), Healthy, Waiting(Working("removing a member")) => Fixed(60), "The old member is being removed from the cluster";
     ResizingVolume = "resizing_volume", Some(Info), Healthy, Waiting(Working("resizing")) => Fixed(60), "The agent resizes the volume";
     RestoreIsStaging = "restore_is_staging", Some(Info), Healthy, Waiting(Queued) => Fixed(120), "No member stops while a restore is staged";
     Retrying = "retrying", Some(Info), Healthy, Waiting(Pending) => Fixed(120), "A Mesos operation had no effect, and is repeated after a delay";

@@ -163,7 +163,7 @@ pub enum WaitingReason {
     NoAgentLeft { hostname: Option<Hostname> },
     #[error("{why}")]
     MembershipUnsettled { why: Cause },
-    #[error("the lost member cannot be removed yet: {why}")]
+    #[error("the member cannot be removed yet: {why}")]
     RemovalBlocked { why: Cause },
 
     // Its own task.

@@ -161,11 +161,8 @@ async fn run(fault: Fault) {
     }
 
     if fault == Fault::KeyDoesNotMatch {
-        assert!(
-            !last.describe().contains("no quorum"),
-            "{}",
-            last.describe()
-        );
+        let status = site.shell.run("dcos-etcd status");
+        assert!(!status.contains("no quorum"), "{status}");
         let refusal = site.shell.run("! dcos-etcd pod restart etcd-1 2>&1");
         assert!(refusal.contains("could not start again"), "{refusal}");
     }

@@ -5,7 +5,7 @@ use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::PodIndex;
 
 use crate::floor::{guard, plan_order, relaunch, stopping};
-use crate::health::{assess, availability, planned, quorum};
+use crate::health::{assess, availability, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::record::{Cluster, Failures, HowToReplace, StopCause};
@@ -42,7 +42,10 @@ pub(crate) fn validate(
     if let Some((cause, repair)) = obstacle(model, pod) {
         let replace = Action::replace(pod);
         let mut remedies = vec![Remedy::manual(repair)];
-        if super::replacement::validate(model, pod, HowToReplace::default()).is_ok() {
+        // A new member would get the same files.
+        if certificates::file_error(model, pod).is_none()
+            && super::replacement::validate(model, pod, HowToReplace::default()).is_ok()
+        {
             remedies.push(Remedy::command("For a new member, run", replace));
         }
         return Err(RestartError::Futile { cause, remedies });

@@ -26,7 +26,7 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
             (pod.into(), "", format!("agent {}", placement.hostname))
         };
         let cause = format!(
-            "{who}keeps failing and recovering (in the last 2 minutes, gaps in service: {gaps}, leader elections: {elections})"
+            "{who}keeps failing (gaps in service: {gaps}, elections: {elections}, in 2 minutes)"
         );
         let check =
             format!("Check {hosts} for packet loss, slow disks and CPU load, and read");

@@ -31,8 +31,12 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
                 .any(|other| (other.code, &other.subject) == (fault.code, &fault.subject))
         };
         conditions.extend(volume_fault(model, pod).filter(is_new));
-        if !lacks_certificates {
-            conditions.extend(certificates::fault(model, pod, "on its agent"));
+        if !lacks_certificates && let Some(host) = seat.hostname() {
+            conditions.extend(certificates::fault(
+                model,
+                pod,
+                &format!("on agent {host}"),
+            ));
         }
         let is_defragmented =
             defragmenting::busy(model, &model.record, model.clock) == Some(pod);

@@ -100,11 +100,15 @@ pub(crate) fn record_client_check(
     let now = model.clock;
     if let Some(evidence) = model.history_mut(pod) {
         if let Err(ClientCheckError::Stalled(duration)) = result {
-            // The wait for a start or a defragmentation is planned.
+            // Otherwise it has waited for a start, or for the end of a gap that is known.
             let since = now.minus(duration);
-            return evidence
-                .interruptions
-                .record(Some(since).max(evidence.excused_at), now);
+            if evidence.served_in.is_some()
+                && evidence.unavailable_since.is_none()
+                && evidence.excused_at < Some(since)
+            {
+                evidence.interruptions.record(Some(since), now);
+            }
+            return;
         }
         if result.is_ok() {
             evidence.client_check_passed_at = Some(now);
@@ -258,8 +262,8 @@ fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus, at: Tim
     let Some(evidence) = model.history_mut(pod) else {
         return;
     };
-    let is_gap = status.is_fault()
-        || matches!(status.gap(), Some(Gap::MissedProbe | Gap::Election));
+    let is_gap =
+        status.is_fault() || status.gap().is_some() && evidence.served_in == generation;
     evidence.interruptions.record(is_gap.then_some(at), now);
     track(&mut evidence.stopping_since, is_stopping, now);
     if status.is_serving() {

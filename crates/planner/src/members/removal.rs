@@ -49,7 +49,7 @@ pub(super) fn remove(
         Ok(permit) => {
             let reason = waits!(
                 RemovingLostMember,
-                "removing the old member from the cluster: {why}"
+                "removing the member from the cluster: {why}"
             );
             draft.wait(pod, reason);
             draft.effects.push(permit.into_effect());

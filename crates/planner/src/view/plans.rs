@@ -11,6 +11,7 @@ pub use etcd_config::DeployStrategy as Strategy;
 use etcd_launch::PodIndex;
 
 use crate::changes;
+use crate::changes::replacement;
 use crate::floor::plan_order;
 use crate::health::assess;
 use crate::model::Model;
@@ -370,7 +371,9 @@ fn step_status(model: &Assessment<'_>, index: PodIndex) -> Status {
     let Some(seat) = model.record.seats.get(index) else {
         return Status::Pending;
     };
-    if seat.is_to_be_replaced() || seat.wish.restart_asked || !seat.runs() {
+    // A cancellation does not undo the stop.
+    let is_replaced = seat.is_to_be_replaced() || replacement::has_begun(seat);
+    if is_replaced || seat.wish.restart_asked || !seat.runs() {
         return Status::Pending;
     }
     if model.status(index).is_serving() {

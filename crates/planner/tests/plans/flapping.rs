@@ -92,3 +92,17 @@ fn it_starts_no_replacement_and_blocks_no_restart() {
     service.pass(1, |_, _| {});
     assert_eq!(service.count("kill"), 1);
 }
+
+#[test]
+fn the_wait_for_a_start_is_no_gap() {
+    let mut service = Service::healthy(3);
+    service.relaunch(ONE);
+    service.pass(2, only(ONE, refused));
+    let result = Err(ClientCheckError::Stalled(Duration::from_secs(2)));
+    service.apply(Event::ClientChecked { pod: ONE, result });
+    service.pass(5, |_, _| {});
+    assert_eq!(
+        flap(&mut service, 2, 10, only(ONE, refused)),
+        Verdict::Healthy
+    );
+}

@@ -60,6 +60,7 @@ fn a_member_that_could_not_start_again_is_not_restarted() {
             refusal.to_string().contains("the key does not match"),
             "{refusal}"
         );
+        assert!(!refusal.to_string().contains("pod replace"), "{refusal}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! The quorum guard's decision about removals, and the drain before them.
 
 use etcd_planner::Effect;
+use etcd_planner::record::{HowToReplace, NewPlace};
 
 use super::ticking::{ONE, Service, Sources, answer_of, refused};
 use super::*;
@@ -116,4 +117,21 @@ fn the_last_voter_stays() {
             .iter()
             .any(|condition| condition.cause.contains("only 0 of 1 voters"))
     );
+}
+
+#[test]
+fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
+    let mut service = shrinking(5);
+    let how = HowToReplace {
+        place: NewPlace::InPlace,
+        force: false,
+    };
+    service.apply(Event::ReplaceAsked { pod: ONE, how });
+    service.pass(1, |_, _| {});
+    service.apply(Event::ReplaceCanceled { pod: ONE });
+    assert_eq!(service.count("kill"), 1);
+    let recovery = plans(&service.model, &BTreeMap::new())
+        .into_iter()
+        .find(|plan| plan.name == "recovery");
+    assert_eq!(recovery.unwrap().status.as_str(), "PENDING");
 }

@@ -315,9 +315,10 @@ impl EventLoop {
             }
             // Mesos has no reason of its own for this.
             if status.message().contains("Failed to fetch") {
-                let url = &self.wiring.files.base_url;
+                let files = &self.wiring.files;
+                let url = files.artifacts.key.remove_from(&files.base_url);
                 translated.words += &format!(
-                    " (the agent has to reach {url}, which scheduler.advertise_url sets, and any etcd.uri)"
+                    " (binaries come from etcd.uri and scheduler.executor_uri, or else from scheduler.advertise_url, {url})"
                 );
             }
             // Reports were lost while the agent was away.

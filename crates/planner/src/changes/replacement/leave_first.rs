@@ -42,7 +42,8 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) 
     }
 }
 
-pub(super) fn has_begun(seat: &Seat) -> bool {
+/// Whether the task was told to stop for a replacement.
+pub(crate) fn has_begun(seat: &Seat) -> bool {
     let launch = seat.launch.as_ref();
     launch.is_some_and(|launch| launch.stop_asked == Some(StopCause::Replace))
 }

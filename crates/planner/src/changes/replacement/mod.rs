@@ -26,7 +26,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 pub(crate) use self::join_first::{due_removals, update_slots};
-pub(crate) use self::leave_first::roll_back_without_quorum;
+pub(crate) use self::leave_first::{has_begun, roll_back_without_quorum};
 use self::state::Input;
 pub(crate) use self::validation::{validate, validate_cancel};
 use crate::changes::{agents, pause};
