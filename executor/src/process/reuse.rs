@@ -7,11 +7,11 @@ use std::time::{Duration, SystemTime};
 
 use etcd_admin::program::checksum;
 use etcd_launch::EtcdProgram;
-use etcd_launch::reuse::{ID_VARIABLE, ReusableBinaries};
+use etcd_launch::reuse::{ID_VARIABLE, LINKED_VARIABLE, ReusableBinaries};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 const ETCD_FILES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
-/// The files of an archive are hashed after etcd's start, which needs the CPU.
+/// Linked files, and those of an archive, are hashed after etcd's start, which needs the CPU.
 const HASH_AFTER: Duration = Duration::from_secs(3);
 
 /// Inode, mode and time of the last write. The time of the last change would not do, since each link changes it.
@@ -43,13 +43,24 @@ impl Inventory {
             .chain([std::env::current_exe().ok()?]);
         let stamps = files.map(|path| (stamp(&path), path)).collect();
         let offer = tokio::spawn(async move {
-            if offer.checksums.is_empty() {
+            if offer.checksums.is_empty() || std::env::var_os(LINKED_VARIABLE).is_some() {
                 tokio::time::sleep(HASH_AFTER).await;
                 for name in ETCD_FILES {
                     if let Ok(file) = File::open(directory.join(name)) {
                         let sum =
                             spawn_blocking(move || checksum(&file)).await.ok()?.ok()?;
-                        offer.checksums.insert(name.to_owned(), sum);
+                        if *offer
+                            .checksums
+                            .entry(name.to_owned())
+                            .or_insert(sum.clone())
+                            != sum
+                        {
+                            tracing::warn!(
+                                name,
+                                "a binary has changed; the next launch fetches it"
+                            );
+                            return None;
+                        }
                     }
                 }
             }

@@ -14,17 +14,18 @@ async fn only_unchanged_binaries_are_linked() {
     service.start_scheduler(None).unwrap();
     service.wait_until_healthy().await.unwrap();
     let shell = Shell::for_service(&service, "");
-    let restart = || {
+    let sandbox = || service.processes("etcd").unwrap().remove(0).1;
+    fs::write(sandbox().join("etcdctl"), "changed").unwrap();
+    for links in [1, 2] {
         shell.run("dcos-etcd pod restart etcd-0 --wait");
-        let (_, sandbox) = service.processes("etcd").unwrap().remove(0);
-        let links = ["etcd-executor", "etcd", "etcdctl"]
-            .map(|file| fs::metadata(sandbox.join(file)).unwrap().nlink());
-        (sandbox, links)
-    };
-    let (sandbox, links) = restart();
-    assert_eq!(links, [2; 3]);
-    fs::write(sandbox.join("etcdctl"), "changed").unwrap();
-    assert_eq!(restart().1, [1; 3]);
+        for file in ["etcd-executor", "etcd", "etcdctl"] {
+            assert_eq!(
+                fs::metadata(sandbox().join(file)).unwrap().nlink(),
+                links,
+                "{file}"
+            );
+        }
+    }
     let events = shell.run("dcos-etcd events");
     assert!(!events.contains("TASK_FAILED"), "{events}");
 }
