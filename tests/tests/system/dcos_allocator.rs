@@ -28,7 +28,9 @@ async fn a_member_grows_without_a_free_cpu_and_a_quota_is_named() {
     let shell = Shell::for_service(&service, "");
     shell.run("dcos-etcd update start --set node.mem=320 --wait --timeout 90");
 
-    shell.run("dcos-etcd pod replace etcd-0 --elsewhere");
+    let progress =
+        shell.run("! dcos-etcd pod replace etcd-0 --elsewhere --wait --timeout 20 2>&1");
+    assert!(progress.contains("Raise the Mesos quota"), "{progress}");
     let names_quota = |status: &ServiceStatus| {
         status.next_step().is_some_and(|step| {
             step.cause.contains("leaves 48 MB of mem of the 352 needed")

@@ -3,6 +3,7 @@
 use etcd_api::ServiceStatus;
 use etcd_api::codes::WaitingKind::{self, Exceptional, Pending, Queued, Working};
 use etcd_api::status::{ClusterState, PodStatus, Role, Waiting};
+use etcd_conditions::Code;
 
 use super::progress::Row;
 
@@ -27,8 +28,25 @@ pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
         .map(|waiting| row(plan, waiting));
     of_service
         .chain(of_plan)
-        .chain(status.pods.iter().map(member))
+        .chain(
+            status
+                .pods
+                .iter()
+                .map(|pod| under_quota(status, pod).unwrap_or_else(|| member(pod))),
+        )
         .collect()
+}
+
+/// A pod's waiting reason knows only the offers. Its condition also has the role's quota.
+fn under_quota(status: &ServiceStatus, pod: &PodStatus) -> Option<Row> {
+    let conditions = status.all_conditions();
+    let quota = conditions
+        .iter()
+        .find(|condition| condition.code == Code::RoleQuota)?;
+    let own = conditions.iter().find(|condition| {
+        condition.subject.to_string() == pod.name && condition.remedies == quota.remedies
+    })?;
+    Some(Row::new(&pod.name, Exceptional, &own.to_string()))
 }
 
 fn member(pod: &PodStatus) -> Row {

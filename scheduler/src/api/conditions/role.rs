@@ -60,7 +60,8 @@ pub(super) fn explain_quota(facts: &Facts<'_>, conditions: &mut Vec<Condition>) 
         };
         if let Some((cause, remedy)) = shortage(facts, has) {
             condition.cause = format!("{}. {cause}", condition.cause);
-            condition.remedies.insert(0, remedy);
+            // More capacity on an agent would not help.
+            condition.remedies = vec![remedy];
         }
     }
     conditions.extend(shortage(facts, None).map(|(cause, remedy)| {
