@@ -299,6 +299,8 @@ pub(crate) struct World {
     /// Results that come at their ticks.
     later: Vec<(u64, Event)>,
     delayed: delays::Queue,
+    /// A cluster may form before such a kill arrives, which the planner could not know.
+    killed_without_cluster: BTreeSet<TaskId>,
     operator: operator::Operator,
     shut_out: shut_out::ShutOut,
     restores: restores::Restores,
@@ -560,6 +562,7 @@ impl World {
             broken: None,
             later: Vec::new(),
             delayed: delays::Queue::new(),
+            killed_without_cluster: BTreeSet::new(),
             operator: operator::Operator::default(),
             shut_out,
             restores: restores::Restores::default(),

@@ -24,7 +24,14 @@ impl World {
             .iter()
             .filter(|(.., other)| other.changes_members() == effect.changes_members());
         match own.max(earlier.map(|(at, ..)| *at).max()) {
-            Some(at) => self.delayed.push((at, id, effect)),
+            Some(at) => {
+                if let Effect::Kill { task_id, .. } = &effect
+                    && !self.stored.cluster.is_formed()
+                {
+                    self.killed_without_cluster.insert(task_id.clone());
+                }
+                self.delayed.push((at, id, effect));
+            }
             None => self.deliver(id, effect)?,
         }
         Ok(())

@@ -443,6 +443,7 @@ impl World {
         if self.faults.breakage != u64::MAX
             || self.faults.hidden > 0 && !is_stable
             || !is_formed
+            || self.killed_without_cluster.contains(task_id)
             || !serves(&id)
         {
             return;
