@@ -38,6 +38,7 @@ mod restoring;
 mod seats;
 mod shut_out;
 mod staged_restore;
+mod stop_permits;
 mod stopped_restore;
 mod stopping;
 mod ticking;

@@ -99,12 +99,17 @@ fn every_state_and_input() {
 }
 
 #[test]
-fn the_released_method_is_the_same_transition() {
+fn a_slot_and_the_released_method_take_the_same_transition() {
     for mut state in states() {
         let expected = transition(&state, Input::Choose(Exchange::LeaveFirst))
             .unwrap_or(state.clone());
+        let mut seat = Seat {
+            duty: state.clone(),
+            ..Seat::default()
+        };
+        apply(&mut seat, Input::Choose(Exchange::LeaveFirst));
         state.choose(Exchange::LeaveFirst);
-        assert_eq!(state, expected);
+        assert_eq!([&state, &seat.duty], [&expected; 2]);
     }
 }
 

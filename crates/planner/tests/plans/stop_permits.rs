@@ -1,0 +1,56 @@
+//! What the quorum guard waits for although the quorum would allow a stop, and what it does not wait for.
+
+use etcd_planner::record::StopCause;
+
+use super::ticking::{ONE, Service, only, refused};
+use super::*;
+
+const TWO: PodIndex = PodIndex(2);
+
+/// Why a restart waits in the next pass.
+fn restart(service: &mut Service, is_forced: bool) -> String {
+    service.apply(if is_forced {
+        Event::ForcedRestartAsked { pod: ONE }
+    } else {
+        Event::RestartAsked { pod: ONE }
+    });
+    plan(&service.model, &turn_at(service.now)).waiting[&ONE]
+        .code()
+        .to_owned()
+}
+
+#[test]
+fn a_stop_waits_until_the_last_membership_change_has_shown() {
+    for is_forced in [false, true] {
+        let mut service = Service::healthy(3);
+        service.model.observed.membership_asked = Some(service.now);
+        assert_eq!(restart(&mut service, is_forced), "membership_unsettled");
+        service.pass(1, |_, _| {});
+        assert_eq!(service.count("kill"), 1);
+    }
+}
+
+#[test]
+fn one_of_five_stops_at_a_time() {
+    let mut service = Service::healthy(5);
+    service.seat(TWO).launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    assert_eq!(restart(&mut service, false), "one_at_a_time");
+}
+
+#[test]
+fn a_member_that_was_not_probed_yet_is_not_called_unhealthy() {
+    let mut service = Service::healthy(3);
+    service.pass(6, only(TWO, refused));
+    assert_eq!(restart(&mut service, false), "stop_would_cost_quorum");
+    let mut service = Service::healthy(3);
+    service.model.see(TWO, |seen| seen.probe = None);
+    assert_eq!(restart(&mut service, false), "others_not_well");
+}
+
+#[test]
+fn the_task_of_a_former_member_needs_no_quorum() {
+    let mut service = Service::healthy(3);
+    service.seat(ONE).launch.as_mut().unwrap().member_id = Some(MemberId(99));
+    service.pass(1, only(TWO, refused));
+    assert_eq!(service.count("kill"), 1);
+}
