@@ -54,3 +54,43 @@ fn the_task_of_a_former_member_needs_no_quorum() {
     service.pass(1, only(TWO, refused));
     assert_eq!(service.count("kill"), 1);
 }
+
+#[test]
+fn a_restarted_member_holds_up_the_next_stop_until_it_serves_or_has_failed() {
+    for (seconds, failures, reason) in [
+        (2, 0, "one_at_a_time"),
+        (15, 0, "one_at_a_time"),
+        (2, 1, "stopping"),
+        (40, 0, "stopping"),
+    ] {
+        let mut service = Service::healthy(5);
+        service.relaunch(TWO);
+        service.seat(TWO).failures.in_a_row = failures;
+        service.pass(seconds, only(TWO, refused));
+        assert_eq!(
+            restart(&mut service, false),
+            reason,
+            "{seconds} s, {failures} failures"
+        );
+    }
+}
+
+#[test]
+fn so_does_one_that_had_failed_before_its_restart() {
+    let mut service = Service::healthy(5);
+    service.pass(20, only(TWO, refused));
+    service.relaunch(TWO);
+    service.pass(2, only(TWO, refused));
+    assert_eq!(restart(&mut service, false), "one_at_a_time");
+}
+
+#[test]
+fn a_restart_is_accepted_while_another_member_returns_by_itself() {
+    let mut service = Service::healthy(3);
+    service.relaunch(TWO);
+    service.pass(2, only(TWO, refused));
+    assert_eq!(
+        etcd_planner::changes::restart::judge(&service.model, ONE),
+        Ok(())
+    );
+}
