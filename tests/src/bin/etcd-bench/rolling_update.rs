@@ -63,8 +63,12 @@ pub(crate) async fn rows(rounds: usize) -> Result<Vec<Row>> {
     let mut updates = Vec::new();
     for round in 0..rounds {
         let heartbeat = [OTHER_HEARTBEAT_MS, HEARTBEAT_MS][round % 2];
-        let bare_update =
-            measure(bare.urls(), round, bare.update_all(heartbeat, STABLE_FOR)).await?;
+        let bare_update = Box::pin(measure(
+            bare.urls(),
+            round,
+            bare.update_all(heartbeat, STABLE_FOR),
+        ))
+        .await?;
         let our_update = update(&mut service, round, heartbeat).await?;
 
         let round = round + 1;
