@@ -135,6 +135,25 @@ pub fn merged(mut base: Json, over: &Json) -> Json {
     base
 }
 
+/// Not generic, so that each crate that stores options need not compile their serde code again.
+impl Options {
+    /// Reads all options as [`Options::to_json`] wrote them, without validation.
+    ///
+    /// # Errors
+    ///
+    /// If an option is unknown, or has another type.
+    pub fn from_json(json: Json) -> serde_json::Result<Self> {
+        serde_json::from_value(json)
+    }
+
+    /// All options by section, defaults included.
+    #[must_use]
+    pub fn to_json(&self) -> Json {
+        // Plain data with string keys.
+        serde_json::to_value(self).unwrap_or_default()
+    }
+}
+
 impl Value {
     /// The value as an options file holds it.
     #[must_use]

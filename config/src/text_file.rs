@@ -3,6 +3,7 @@
 //! Some editors put a byte-order mark before the first letter, so the first name in a file is not
 //! what it seems. Windows ends lines in its own way, and `PowerShell` may write UTF-16.
 
+use std::io::Read;
 use std::path::Path;
 use std::{fs, io};
 
@@ -38,7 +39,7 @@ pub enum NotText {
 ///
 /// If the system refuses, or the file has no text: see [`NotText`].
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&fs::read(path)?).map_err(invalid)
+    decode(&read_bounded(path)?).map_err(invalid)
 }
 
 /// Reads certificates or keys in PEM format.
@@ -47,7 +48,21 @@ pub fn read(path: &Path) -> io::Result<String> {
 ///
 /// As [`read`].
 pub fn read_pem(path: &Path) -> io::Result<String> {
-    decode_pem(&fs::read(path)?).map_err(invalid)
+    decode_pem(&read_bounded(path)?).map_err(invalid)
+}
+
+/// Far above any bundle of certificates. A device such as `/dev/zero` has no end.
+const LIMIT_MEGABYTES: u64 = 16;
+
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut file = fs::File::open(path)?.take((LIMIT_MEGABYTES << 20) + 1);
+    file.read_to_end(&mut bytes)?;
+    if file.limit() == 0 {
+        let message = format!("it is larger than the limit of {LIMIT_MEGABYTES} MB");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
 }
 
 fn invalid(why: NotText) -> io::Error {
@@ -117,6 +132,12 @@ fn is_utf16(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_endless_file_is_refused_with_the_limit() {
+        let error = read(Path::new("/dev/zero")).unwrap_err();
+        assert!(error.to_string().contains("limit of 16 MB"), "{error}");
+    }
 
     #[test]
     fn whatever_it_was_saved_with() {

@@ -387,12 +387,8 @@ fn all_errors_are_told_at_once() {
 #[test]
 fn broken_files_are_told_with_line_and_column() {
     check(
-        "{\n  \"node\": {\n    \"count\": 3,\n  }\n}",
-        "options.json:4:3: invalid JSON: trailing comma",
-    );
-    check(
-        "{\n  // three is enough\n  \"node\": {}\n}",
-        "options.json:2:3: invalid JSON: JSON has no comments. Delete this one",
+        r#"{"node.count": 5}"#,
+        r#"there is no option node.count (options file options.json); a file nests it: {"node": {"count": 5}}"#,
     );
     check("", "cannot read the options file options.json: it is empty");
     check(

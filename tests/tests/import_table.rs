@@ -82,11 +82,12 @@ fn actual() -> Arrows {
                 .as_array()
                 .unwrap()
                 .iter()
-                // The simulated operator follows the advice of `status`.
+                // The simulated operator follows the advice of `status`, and previews are tested through the package.
                 .filter(|dependency| {
-                    !(own == "planner"
-                        && dependency["kind"] == "dev"
-                        && dependency["name"] == "etcd-api")
+                    let arrow = (own.as_str(), dependency["name"].as_str().unwrap());
+                    dependency["kind"] != "dev"
+                        || ![("planner", "etcd-api"), ("scheduler", "etcd-universe")]
+                            .contains(&arrow)
                 })
                 .filter_map(|dependency| parts.get(dependency["name"].as_str()?))
                 .filter(|used| **used != own)

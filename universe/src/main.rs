@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use etcd_config::load::{Origin, duplicate_warnings, read_document};
+use etcd_config::load::{Origin, file_remarks, read_document};
 use etcd_universe::Package;
 use etcd_universe::release::{self, FORMATS, Parts};
 use etcd_universe::render;
@@ -57,10 +57,10 @@ fn main() -> Result<()> {
             let read = |path: PathBuf| -> Result<Value> {
                 let text = fs::read(&path)
                     .with_context(|| format!("cannot read {}", path.display()))?;
-                let (text, document) = read_document(&text, &Origin::File(path))?;
-                duplicate_warnings(&text)
+                let (_, document) = read_document(&text, &Origin::File(path))?;
+                file_remarks(&text)
                     .iter()
-                    .for_each(|warning| eprintln!("warning: {warning}"));
+                    .for_each(|line| eprintln!("{line}"));
                 Ok(document)
             };
             let repository = read(release.join(FORMATS[0].file()))?;

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_config::GivenOptions;
-use etcd_config::load::{LoadErrors, Origin};
+use etcd_config::load::{LoadErrors, Origin, validate_environment};
 use serde_json::{Map, Value, json};
 
 pub use etcd_config::merged;
@@ -50,7 +50,13 @@ pub fn resolved(package: &Package, given: &Value) -> Result<Value, RenderError> 
     if let Some(row) = parsed.rows().find(|row| !of_package(row.name)) {
         return Err(RenderError::SetByTheApp(row.name));
     }
-    let refused = schema::refused(package.config(), given);
+    let mut refused = schema::refused(package.config(), given);
+    refused.extend(validate_environment(given).into_iter().map(|refusal| {
+        (
+            refusal.option.to_owned(),
+            format!("{}: {}", refusal.option, refusal.reason),
+        )
+    }));
     if !refused.is_empty() {
         return Err(RenderError::Schema(refused));
     }

@@ -97,7 +97,7 @@ pub fn cleared(option: &str) -> Json {
     }
 }
 
-/// The text of a JSON document that people wrote, and what it says.
+/// The text of a JSON document that people wrote, without comments and trailing commas, and what it says.
 ///
 /// # Errors
 ///
@@ -114,6 +114,7 @@ pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), Lo
         origin: origin.clone(),
         reason: why.to_string(),
     })?;
+    let text = super::comments::strip(&text);
     match json_text::parse(&text) {
         Ok(json) if count_keys(&json) > KEY_LIMIT => {
             Err(too_large(format!("{KEY_LIMIT} keys")))
@@ -173,11 +174,19 @@ impl Reading {
             if !SECTIONS.contains(&section.as_str()) {
                 let meant = nearest_word(&section, SECTIONS);
                 let meant = meant.or_else(|| nearest_option(&section)).map(did_you_mean);
+                let nested = find_option(&section)
+                    .and_then(|row| row.name.split_once('.'))
+                    .map(|(section, key)| {
+                        format!(
+                            "a file nests it: {{\"{section}\": {{\"{key}\": {}}}}}",
+                            shown(&options)
+                        )
+                    });
                 let of_etcd = of_etcd::meant(&section, &options);
                 self.errors.push(LoadError::Unknown {
                     option: section,
                     origin,
-                    suggestion: of_etcd.or(meant),
+                    suggestion: nested.or(of_etcd).or(meant),
                 });
             } else if let Json::Object(options) = options {
                 for (key, value) in options {

@@ -4,6 +4,8 @@
 //! An operator wants to hear all errors at once. So every value is first judged by
 //! the option table, and figment merges only good ones.
 
+mod comments;
+mod environment_limit;
 mod errors;
 mod given_twice;
 pub mod json_text;
@@ -15,6 +17,8 @@ mod zookeeper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+pub use comments::file_remarks;
+pub use environment_limit::validate_environment;
 pub use errors::{LoadError, LoadErrors, Origin};
 pub use given_twice::duplicate_warnings;
 use layers::Reading;

@@ -1,0 +1,77 @@
+//! Options files may have comments and trailing commas.
+
+use super::duplicate_warnings;
+use crate::text_file;
+
+const NOT_FOR_DCOS: &str = "note: the options file has comments or trailing commas. They are ignored here, \
+    but `dcos package install` does not accept them";
+
+/// Replaces them with spaces, so that the position of an error is still right.
+pub(super) fn strip(text: &str) -> String {
+    let mut bytes = text.as_bytes().to_vec();
+    // It stops only at a slash that begins no comment, which the JSON parser then reports.
+    let is_complete = json_strip_comments::strip_slice(&mut bytes).is_ok();
+    if !is_complete
+        && let Some(slash) = bytes
+            .iter()
+            .zip(text.bytes())
+            .rposition(|(new, old)| *new != old)
+    {
+        bytes[slash] = b'/';
+    }
+    for (line_end, _) in text.match_indices('\n') {
+        bytes[line_end] = b'\n';
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// The lines for stderr about an options file that was accepted.
+#[must_use]
+pub fn file_remarks(file: &[u8]) -> Vec<String> {
+    let text = text_file::decode(file).unwrap_or_default();
+    let json = strip(&text);
+    let warnings = duplicate_warnings(&json).into_iter();
+    warnings
+        .map(|warning| format!("warning: {warning}"))
+        .chain((json != text).then(|| NOT_FOR_DCOS.to_owned()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::load::{Origin, read_document};
+
+    #[test]
+    fn comments_and_trailing_commas_are_accepted_with_a_note() {
+        let expected = json!({"a": ["http://b/#c,]"]});
+        for file in [
+            r#"{"a": ["http://b/#c,]",],}"#,
+            "# größer\n{\"a\": [\"http://b/#c,]\"], // \"x\"\n}",
+            "{/* \"a\": 1,\n*/ \"a\": [\"http://b/#c,]\"]} // end",
+        ] {
+            let (text, document) =
+                read_document(file.as_bytes(), &Origin::Request).unwrap();
+            assert_eq!(document, expected);
+            // It is sent to schedulers that read only JSON.
+            assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok());
+            assert_eq!(file_remarks(file.as_bytes()), [NOT_FOR_DCOS]);
+        }
+        assert!(file_remarks(expected.to_string().as_bytes()).is_empty());
+    }
+
+    #[test]
+    fn errors_keep_their_position() {
+        for (file, position) in [
+            ("/* one\ntwo */ {\n\"a\": yes}", "request:3:6:"),
+            ("// one\n{\"a\": /5}", "request:2:7:"),
+            ("{\"a\": 1,,}", "request:1:9:"),
+            ("{\"a\": 1 /* open }", "request:1:17:"),
+        ] {
+            let error = read_document(file.as_bytes(), &Origin::Request).unwrap_err();
+            assert!(error.to_string().starts_with(position), "{error}");
+        }
+    }
+}
