@@ -93,11 +93,7 @@ impl Unpacker {
             }
             self.recognise()?;
         }
-        if let Some(gzip) = &mut self.gzip {
-            gzip.write_all(&self.waiting)?;
-            gzip.flush()?;
-            self.waiting.clear();
-        }
+        self.decompress()?;
         self.next_parts()
     }
 
@@ -116,9 +112,8 @@ impl Unpacker {
         if !self.is_recognised {
             self.recognise()?;
         }
+        self.decompress()?;
         if let Some(gzip) = &mut self.gzip {
-            gzip.write_all(&self.waiting)?;
-            self.waiting.clear();
             gzip.try_finish().map_err(|error| {
                 let why = format!("the archive is incomplete or damaged: {error}");
                 io::Error::new(error.kind(), why)
@@ -133,6 +128,28 @@ impl Unpacker {
             Part::Header if self.length.is_some() => Ok(last),
             _ => Err(io::Error::other("the archive is incomplete")),
         }
+    }
+
+    /// A gzip file is a series of members (RFC 1952, 2.2). Tapes and `dd` pad it with zeros.
+    fn decompress(&mut self) -> io::Result<()> {
+        let Some(gzip) = &mut self.gzip else {
+            return Ok(());
+        };
+        let mut rest = &self.waiting[..];
+        while !rest.is_empty() {
+            let mut taken = gzip.write(rest)?;
+            if taken == 0 {
+                // Compares the checksum of the member that has ended.
+                gzip.try_finish()?;
+                taken = rest.iter().take_while(|byte| **byte == 0).count();
+                if taken == 0 {
+                    *gzip = GzDecoder::new(std::mem::take(gzip.get_mut()));
+                }
+            }
+            rest = &rest[taken..];
+        }
+        self.waiting.clear();
+        gzip.flush()
     }
 
     fn recognise(&mut self) -> io::Result<()> {
@@ -213,7 +230,10 @@ impl Unpacker {
         if block.iter().all(|byte| *byte == 0) {
             self.filled += BLOCK as u64;
             return match self.filled > FILLED_AT_MOST {
-                true => Err(io::Error::other("the archive has more than the snapshot")),
+                true => Err(io::Error::other(format!(
+                    "the archive has more than the snapshot: over {} MB of padding",
+                    FILLED_AT_MOST >> 20
+                ))),
                 false => Ok(()),
             };
         }
@@ -394,6 +414,26 @@ mod tests {
                     assert!(unpacked(cut, 700).is_err(), "{form}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn gzip_members_and_padding_are_read_as_tar_reads_them() {
+        let data = vec![7; 5000];
+        let archive = tar(&[("etcd.db", &data)]);
+        let (first, second) = (gzip(&archive[..2000]), gzip(&archive[2000..]));
+        let mut damaged = first.clone();
+        damaged[first.len() - 6] ^= 1;
+        for size in [1, 7, first.len(), 1 << 20] {
+            let read = |parts: &[&[u8]]| unpacked(&parts.concat(), size);
+            assert_eq!(read(&[&first, &second]).unwrap(), data);
+            assert_eq!(
+                read(&[&first, &gzip(b""), &second, &[0; 700]]).unwrap(),
+                data
+            );
+            assert!(read(&[&first, &[0; 700]]).is_err());
+            assert!(read(&[&damaged, &second]).is_err());
+            assert!(read(&[&first, &second, b"something else"]).is_err());
         }
     }
 
