@@ -13,7 +13,10 @@ pub fn written(bytes: &[u8]) -> String {
     for chunk in bytes.utf8_chunks() {
         for (at, letter) in chunk.valid().char_indices() {
             let rest = &chunk.valid().as_bytes()[at..];
-            match letter.is_control() || rest.starts_with(b"\\x") {
+            match letter.is_control()
+                || is_bidi_control(letter)
+                || rest.starts_with(b"\\x")
+            {
                 true => escape(&mut text, &rest[..letter.len_utf8()]),
                 false => text.push(letter),
             }
@@ -21,6 +24,11 @@ pub fn written(bytes: &[u8]) -> String {
         escape(&mut text, chunk.invalid());
     }
     text
+}
+
+/// Unicode's property `Bidi_Control`: these reorder the text around them.
+fn is_bidi_control(letter: char) -> bool {
+    matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// The bytes that such a text stands for.
@@ -39,4 +47,14 @@ pub fn bytes(text: &str) -> Vec<u8> {
         }
     }
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_key_cannot_reverse_the_text_around_it() {
+        let (key, text) = ("a\u{202e}ü".as_bytes(), r"a\xe2\x80\xaeü");
+        assert_eq!(super::written(key), text);
+        assert_eq!(super::bytes(text), key);
+    }
 }

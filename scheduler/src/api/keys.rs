@@ -262,7 +262,10 @@ async fn restore(
     if given.is_set(arg::ONLY_MISSING) && given.is_set(arg::DELETE_NEW) {
         return Err(Refused::bad_request("only_missing excludes delete_new"));
     }
-    let mut prefixes = prefixes.into_iter().map(str::to_owned);
+    // They are stored and shown, so control characters become escapes.
+    let mut prefixes = prefixes
+        .into_iter()
+        .map(|prefix| etcd_keys::text::written(&etcd_keys::text::bytes(prefix)));
     let revision = match given.optional(arg::REVISION).map(str::parse) {
         Some(Ok(revision @ 1..)) => revision,
         None if given.is_set(arg::DRY_RUN) => 0,
