@@ -20,3 +20,18 @@ mod samples;
 #[cfg(test)]
 #[path = "../tests/fixtures/sentences.rs"]
 mod sentences;
+/// The planner's stand-ins for Mesos and etcd.
+#[cfg(test)]
+#[path = "../../crates/planner/tests/simulation"]
+#[expect(
+    dead_code,
+    unused_imports,
+    reason = "only the planner's tests inject faults"
+)]
+mod simulation {
+    pub(crate) mod chance;
+    pub(crate) mod etcd;
+    pub(crate) mod world;
+}
+#[cfg(test)]
+use simulation::{chance, etcd};

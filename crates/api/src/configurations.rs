@@ -266,6 +266,64 @@ impl TargetChange {
     }
 }
 
+/// `PUT /v1/configurations/target`, when it was accepted or would be.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TargetChange")]
+#[non_exhaustive]
+pub struct ChangePreview {
+    /// What every release answers.
+    #[serde(flatten)]
+    pub change: TargetChange,
+    /// The pods in `order` that get a new member. Absent before 1.5.0.
+    #[serde(default)]
+    pub replaced: Vec<String>,
+    /// How often a member restarts in place, at most. Absent before 1.5.0.
+    #[serde(default)]
+    pub restart_rounds: usize,
+    /// What the change will wait for. Absent before 1.5.0.
+    #[serde(default)]
+    pub waits_for: Vec<String>,
+}
+
+impl From<TargetChange> for ChangePreview {
+    fn from(change: TargetChange) -> Self {
+        ChangePreview {
+            change,
+            replaced: Vec::new(),
+            restart_rounds: 0,
+            waits_for: Vec::new(),
+        }
+    }
+}
+
+impl ChangePreview {
+    /// Which members are replaced and which restart, a sentence for each.
+    #[must_use]
+    pub fn member_changes(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        let mut order = self.change.order.clone();
+        if !self.replaced.is_empty() {
+            sentences.push(format!(
+                "Members are replaced in this order: {}",
+                self.replaced.join(", ")
+            ));
+        }
+        match self.restart_rounds {
+            0 | 1 if self.replaced.is_empty() => sentences.extend(self.change.restarts()),
+            0 => {}
+            1 => {
+                order.retain(|pod| !self.replaced.contains(pod));
+                sentences.push(format!("These restart in place: {}", order.join(", ")));
+            }
+            rounds => sentences.push(format!(
+                "Members restart in {rounds} rounds, the first in this order: {}",
+                order.join(", ")
+            )),
+        }
+        sentences
+    }
+}
+
 /// One option that changes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OptionChange {

@@ -7,9 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::asks::{Argument, Ask, Kind, Sent, routes};
 use crate::events::{Event, Missed};
-use crate::routes::{
-    Answer, Content, Method, Who, answer, refuses, says, says_or_refuses,
-};
+use crate::routes::{Answer, Content, Method, Who, answer, refuses, says_or_refuses};
 
 /// The version of OpenAPI whose schemas are JSON Schema without exceptions.
 const OPENAPI: &str = "3.1.0";
@@ -166,8 +164,13 @@ const SHARED: &[SharedAnswer] = &[
         applies: |route| route.path.contains('{'),
     },
     SharedAnswer {
+        name: "SlowBody",
+        answer: refuses("408", "The body did not arrive in time."),
+        applies: |route| route.method != Method::Get,
+    },
+    SharedAnswer {
         name: "TooLarge",
-        answer: says("413", "The body is too large."),
+        answer: refuses("413", "The body is too large."),
         applies: |route| route.method != Method::Get,
     },
     SharedAnswer {
@@ -252,17 +255,18 @@ fn tag(path: &str) -> &str {
 fn parameter(route: &Ask, argument: &Argument) -> Value {
     let is_in_path = route.has_in_path(argument);
     json!({
-        "name": argument.sent_name(),
-        "in": if is_in_path { "path" } else { "query" },
-        "required": is_in_path,
-        "description": argument.help,
-        "schema": match argument.kind {
-            Kind::Switch => json!({"type": "boolean"}),
-            Kind::Count | Kind::Since => json!({"type": "integer", "minimum": 0}),
-            Kind::OneOf(words) => json!({"type": "string", "enum": words}),
-            _ => json!({"type": "string"}),
-        },
-    })
+            "name": argument.sent_name(),
+            "in": if is_in_path { "path" } else { "query" },
+            "required": is_in_path,
+            "description": argument.help,
+            "schema": match argument.kind {
+                Kind::Switch => json!({"type": "boolean"}),
+                Kind::Count if argument.name == "depth" => json!({"type": "integer", "minimum": 1, "maximum": u8::MAX}),
+    Kind::Count | Kind::Since => json!({"type": "integer", "minimum": 0}),
+                Kind::OneOf(words) => json!({"type": "string", "enum": words}),
+                _ => json!({"type": "string"}),
+            },
+        })
 }
 
 /// Links between Rust's documentation lead nowhere from here.

@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use self::Method::{Delete, Get, Post, Put};
 use crate::agents::AgentCommandResult;
 use crate::backups::Backup;
-use crate::configurations::{ChangeRefused, ServiceSpec, TargetChange};
+use crate::configurations::{ChangePreview, ChangeRefused, ServiceSpec};
 use crate::debug::{DebugOffers, InvalidInput};
 use crate::keys::{KeyLine, PartialRestore};
 use crate::logs::Log;
@@ -181,7 +181,7 @@ pub(crate) const MAY_DELETE: &[Answer] = &[
 pub(crate) const THE_SPEC: Answer = gives::<ServiceSpec>("200", "The configuration.");
 
 pub(crate) const TARGET_CHANGE: &[Answer] = &[
-    gives::<TargetChange>(
+    gives::<ChangePreview>(
         "200",
         "Accepted and stored, or what would be. The header `ETag` is the target's id; \
          `If-Match` with an id makes sure that nobody else has changed it meanwhile.",
@@ -195,7 +195,7 @@ pub(crate) const TARGET_CHANGE: &[Answer] = &[
         "412",
         "`If-Match` names another target than the current one.",
     ),
-    says("413", "More than 1 MB."),
+    refuses("413", "More than 1 MB."),
 ];
 
 pub(crate) const SPEC: &[Answer] = &[

@@ -16,6 +16,7 @@ pub(crate) mod resize;
 pub mod restart;
 pub mod restore;
 pub(crate) mod rolling_restart;
+pub mod rollout;
 pub(crate) mod rotate_ca;
 pub(crate) mod switch_tls;
 pub(crate) mod uninstall;

@@ -3,7 +3,7 @@
 mod backups;
 mod members;
 mod rebuild;
-mod role;
+pub(super) mod role;
 mod scheduler;
 mod setup;
 #[cfg(test)]

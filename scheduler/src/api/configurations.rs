@@ -1,10 +1,9 @@
 //! `/v1/configurations`: the stored targets, as the SDK writes a service's
 //! specification, and changes of the present one.
 
-use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::put;
-use etcd_config::load::DOCUMENT_LIMIT_BYTES;
 
 use etcd_api::ServiceSpec;
 use etcd_api::routes::Method;
@@ -16,6 +15,7 @@ use super::{ApiState, answer, from_store};
 use spec::service_spec;
 
 pub(crate) mod changing;
+mod preview;
 mod resources;
 mod spec;
 
@@ -23,11 +23,7 @@ pub(crate) fn routes() -> Routes {
     Routes::new()
         .get("/v1/configurations", list)
         .get("/v1/configurations/target", target)
-        .on(
-            Method::Put,
-            "/v1/configurations/target",
-            put(changing::put).layer(DefaultBodyLimit::max(DOCUMENT_LIMIT_BYTES)),
-        )
+        .on(Method::Put, "/v1/configurations/target", put(changing::put))
         .get("/v1/configurations/target/options", changing::options)
         .get("/v1/configurations/{id}/diff/{other}", changing::diff)
         .get("/v1/configurations/targetId", target_id)

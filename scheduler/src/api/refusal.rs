@@ -120,6 +120,10 @@ pub(crate) enum Refusal {
     BadRequest(String),
     #[error("Invalid request body: {0}")]
     BadBody(String),
+    #[error("The request body is larger than the limit of {0} bytes.")]
+    LargeBody(usize),
+    #[error("The request body did not arrive within {0} s.")]
+    SlowBody(u64),
     #[error("Too many clients follow the events. Use GET /v1/events?since=SEQUENCE.")]
     TooManyFollowers,
 
@@ -225,6 +229,8 @@ impl Refusal {
             | Self::BadLastEventId
             | Self::BadRequest(_)
             | Self::BadBody(_) => (StatusCode::BAD_REQUEST, "bad_query"),
+            Self::LargeBody(_) => (StatusCode::PAYLOAD_TOO_LARGE, "body_too_large"),
+            Self::SlowBody(_) => (StatusCode::REQUEST_TIMEOUT, "body_timeout"),
             Self::NoCertificate(_) => (StatusCode::CONFLICT, "no_certificate"),
             Self::TooManyFollowers => {
                 (StatusCode::SERVICE_UNAVAILABLE, "too_many_followers")

@@ -1,6 +1,7 @@
 //! The HTTP server: connections, limits and the access check in front of the API and the web UI.
 
 mod access_check;
+mod body_limit;
 mod drain;
 mod normalize;
 pub(crate) mod server;
@@ -12,16 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{Method, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 
-use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::api::refusal::Refusal;
 use crate::api::routes::Routes;
-use crate::api::{self, backups, programs};
+use crate::api::{self, programs};
 pub use crate::api::{ApiState, access, admin_router, snapshot};
 pub use crate::controllers::certificates::api_tls as tls;
 use crate::told::metrics::Metrics;
@@ -57,7 +57,7 @@ fn guarded(routes: Routes, state: ApiState) -> Router {
         .fallback(async |uri: Uri| Refusal::NoSuchPath(uri.path().to_owned()))
         .method_not_allowed_fallback(async || Refusal::NoSuchMethod)
         .layer(middleware::from_fn(normalize::bad_request_as_json))
-        .layer(DefaultBodyLimit::max(BODY_LIMIT_BYTES))
+        .layer(middleware::from_fn(body_limit::enforce))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.store),
             standby::check_term,
@@ -135,10 +135,7 @@ async fn bound_and_count(
 ) -> Response {
     let method = request.method().clone();
     // A client may take its time to send all data. If it stops, the connection ends.
-    let path = request.uri().path();
-    let is_upload = [backups::IMPORT, backups::CHECK].contains(&path)
-        || method == Method::POST && path.starts_with(ARTIFACT_PATH);
-    let limit = match is_upload {
+    let limit = match body_limit::is_upload(&request) {
         true => UPLOADED_WITHIN,
         false => ANSWER_WITHIN,
     };

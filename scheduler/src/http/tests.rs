@@ -46,6 +46,7 @@ mod pages;
 mod plan_commands;
 mod plans;
 mod pods;
+mod previews;
 mod snapshot;
 
 const READ: &str = "Bearer read-read-read-read";
@@ -286,6 +287,25 @@ async fn large_bodies_are_refused() {
         )
         .await;
     assert_eq!(answer.status, 413);
+    assert!(
+        answer.json()["message"]
+            .as_str()
+            .unwrap()
+            .contains("65536 bytes")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_body_is_the_clients_fault() {
+    let body =
+        Body::from_stream(futures_util::stream::pending::<std::io::Result<Vec<u8>>>());
+    let answer = healthy()
+        .ask_with("POST", "/v1/plans/deploy/start", Some(WRITE), body)
+        .await;
+    assert_eq!(
+        (answer.status, &answer.json()["code"]),
+        (408, &json!("body_timeout"))
+    );
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::fmt::{Display, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_api::configurations::{ChangeRefused, TargetChange};
+use etcd_api::configurations::{ChangePreview, ChangeRefused};
 use etcd_api::token_file::best_token;
 use etcd_config::ChangeClass;
 use etcd_config::load::Loaded;
@@ -175,7 +175,7 @@ pub async fn from_scheduler(
     let status = response.status();
     let answer = response.text().await.map_err(failed)?;
     if status.is_success() {
-        let change: TargetChange = serde_json::from_str(&answer)
+        let change: ChangePreview = serde_json::from_str(&answer)
             .map_err(|error| no_answer(error.to_string()))?;
         return Ok(told_live(&change));
     }
@@ -185,7 +185,8 @@ pub async fn from_scheduler(
     }
 }
 
-fn told_live(change: &TargetChange) -> String {
+fn told_live(preview: &ChangePreview) -> String {
+    let change = &preview.change;
     let mut text = String::new();
     for change in &change.changes {
         let (option, from, to) = (&change.option, &change.from, &change.to);
@@ -194,9 +195,14 @@ fn told_live(change: &TargetChange) -> String {
     if change.changes.is_empty() {
         text.push_str("Nothing would change.\n");
     }
-    if change.restarts_members {
+    if preview.restart_rounds > 1 || !preview.replaced.is_empty() {
+        let _ = writeln!(text, "{}", preview.member_changes().join("\n"));
+    } else if change.restarts_members {
         let order = change.order.join(", ");
         let _ = writeln!(text, "Members to restart, in this order: {order}");
+    }
+    for wait in &preview.waits_for {
+        let _ = writeln!(text, "The change waits for {wait}.");
     }
     for warning in &change.warnings {
         let _ = writeln!(text, "warning: {warning}");

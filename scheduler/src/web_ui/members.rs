@@ -10,7 +10,8 @@ use etcd_planner::record::Placement;
 use maud::{Markup, html};
 
 use super::actions::button;
-use super::quantities::{bytes, moment, with_code};
+use super::quantities::{bytes, moment};
+use super::remedies::cause_only;
 use crate::api::agents::agents;
 use crate::state::published::Published;
 
@@ -153,7 +154,9 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Marku
         article class={ "member " (tone) } {
             h4 { a href={ "pod?name=" (pod.name) } { (pod.name) } }
             p { (role(pod)) " " (health(pod)) }
-            @if let Some(waiting) = &pod.waiting { p.why { (with_code(&waiting.text)) } }
+            @if let Some(waiting) = &pod.waiting {
+                p.why { (cause_only(&published.conditions, &pod.name, waiting.condition_code(), &waiting.text)) }
+            }
             dl {
                 @if let Some(version) = &pod.etcd_version { dt { "etcd" } dd { (version) } }
                 @if let Some(size) = pod.db_size_bytes {

@@ -33,6 +33,7 @@ mod plans;
 mod plots;
 mod pod;
 mod quantities;
+mod remedies;
 mod session;
 mod timeline;
 mod usage;

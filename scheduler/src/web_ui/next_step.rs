@@ -2,12 +2,13 @@
 
 use etcd_api::asks::{CommandId, Given};
 use etcd_api::routes::Who;
-use etcd_conditions::{Action, Condition, PlanCommand, advice};
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Subject};
 use etcd_planner::overrides::PlanName;
 use maud::{Markup, html};
 
 use super::actions::button;
 use super::quantities::with_code;
+use super::remedies::Remedies;
 
 /// If these plans continue, they shut out clients or delete a volume.
 const NEED_A_DECISION: [PlanName; 3] = [
@@ -16,7 +17,12 @@ const NEED_A_DECISION: [PlanName; 3] = [
     PlanName::Decommission,
 ];
 
-pub(super) fn shown(condition: &Condition, scope: Who) -> Markup {
+/// Without quorum no voter is healthy, so the headline has this condition's count of those that are up.
+pub(super) fn is_headline(condition: &Condition) -> bool {
+    condition.code == Code::NoQuorum && condition.subject == Subject::Service
+}
+
+pub(super) fn shown(condition: &Condition, advice: &mut Remedies, scope: Who) -> Markup {
     let remedies = condition
         .remedies
         .iter()
@@ -25,8 +31,8 @@ pub(super) fn shown(condition: &Condition, scope: Who) -> Markup {
     html! {
         div #next-step.next {
             div {
-                p.advice { strong { "Next step: " } (with_code(&advice(&condition.remedies))) }
-                p.faint { (with_code(&condition.statement())) }
+                p.advice { strong { "Next step: " } (advice.render(condition).unwrap_or_default()) }
+                @if !is_headline(condition) { p.faint { (with_code(&condition.statement())) } }
             }
             @for way in actions.filter_map(|action| way_to(action, scope)) { (way) }
         }

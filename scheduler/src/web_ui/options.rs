@@ -5,7 +5,7 @@ use axum::extract::{Extension, Form, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::Problem;
-use etcd_api::configurations::{ChangeReason, ChangeRefused, TargetChange};
+use etcd_api::configurations::{ChangePreview, ChangeReason, ChangeRefused};
 use etcd_api::routes::Who;
 use etcd_config::{Kind, Options};
 use maud::{Markup, html};
@@ -142,9 +142,7 @@ pub(super) async fn change(
         headers: &headers,
     };
     match changing::change(&state, &by, &sent).await {
-        Ok(change) if change.dry_run => {
-            framed(&state, scope, &asked, &preview(&change, again))
-        }
+        Ok(change) if dry_run => framed(&state, scope, &asked, &preview(&change, again)),
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refused) if dry_run && field(PREVIOUS).is_none() => {
             let entered = Entered {
@@ -213,7 +211,8 @@ async fn reasons(refused: Refused) -> Vec<ChangeReason> {
 }
 
 /// `again` is the field by which the second form repeats the request.
-fn preview(change: &TargetChange, again: (&str, &str)) -> Markup {
+fn preview(preview: &ChangePreview, again: (&str, &str)) -> Markup {
+    let change = &preview.change;
     html! {
         h1 { "Change options" }
         @if change.changes.is_empty() { p { "Nothing changes." } }
@@ -224,7 +223,8 @@ fn preview(change: &TargetChange, again: (&str, &str)) -> Markup {
                 p { "Meaning: " (option.meaning) "." }
             }
         }
-        @if let Some(restarts) = change.restarts() { p { (restarts) "." } }
+        @for sentence in preview.member_changes() { p { (sentence) "." } }
+        @for wait in &preview.waits_for { p { "The change waits for " (super::quantities::with_code(wait)) "." } }
         @for impact in &change.client_impact { p.panel { (super::quantities::with_code(impact)) } }
         @for warning in &change.warnings { p.trouble { (warning) } }
         @if !change.changes.is_empty() {

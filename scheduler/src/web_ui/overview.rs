@@ -17,6 +17,7 @@ use maud::{Markup, html};
 use super::actions::button;
 use super::document::Frame;
 use super::quantities::{moment, since, with_code};
+use super::remedies::Remedies;
 use super::{clients, events, findings, members, next_step, plans, plots};
 use crate::api::{ApiState, doctor, status};
 use crate::controllers::workers::Backups;
@@ -35,17 +36,27 @@ pub(super) async fn show(
 ) -> Response {
     let published = state.published();
     let status = status::whole(&state);
-    let summary = status.summary();
-    let report = DoctorReport::of(status.all_conditions().into_owned(), doctor::CLI);
+    let mut summary = status.summary();
+    let mut conditions = status.all_conditions().into_owned();
+    if let Some(outage) = conditions
+        .iter()
+        .find(|condition| next_step::is_headline(condition))
+    {
+        summary.health = outage.statement();
+    }
+    // The faults are under "Now".
+    conditions.retain(|condition| !condition.is_current());
+    let report = DoctorReport::of(conditions, doctor::CLI);
+    let mut remedies = Remedies::default();
     let events = events::newest(&state.events);
     let (span, plots) =
         plots::all(&state.history.up_to(&published), &events, status.at_ms);
     let content = html! {
-        (safety(&summary, &status, &state.backups, &report, scope))
+        (safety(&summary, &status, &state.backups, &report, &mut remedies, scope))
         (hangs(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
-            (under_way(&summary, &status, &events))
+            (under_way(&summary, &status, &events, &mut remedies))
         }
         section aria-labelledby="members" {
             h2 #members { "Members" }
@@ -88,6 +99,7 @@ fn safety(
     status: &ServiceStatus,
     backups: &Backups,
     report: &DoctorReport,
+    remedies: &mut Remedies,
     scope: Who,
 ) -> Markup {
     let conditions = status.all_conditions();
@@ -124,7 +136,7 @@ fn safety(
             @if let Some(point) = status.recovery_point_ms {
                 p { "Continuous backup: RPO " (since(point, status.at_ms)) " (the writes that are lost if all members fail)." }
             }
-            @if let Some(condition) = most_urgent(&conditions) { (next_step::shown(condition, scope)) }
+            @if let Some(condition) = most_urgent(&conditions) { (next_step::shown(condition, remedies, scope)) }
             (findings::all(report))
         }
     }
@@ -144,7 +156,12 @@ fn hangs(published: &Published) -> Markup {
 }
 
 /// What the scheduler does, and what is waited for since when.
-fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -> Markup {
+fn under_way(
+    summary: &Summary,
+    status: &ServiceStatus,
+    events: &[Arc<Event>],
+    remedies: &mut Remedies,
+) -> Markup {
     let (faults, waits) = status.faults_and_waits();
     let warnings = status.notices();
     html! {
@@ -153,7 +170,7 @@ fn under_way(summary: &Summary, status: &ServiceStatus, events: &[Arc<Event>]) -
             p { "Nothing is in progress, and nothing waits." }
         }
         ul.waiting {
-            @for condition in faults.iter().chain(&waits) { (list_item(condition, events, status.at_ms)) }
+            @for condition in faults.iter().chain(&waits) { (list_item(condition, status, events, remedies)) }
         }
         @if !warnings.is_empty() {
             details open {
@@ -177,17 +194,30 @@ fn severity(condition: &Condition) -> Markup {
     html! { span class={ "mark " (tone) } { (condition.severity.name()) } " " }
 }
 
-fn list_item(condition: &Condition, events: &[Arc<Event>], now_ms: u64) -> Markup {
+fn list_item(
+    condition: &Condition,
+    status: &ServiceStatus,
+    events: &[Arc<Event>],
+    remedies: &mut Remedies,
+) -> Markup {
+    let now_ms = status.at_ms;
+    let cause = if next_step::is_headline(condition) {
+        "no quorum"
+    } else {
+        condition.cause.trim_end_matches('.')
+    };
     let pod = condition.pod().map(|pod| pod.to_string());
     html! {
         li {
             (severity(condition))
             @if let Some(pod) = &pod {
-                a href={ "pod?name=" (pod) } { (pod) } ": "
+                @if status.pods.iter().any(|known| known.name == *pod) { a href={ "pod?name=" (pod) } { (pod) } } @else { (pod) }
+                ": "
             } @else if let Subject::Plan(_) = &condition.subject {
                 (condition.subject) ": "
             }
-            (with_code(&condition.to_string()))
+            (with_code(cause))
+            @if let Some(advice) = remedies.render(condition) { ". " (advice) }
             @if let Some(at) = events::waits_since(events, pod.as_deref(), condition.code.name()) {
                 span.faint { " since " (moment(at, now_ms)) " (" (since(at, now_ms)) ")" }
             }

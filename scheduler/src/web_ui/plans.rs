@@ -6,6 +6,7 @@ use maud::{Markup, html};
 
 use super::actions::button;
 use super::quantities::with_code;
+use super::remedies::cause_only;
 use crate::state::published::Published;
 
 /// Those that have something to do, and below them the others in short.
@@ -45,7 +46,7 @@ fn one(published: &Published, plan: &PlanView, scope: Who) -> Markup {
             progress max=(all) value=(done) aria-label=(label) {}
             (reason(plan))
             @for error in &plan.errors { p.trouble { (error) } }
-            @for phase in &plan.phases { (phase_of(phase)) }
+            @for phase in &plan.phases { (phase_of(published, phase)) }
             @match waits_for_operator(plan) {
                 true => (button(scope, "continue", plan.name, "Continue")),
                 false => (button(scope, "interrupt", plan.name, "Pause")),
@@ -60,24 +61,31 @@ fn waits_for_operator(plan: &PlanView) -> bool {
         .phases
         .iter()
         .filter_map(|phase| phase.waiting.as_ref());
-    plan.waiting.iter().chain(phases).next().is_some()
+    plan.outcome() == Status::Waiting
+        || plan.waiting.iter().chain(phases).next().is_some()
 }
 
-fn phase_of(phase: &PhaseView) -> Markup {
+fn phase_of(published: &Published, phase: &PhaseView) -> Markup {
     html! {
         div.phase {
             @if phase.steps.len() > 1 { h4 { (phase.name) } }
             @if let Some(reason) = &phase.waiting { p { (with_code(&reason.to_string())) } }
-            ol.steps { @for step in &phase.steps { (step_of(step)) } }
+            ol.steps { @for step in &phase.steps { (step_of(published, step)) } }
         }
     }
 }
 
-fn step_of(step: &StepView) -> Markup {
+fn step_of(published: &Published, step: &StepView) -> Markup {
+    // The SDK has no status for a step that a fault holds up.
+    let is_blocked = matches!(step.status, Status::Starting | Status::Started)
+        && published.faults_of(step.pod).next().is_some();
     html! {
         li {
-            (mark(step.status)) " " (step.pod)
-            @if let Some(reason) = &step.waiting { ": " (with_code(&reason.to_string())) }
+            @if is_blocked { span.mark.bad { "blocked" } } @else { (mark(step.status)) }
+            " " (step.pod)
+            @if let Some(reason) = &step.waiting {
+                ": " (cause_only(&published.conditions, &step.pod.to_string(), reason.condition_code(), &reason.to_string()))
+            }
         }
     }
 }

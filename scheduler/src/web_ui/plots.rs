@@ -83,7 +83,9 @@ fn line(kind: &str, place: u64, height: u64) -> Markup {
 fn marks(span: Span, events: &[Arc<Event>]) -> Markup {
     let marked = events.iter().filter_map(|event| {
         let kind = match &event.what {
-            What::OperatorRequest { taken: true, .. } => "asked",
+            What::OperatorRequest { taken: true, .. } | What::OptionsChanged { .. } => {
+                "asked"
+            }
             What::LeaderMoved { from: Some(_), .. } => "moved",
             _ => return None,
         };

@@ -97,7 +97,12 @@ fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
 /// A pod that has left, or never was there.
 fn no_such_pod(name: &str) -> Response {
     let answer = StatusCode::NOT_FOUND.into_response();
-    super::refused(&format!("Pod {name} not found"), answer)
+    super::refused(
+        &format!(
+            "Pod {name} not found. The events tell what became of a pod that has left"
+        ),
+        answer,
+    )
 }
 
 fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Markup {

@@ -36,9 +36,19 @@ pub(super) fn copyable(text: &str) -> Markup {
 
 /// A sentence whose commands stand between backticks.
 pub(super) fn with_code(text: &str) -> Markup {
+    with_commands(text, |_| None)
+}
+
+/// The same, where a command whose whole line is known can be copied.
+pub(super) fn with_commands(
+    text: &str,
+    command_line: impl Fn(&str) -> Option<String>,
+) -> Markup {
     html! {
         @for (place, part) in text.split('`').enumerate() {
-            @if place % 2 == 1 { code { (part) } } @else { (part) }
+            @if place % 2 == 0 { (part) }
+            @else if let Some(line) = command_line(part) { (copyable(&line)) }
+            @else { code { (part) } }
         }
     }
 }

@@ -197,7 +197,7 @@ pub(crate) fn differs(model: &Model, seat: &Seat) -> bool {
 
 /// Whether a voter has to move because its place cannot be changed to what the target
 /// wants.
-fn is_misplaced(model: &Model, seat: &Seat) -> bool {
+pub(super) fn is_misplaced(model: &Model, seat: &Seat) -> bool {
     // The founders' member ids are computed from their places, so they cannot move yet.
     let is_formed = model.record.cluster.is_formed();
     let placement = seat.placement.as_ref().filter(|_| seat.votes());

@@ -320,7 +320,11 @@ fn judge(
             }
             let moving = (place != NewPlace::InPlace).then_some(*pod);
             return Ok(Some(
-                way(place, how.force).to_owned()
+                way(
+                    place,
+                    how.force || crate::health::assess(model).health(*pod).is_down,
+                )
+                .to_owned()
                     + &client_impact::of_move(&model.record, moving),
             ));
         }
@@ -388,14 +392,14 @@ fn may_be_ours(model: &Model, id: &ReservationId) -> bool {
 }
 
 /// How a member will be replaced, for the operator who requested it.
-fn way(place: NewPlace, is_forced: bool) -> &'static str {
+fn way(place: NewPlace, leaves_first: bool) -> &'static str {
     match place {
         NewPlace::InPlace => {
             "The member is replaced in place: the old member leaves first. Its data is \
              deleted once the new member is a voter. If the disk cannot hold both copies, \
              the old data is deleted earlier."
         }
-        _ if is_forced => {
+        _ if leaves_first => {
             "The old member leaves first. The new one goes to another agent, if one offers enough resources within 60 s."
         }
         NewPlace::Any | NewPlace::Elsewhere => {

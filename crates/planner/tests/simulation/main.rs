@@ -5,10 +5,15 @@
 
 mod chance;
 mod etcd;
+mod stored_states;
 mod world;
 
 use etcd_config::DeployStrategy;
 use etcd_config::DeployStrategy::Serial;
+use etcd_launch::TlsStage;
+use etcd_planner::Event;
+use etcd_planner::changes::rollout;
+use etcd_planner::record::TargetId;
 use world::{Faults, HiddenFault, Lie, Row, Service, World};
 
 /// Each turn copies the record. With glibc, that takes a third of the time.
@@ -652,6 +657,44 @@ fn refused_operations_back_off() {
         explained(seed, World::new(seed, service(3, 2), faults), |world| {
             world.refuse_all_operations(seed.is_multiple_of(2))?;
             run_world(world, 0)
+        })
+    });
+}
+
+/// The scheduler's tests do this for each option. Here the timing and the size of the cluster vary.
+#[test]
+fn rollouts_are_predicted() {
+    check_seeds("rollouts_are_predicted", seeds(50), |seed| {
+        let world = World::new(seed, service(by_seed(seed, &[3, 1, 5]), 1), Faults::NONE);
+        explained(seed, world, |world| {
+            world.roll_out()?;
+            let mut target = world.model.target.clone();
+            target.tls = by_seed(seed / 3, &[TlsStage::On, TlsStage::Off]);
+            target.needs.peer_port += by_seed(seed / 6, &[0, 0, 1]);
+            target.tuning.heartbeat_interval_ms += by_seed(seed / 6, &[10, 0]);
+            let id = TargetId("t2".into());
+            world.model.apply(
+                Event::TargetChanged {
+                    id,
+                    target: Box::new(target),
+                },
+                world.now,
+            );
+            let predicted = rollout::predict(&world.model).members;
+            let observed = world.roll_out()?;
+            let is_right = predicted.len() == observed.order.len()
+                && predicted
+                    .iter()
+                    .map(|member| member.restarts)
+                    .max()
+                    .unwrap_or(0)
+                    == observed.restart_rounds
+                && predicted.iter().all(|member| {
+                    member.is_replaced == observed.replaced.contains(&member.pod)
+                });
+            is_right
+                .then_some(Ending::Well)
+                .ok_or_else(|| format!("predicted {predicted:?}, but saw {observed:?}"))
         })
     });
 }

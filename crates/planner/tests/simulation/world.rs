@@ -40,7 +40,7 @@ mod advice;
 mod checks;
 mod deadlines;
 mod delays;
-mod earlier_release;
+pub(crate) mod earlier_release;
 mod executors;
 mod faults;
 mod flapping;
@@ -58,6 +58,7 @@ mod power_cuts;
 mod refusals;
 mod refused_operations;
 mod restores;
+mod rollouts;
 mod shut_out;
 mod sources;
 mod status;
@@ -270,7 +271,7 @@ pub(crate) struct World {
     chance: Chance,
     faults: Faults,
     pub(crate) model: Model,
-    stored: Record,
+    pub(crate) stored: Record,
     pub(crate) agents: Vec<Agent>,
     tasks: BTreeMap<TaskId, Task>,
     pub(crate) etcd: Etcd,
@@ -781,7 +782,7 @@ impl World {
         Ok(())
     }
 
-    fn crash(&mut self) {
+    pub(crate) fn crash(&mut self) {
         self.note(|| "scheduler crashes".into());
         self.model = Model::new(
             self.model.target_id.clone(),

@@ -127,7 +127,7 @@ impl Store {
     pub(crate) fn options(&self, id: &TargetId) -> Result<Option<Options>, StoreError> {
         Ok(self
             .target(id)?
-            .and_then(|it| serde_json::from_value(it.options).ok()))
+            .and_then(|it| Options::from_json(it.options).ok()))
     }
 
     fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {

@@ -4,6 +4,7 @@ use etcd_conditions::{Code, Condition, Remedy};
 use etcd_planner::target::Needs;
 
 use super::Facts;
+use crate::adapters::mesos::role::RoleFacts;
 
 pub(super) fn neighbours(facts: &Facts<'_>) -> Vec<Condition> {
     // Marathon subscribes with the role of each group, and leaves the reservations of others alone.
@@ -30,12 +31,18 @@ fn amount(needs: &Needs, resource: &str) -> f64 {
     }
 }
 
-/// The quota that keeps a member from getting what the options want, beyond what it `has`.
-fn shortage(facts: &Facts<'_>, has: Option<&Needs>) -> Option<(String, Remedy)> {
+/// The quota that keeps so many members from getting their `needs`, beyond what is `reserved`.
+pub(in crate::api) fn shortage(
+    role: &RoleFacts,
+    needs: &Needs,
+    members: u16,
+    reserved: &[Needs],
+) -> Option<(String, Remedy)> {
     let round = |amount: f64| (amount * 1000.0).round() / 1000.0;
-    facts.scheduler.role.headroom.iter().find_map(|quota| {
+    role.headroom.iter().find_map(|quota| {
         let (role, resource, left) = (&quota.role, &quota.resource, round(quota.left));
-        let needed = round(amount(&facts.published.target.needs, resource) - has.map_or(0.0, |has| amount(has, resource)));
+        let has: f64 = reserved.iter().map(|needs| amount(needs, resource)).sum();
+        let needed = round(amount(needs, resource) * f64::from(members) - has);
         let unit = if resource == "cpus" { "" } else { "MB of " };
         let cause = format!("The quota of role {role} leaves {left} {unit}{resource} of the {needed} needed");
         (left < needed).then(|| (cause, Remedy::manual(format!("Raise the Mesos quota of role {role}"))))
@@ -44,6 +51,14 @@ fn shortage(facts: &Facts<'_>, has: Option<&Needs>) -> Option<(String, Remedy)> 
 
 /// Mesos cuts each offer down to what a quota leaves, so its agent looks full.
 pub(super) fn explain_quota(facts: &Facts<'_>, conditions: &mut Vec<Condition>) {
+    let for_one_member = |has: Option<&Needs>| {
+        shortage(
+            &facts.scheduler.role,
+            &facts.published.target.needs,
+            1,
+            has.copied().as_slice(),
+        )
+    };
     for condition in conditions.iter_mut() {
         let seat = condition
             .pod()
@@ -58,13 +73,13 @@ pub(super) fn explain_quota(facts: &Facts<'_>, conditions: &mut Vec<Condition>) 
             Code::Overdue if seat.is_some() && reserved.is_none() => None,
             _ => continue,
         };
-        if let Some((cause, remedy)) = shortage(facts, has) {
+        if let Some((cause, remedy)) = for_one_member(has) {
             condition.cause = format!("{}. {cause}", condition.cause);
             // More capacity on an agent would not help.
             condition.remedies = vec![remedy];
         }
     }
-    conditions.extend(shortage(facts, None).map(|(cause, remedy)| {
+    conditions.extend(for_one_member( None).map(|(cause, remedy)| {
         let cause = format!("{cause} for another member. No member can move to another agent, and a backup's verification may wait");
         Condition::of_service(Code::RoleQuota, cause).with([remedy])
     }));

@@ -7,20 +7,20 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde::Deserialize;
 
 use etcd_api::configurations::{
-    ChangeReason, ChangeRefused, ConfigurationDiff, ConfigurationOptions, OptionChange,
-    TargetChange,
+    ChangePreview, ChangeReason, ChangeRefused, ConfigurationDiff, ConfigurationOptions,
+    OptionChange,
 };
 use etcd_config::load::LoadError;
 use etcd_config::{Change, GivenOptions, Options, Schedule, Value, changes};
-use etcd_launch::PodIndex;
-use etcd_planner::Target;
+
 use etcd_planner::record::TargetId;
 
+use super::preview;
 use crate::adapters::store::{Store, StoredTarget};
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, answer, asking, from_store};
 use crate::controllers::options::options_in_use::{self, NotProposed, Proposal, Started};
-use crate::controllers::options::{binaries, brought, client_impact};
+use crate::controllers::options::{binaries, brought};
 use crate::state::clock;
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
@@ -93,13 +93,14 @@ pub(crate) async fn put(
         dry_run: is_on(manner.dry_run.as_ref()),
         headers: &headers,
     };
-    let change = change(&state, &by, &sent).await?;
+    let preview = change(&state, &by, &sent).await?;
+    let change = &preview.change;
     let holds = match change.dry_run {
         true => &change.previous_id,
         false => &change.target_id,
     };
     let tag = etag(&TargetId(holds.clone()));
-    Ok(answer::with_headers(answer::ok(&change), tag))
+    Ok(answer::with_headers(answer::ok(&preview), tag))
 }
 
 /// Changes options, or says what would change.
@@ -111,7 +112,7 @@ pub(crate) async fn change(
     state: &ApiState,
     by: &Actor,
     sent: &Sent<'_>,
-) -> Result<TargetChange, Refused> {
+) -> Result<ChangePreview, Refused> {
     let (headers, dry_run) = (sent.headers, sent.dry_run);
     if let Some(app) = &state.started.marathon.app
         && !dry_run
@@ -130,49 +131,22 @@ pub(crate) async fn change(
             return Err(other_target(&published.target_id));
         }
         let mut proposal = propose(state, &published, sent.wanted).await?;
-        // DC/OS may bring another etcd together with a package version.
-        if state.started.marathon.app.is_none() {
-            binaries::change_etcd(
-                &mut proposal,
-                &state.artifacts,
-                &published.record,
-                dry_run,
-            )
-            .await?;
-        }
-        let mut change = changed(&published, &proposal, dry_run);
-        change.client_impact = client_impact::of(
-            &proposal.changes,
-            change.restarts_members,
-            &state.readers.client,
-            &published,
+        binaries::change_etcd(
+            &mut proposal,
+            &state.artifacts,
+            &published.record,
+            dry_run,
         )
+        .await?;
+        let options = proposal.options()?;
+        let change = Box::pin(preview::build(
+            state, &published, &proposal, &options, dry_run,
+        ))
         .await;
-        let (options, version) =
-            (proposal.options()?, proposal.wanted.target.program.version);
-        change.warnings.extend(
-            state
-                .backups
-                .repository
-                .change_cost(&options.backup, version)
-                .await,
-        );
-        let known_stores = [
-            &state.backups.repository.config().options.store,
-            &state.started.options.backup.store,
-        ]
-        .map(Clone::clone);
-        if state.started.marathon.app.is_none()
-            && !known_stores.contains(&options.backup.store)
-        {
-            change
-                .warnings
-                .push(crate::api::conditions::STORE_NOT_IN_FILE.to_owned());
-        }
-        let names: Vec<&str> = change
+        let names: Vec<&str> = proposal
             .changes
             .iter()
-            .map(|change| change.option.as_str())
+            .map(|change| change.option)
             .collect();
         if !matches!(sent.wanted, Wanted::Previous)
             && let Err((option, reason)) =
@@ -243,9 +217,10 @@ async fn propose(
         }
     };
     let proposal = options_in_use::propose(&started, &present, sent, replace)?;
+    options_in_use::validate_signer(&present, sent, &published.record)?;
     options_in_use::judge_quota(&proposal, largest_database(published))?;
     if brought::is_touched(&proposal.changes)
-        && let Ok(options) = serde_json::from_value(proposal.wanted.options.clone())
+        && let Ok(options) = Options::from_json(proposal.wanted.options.clone())
     {
         let refusals = brought::judge(&options).await;
         if !refusals.is_empty() {
@@ -401,59 +376,11 @@ pub(crate) async fn take(
     Ok(None)
 }
 
-fn changed(published: &Published, proposal: &Proposal, dry_run: bool) -> TargetChange {
-    let order = order(published, proposal);
-    TargetChange {
-        target_id: proposal.wanted.id().0,
-        previous_id: published.target_id.0.clone(),
-        dry_run,
-        changes: proposal.changes.iter().map(option_change).collect(),
-        restarts_members: !order.is_empty(),
-        order,
-        client_impact: Vec::new(),
-        warnings: proposal
-            .warnings
-            .iter()
-            .map(ToString::to_string)
-            .chain(without_place(published, &proposal.wanted.target))
-            .collect(),
-    }
-}
-
-/// The members that restart for a change. After a step back, those that had not changed yet stay as they
-/// are.
-fn order(published: &Published, proposal: &Proposal) -> Vec<String> {
-    if !restarts(&proposal.changes) {
-        return Vec::new();
-    }
-    let wanted = proposal.wanted.target.clone();
-    let record = published.record.clone();
-    let affected = options_in_use::affected(record, &proposal.changes, wanted);
-    let restarts = |pod: &&PodIndex| affected.iter().any(|(index, _)| index == *pod);
-    let order = published.restart_order.iter().filter(restarts);
-    order.map(ToString::to_string).collect()
-}
-
-/// Tells of new pods that no agent can have. With other constraints, that is seen only later.
-fn without_place(published: &Published, wanted: &Target) -> Option<String> {
-    let present = &published.target;
-    let is_as_before = wanted.placement == present.placement;
-    let room = published.room.filter(|_| is_as_before)?;
-    let count = usize::from(wanted.members);
-    (wanted.members > present.members && count > room).then(|| {
-        format!(
-            "node.count: {} of {count} pods cannot be placed. The agents have capacity for {room} \
-             members. Add agents, or change node.placement_constraint",
-            count - room
-        )
-    })
-}
-
 fn restarts(changes: &[Change]) -> bool {
     changes.iter().any(|change| change.class.restarts_members())
 }
 
-fn option_change(change: &Change) -> OptionChange {
+pub(super) fn option_change(change: &Change) -> OptionChange {
     let schedule = match &change.to {
         Value::Text(text) if change.option == "backup.schedule" => {
             Schedule::new(text).ok()
@@ -495,7 +422,7 @@ pub(crate) async fn stored_target(
 
 async fn stored_options(state: &ApiState, id: &TargetId) -> Result<Options, Refused> {
     let stored = stored_target(state, id).await?;
-    let options = serde_json::from_value(stored.options);
+    let options = Options::from_json(stored.options);
     options.map_err(|error| Refusal::OtherRelease(id.0.clone(), error.to_string()).into())
 }
 
@@ -528,20 +455,6 @@ pub(crate) async fn diff(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::samples;
-
-    #[test]
-    fn growth_without_agents_is_told() {
-        let mut published = samples::published(&samples::healthy_model());
-        let mut wanted = published.target.clone();
-        wanted.members = 5;
-        assert_eq!(without_place(&published, &wanted), None, "nothing is known");
-        published.room = Some(3);
-        let said = without_place(&published, &wanted).unwrap();
-        assert!(said.contains("2 of 5 pods cannot be placed"), "{said}");
-        published.room = Some(5);
-        assert_eq!(without_place(&published, &wanted), None);
-    }
 
     #[test]
     fn the_next_backups_are_shown() {

@@ -34,7 +34,7 @@ struct Owner {
 /// for.
 pub(crate) fn service_spec(target: &Target, options: &Value) -> ServiceSpec {
     // Options of a newer release may hold what this one does not know.
-    let options = serde_json::from_value::<Options>(options.clone()).ok();
+    let options = Options::from_json(options.clone()).ok();
     let service = options.map(|it| it.service);
     let pre_reserved_role = service.as_ref().and_then(|it| it.pre_reserved_role.clone());
     let owner = Owner {

@@ -1,14 +1,19 @@
 //! What clients notice when options change, and what they need first.
 
-use etcd_config::{Change, ChangeClass, Value};
+use etcd_config::{Change, Value};
+use etcd_launch::PodIndex;
+use etcd_planner::changes::rollout::Rollout;
 
 use crate::adapters::members::client::Client;
 use crate::state::published::Published;
 
+const UPDATE_LISTS: &str =
+    "Clients with a fixed list need the new output of `endpoints api`.";
+
 /// One paragraph for each effect of these changes.
 pub(crate) async fn of(
     changes: &[Change],
-    restarts_members: bool,
+    rollout: &Rollout,
     client: &Client,
     published: &Published,
 ) -> Vec<String> {
@@ -22,31 +27,59 @@ pub(crate) async fn of(
         };
         impact.extend(text.filter(|it| !impact.contains(it)));
     }
-    if restarts_members {
-        impact.push(match published.target.members {
-            1 => "The only member restarts, so clients are not served for some seconds.",
-            _ => "Connections to each member close once. Clients must retry on another member.",
-        }.to_owned());
+    let replaced = |pod| {
+        rollout
+            .members
+            .iter()
+            .any(|member| member.pod == pod && member.is_replaced)
+    };
+    let retired = addresses(published, replaced);
+    if !retired.is_empty() {
+        impact.push(format!(
+            "These addresses may go away: {retired}. {UPDATE_LISTS}"
+        ));
     }
+    impact.extend(of_stops(rollout, published.target.members));
     impact
+}
+
+fn of_stops(rollout: &Rollout, members: u16) -> Option<String> {
+    let stops = rollout
+        .members
+        .iter()
+        .map(|member| member.restarts + usize::from(member.is_replaced));
+    let times = match stops.max()? {
+        1 => "once".to_owned(),
+        count => format!("up to {count} times"),
+    };
+    Some(match rollout.members[..] {
+        [only] if members == 1 && only.restarts > 0 => format!(
+            "The only member restarts {times}, so clients are not served for some seconds."
+        ),
+        _ => format!(
+            "Connections to each member close {times}. Clients must retry on another member."
+        ),
+    })
+}
+
+/// The client addresses of some pods.
+fn addresses(published: &Published, is_listed: impl Fn(PodIndex) -> bool) -> String {
+    let seats = published
+        .record
+        .seats
+        .values()
+        .filter(|seat| is_listed(seat.pod));
+    seats
+        .filter_map(|seat| seat.placement.as_ref())
+        .map(|placement| format!("{}:{}", placement.address, placement.needs.client_port))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn of_change(change: &Change, published: &Published) -> Option<String> {
     use Value::{Switch, Whole};
-    let addresses_from = |first: u64| {
-        let seats = published
-            .record
-            .seats
-            .values()
-            .filter(|it| u64::from(it.pod.0) >= first);
-        let places = seats.filter_map(|it| it.placement.as_ref());
-        places
-            .map(|it| format!("{}:{}", it.address, it.needs.client_port))
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    let update_lists =
-        "Clients with a fixed list need the new output of `endpoints api`.";
+    let addresses_from =
+        |first: u64| addresses(published, |pod| u64::from(pod.0) >= first);
     Some(match (change.option, &change.from, &change.to) {
         ("etcd.tls_enabled", _, Switch(true)) => "Clients need https and the output of `tls authority`; most need a restart for it. http works \
             until you run `plan resume switch-tls`.".to_owned(),
@@ -55,12 +88,11 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
             the certificate first.".to_owned(),
         ("etcd.tls_certificate" | "etcd.tls_ca_certificate", ..) => "Clients must trust the CA of the new certificate. Most read their CA file only at their \
             start, so restart them with it first.".to_owned(),
-        ("etcd.client_port", ..) => format!("All addresses go away: {}. {update_lists}", addresses_from(0)),
-        ("node.count", Whole(from), Whole(to)) if to < from => format!("These addresses go away: {}. {update_lists}{}", addresses_from(*to), shrink_obstacle(published, *to)),
+        ("etcd.client_port", ..) => format!("All addresses go away: {}. {UPDATE_LISTS}", addresses_from(0)),
+        ("node.count", Whole(from), Whole(to)) if to < from => format!("These addresses go away: {}. {UPDATE_LISTS}{}", addresses_from(*to), shrink_obstacle(published, *to)),
         ("etcd.enable_v2", _, Switch(false)) => "Requests to /v2/keys fail.".to_owned(),
         ("etcd.max_request_bytes" | "etcd.max_txn_ops", Whole(from), Whole(to)) if to < from => format!("Requests above the new {} fail.", change.option),
         ("etcd.auto_compaction_period" | "etcd.auto_compaction_revisions", _, Whole(1..)) => "Reads and watches of compacted revisions fail.".to_owned(),
-        _ if change.class == ChangeClass::RollingReplace => format!("All addresses may go away: {}. {update_lists}", addresses_from(0)),
         _ => return None,
     })
 }
@@ -136,9 +168,11 @@ mod tests {
             let new = GivenOptions::parse(change.as_bytes(), &Origin::Request)
                 .unwrap()
                 .applied_to(&old);
+            let mut model = samples::healthy_model();
+            model.target.needs.peer_port = new.etcd.peer_port.get();
             let impact = of(
                 &etcd_config::changes(&old, &new),
-                false,
+                &etcd_planner::changes::rollout::predict(&model),
                 &Client::default(),
                 &published,
             )

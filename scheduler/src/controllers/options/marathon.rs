@@ -1,6 +1,6 @@
 //! What Marathon and DC/OS tell the scheduler by variables of the environment.
 
-use etcd_config::Options;
+use etcd_config::{GivenOptions, Options};
 
 /// The variables that matter here. Without Marathon, none is set.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +15,8 @@ pub struct Marathon {
     pub service_account: Option<String>,
     /// Where metrics are sent, as `host:port`.
     pub statsd: Option<String>,
+    /// The etcd that the package gives a service without `etcd.uri`.
+    pub(crate) package_etcd: Option<Box<GivenOptions>>,
 }
 
 impl Marathon {
@@ -26,7 +28,15 @@ impl Marathon {
         let must_have_role =
             variable("MARATHON_APP_ENFORCE_GROUP_ROLE").is_some_and(is_on);
         let statsd = variable("STATSD_UDP_HOST").zip(variable("STATSD_UDP_PORT"));
+        let package_etcd = variable("PACKAGE_ETCD_URI").map(|uri| {
+            let mut options = Options::default();
+            options.etcd.uri = Some(uri);
+            options.etcd.sha256 = variable("PACKAGE_ETCD_SHA256");
+            options.etcd.version = variable("PACKAGE_ETCD_VERSION");
+            Box::new(GivenOptions::beside_defaults(&options))
+        });
         Marathon {
+            package_etcd,
             app: variable("MARATHON_APP_ID"),
             // As in the SDK, any value will do.
             removes_service: variable("SDK_UNINSTALL").is_some(),

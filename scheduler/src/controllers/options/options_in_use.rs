@@ -12,7 +12,7 @@
 //! | what does a start write into the store? | this one |
 //! | do the options of a start hold, or the stored ones? | `found.rs`, `signer.rs` |
 //! | what would a start change? | `preview.rs` |
-//! | what does a request change, and may it? | `proposal.rs` |
+//! | what does a request change, and may it? | `proposal.rs`, `etcd_source.rs` |
 //! | how are options stored, also by earlier releases? | `stored.rs` |
 
 use etcd_config::load::Loaded;
@@ -26,6 +26,7 @@ use crate::adapters::store::{Store, StoreError};
 use crate::controllers::options::etcd_choice::{self, Served};
 use crate::controllers::options::marathon::Marathon;
 
+mod etcd_source;
 mod found;
 mod preview;
 mod proposal;
@@ -36,6 +37,7 @@ mod stored;
 pub(crate) use found::effective;
 use found::{Found, Verdict};
 pub use preview::{Preview, affected, preview};
+pub(crate) use proposal::validate_signer;
 pub use proposal::{NotProposed, Proposal, judge_quota, propose};
 pub(crate) use restored::propose_restored;
 pub use stored::in_full;

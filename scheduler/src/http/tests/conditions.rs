@@ -65,7 +65,7 @@ async fn every_interface_gives_each_code_the_same_severity() {
             condition.is_fault(),
             "{code}"
         );
-        let mark = format!(">{name}</span> <a href=\"pod?name={subject}\">");
+        let mark = format!(">{name}</span> {subject}: ");
         assert_eq!(page.contains(&mark), condition.is_fault(), "{code}");
     }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use clap::Parser;
+use etcd_api::configurations::TargetChange;
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
 use etcd_planner::record::{EndKind, LaunchEnd};
@@ -263,7 +264,7 @@ fn a_scheduler_that_runs_keeps_its_programs() {
         order: Vec::new(),
         warnings: Vec::new(),
     };
-    let told = told_live(&change);
+    let told = told_live(&change.into());
     assert_eq!(told, format!("Nothing would change.\n{KEEPS_PROGRAMS}\n"));
 }
 

@@ -1,13 +1,11 @@
-//! States that released schedulers have stored in the middle of a procedure. Each goes on to its end.
+//! States that released schedulers have stored in the middle of a procedure.
 //!
 //! The samples come from the simulated worlds of those releases. Never edit them.
 
-use etcd_planner::record::RestoreStage;
 use serde::Deserialize;
 
 use super::*;
 use crate::etcd::Member;
-use crate::{Ending, run_world, service};
 
 const SAMPLES: [&str; 2] = [
     // This one could not drain agents.
@@ -16,25 +14,25 @@ const SAMPLES: [&str; 2] = [
 ];
 
 #[derive(Deserialize)]
-struct Sample {
-    amid: String,
+pub(crate) struct Sample {
+    pub(crate) amid: String,
     now: Timestamp,
     /// The member of etcd-1 before the procedure.
-    old_member: MemberId,
-    record: Record,
+    pub(crate) old_member: MemberId,
+    pub(crate) record: Record,
     target: Target,
     tasks: BTreeMap<TaskId, LaunchSpec>,
 }
 
-fn samples() -> impl Iterator<Item = Sample> {
+pub(crate) fn samples() -> impl Iterator<Item = Sample> {
     let lines = SAMPLES.into_iter().flat_map(str::lines);
     lines.map(|line| serde_json::from_str(line).unwrap())
 }
 
 /// Agents, members and tasks as the record has them.
-fn world_of(sample: &Sample, seed: u64) -> World {
+pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     let record = &sample.record;
-    let mut world = World::new(seed, service(3, 2), Faults::NONE);
+    let mut world = World::new(seed, service, Faults::NONE);
     world.model =
         Model::new(record.target.clone(), sample.target.clone(), record.clone());
     (world.stored, world.now) = (record.clone(), sample.now);
@@ -100,34 +98,4 @@ fn reserve(world: &mut World, pod: PodIndex, placement: &Placement, disk: Disk) 
         .reserved
         .insert(placement.reservation_id.clone(), reserved);
     number
-}
-
-#[test]
-fn each_goes_on_to_its_end() {
-    assert_eq!(samples().count(), 15);
-    for (sample, seed) in samples().zip(100..) {
-        let (amid, mut world) = (sample.amid.as_str(), world_of(&sample, seed));
-        assert_eq!(sample.record.format, 1);
-        let ending =
-            run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
-        assert!(ending == Ending::Well, "{amid}");
-        assert_eq!(world.is_uninstalled(), amid == "uninstall");
-        let record = &world.stored;
-        let member = record.identity_of(PodIndex(1)).map(|it| it.member_id);
-        let stays = ["update", "cancelled replacement"].contains(&amid);
-        assert_eq!(member == Some(sample.old_member), stays, "{amid}");
-        let restore = record.restore.as_ref().map(|it| &it.stage);
-        assert_eq!(restore == Some(&RestoreStage::Complete), amid == "restore");
-        assert_eq!(record.oldest_format(), 1, "{amid}");
-    }
-}
-
-/// An earlier release would not see the duty of a seat, so it must refuse such a record.
-#[test]
-fn a_duty_needs_format_2() {
-    for Sample { amid, record, .. } in samples() {
-        if ["replacement", "drain", "repair"].contains(&amid.as_str()) {
-            assert_eq!(record.oldest_format(), 2, "{amid}");
-        }
-    }
 }

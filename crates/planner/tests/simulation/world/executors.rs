@@ -76,7 +76,9 @@ impl World {
         let (spec, placement, agent) =
             (task.spec.clone(), task.placement.clone(), task.agent);
         let seen_log = task.seen_log;
-        if spec.advertise_host != self.agents[agent].address {
+        // On a virtual network, a member has a name and listens on every address.
+        if spec.listen_host.is_none() && spec.advertise_host != self.agents[agent].address
+        {
             let refusal = Refusal::AddressUnusable {
                 address: spec.advertise_host,
                 why: "not here".into(),

@@ -1,5 +1,8 @@
 //! The stand-in for Mesos: offers, operations, statuses.
 
+use etcd_planner::offer;
+use etcd_planner::target::DiskWish;
+
 use super::*;
 
 /// etcd refuses to add a member unless all have been connected for so many
@@ -169,10 +172,31 @@ impl World {
             unavailable_from: None,
             free,
             base: Vec::new(),
-            disks: Vec::new(),
+            disks: self.wanted_disk(agent).into_iter().collect(),
             reserved,
             received: self.now,
         }
+    }
+
+    /// Every agent has a free disk of the kind and size that the target needs.
+    fn wanted_disk(&self, agent: &Agent) -> Option<offer::Disk> {
+        let target = &self.model.target;
+        let source = offer::DiskSource {
+            kind: target.disk.kind()?,
+            root: Some(format!("/mnt/{}", agent.reserved.len())),
+            profile: match &target.disk {
+                DiskWish::Mount { profiles } => profiles.first().cloned(),
+                _ => None,
+            },
+            id: None,
+            vendor: None,
+            provider_id: None,
+            metadata: Vec::new(),
+        };
+        Some(offer::Disk {
+            source,
+            size: target.needs.volume,
+        })
     }
 
     /// What the executor of an agent's member answers, if it can.

@@ -2,8 +2,9 @@
 
 use etcd_config::{Change, ChangeClass, OptionRow, find_option};
 use etcd_launch::PodIndex;
+use etcd_planner::changes::rollout;
 use etcd_planner::programs::Programs;
-use etcd_planner::record::Seat;
+use etcd_planner::record::TargetId;
 use etcd_planner::{Model, Record, Target, restart_order};
 
 use super::{Found, NotProposed, Started, options_of};
@@ -68,43 +69,18 @@ fn names_a_program(change: &Change) -> bool {
     find_option(change.option).is_some_and(OptionRow::names_a_binary)
 }
 
-/// Who would be restarted or exchanged, and whether a task of theirs is known to run. A recipe is
-/// what members are restarted for; the place and its amounts stand beside it.
+/// Who would be restarted or exchanged, and whether a task of theirs is known to run.
 pub fn affected(
     record: Record,
-    changes: &[Change],
+    _changes: &[Change],
     target: Target,
 ) -> Vec<(PodIndex, bool)> {
-    let is_about_places = changes.iter().any(|change| {
-        matches!(
-            change.class,
-            ChangeClass::Resize | ChangeClass::RollingReplace
-        )
-    });
-    let model = Model::new(record.target.clone(), target, record);
-    let target = &model.target;
-    let launched = restart_order(&model).into_iter().filter_map(|index| {
-        let pod = model.record.seats.get(index)?;
-        let launch = pod.launch.as_ref()?;
-        let stays = !index.is_leaving() && index.0 < target.members;
-        let differs = (is_about_places && !has_place(pod, target)) || {
-            let own = pod.wish.recipe.as_ref();
-            own != Some(&target.recipe_for(pod))
-                || own.is_some_and(|it| it.tls != target.tls)
-        };
-        (stays && differs).then_some((index, launch.end.is_none()))
-    });
-    launched.collect()
-}
-
-/// Whether a pod has the amounts, the disk, the user and the network that are wanted.
-fn has_place(pod: &Seat, target: &Target) -> bool {
-    pod.placement.as_ref().is_some_and(|place| {
-        let disk = place.disk.as_ref().map(|disk| &disk.source);
-        let (user, network) = (place.user.as_ref(), place.network.as_ref());
-        place.needs == target.needs
-            && target.disk.is_met_by(disk)
-            && user.is_none_or(|user| *user == target.user)
-            && network.is_none_or(|network| *network == target.network)
-    })
+    // Under another ID, since a new target is tried again where the last one has failed.
+    let model = Model::new(TargetId(String::new()), target, record);
+    let members = rollout::predict(&model).members;
+    let order = restart_order(&model).into_iter();
+    order
+        .filter(|pod| members.iter().any(|member| member.pod == *pod))
+        .map(|pod| (pod, model.record.seats[pod].runs()))
+        .collect()
 }

@@ -1,16 +1,16 @@
 //! Options that an operator asks for while the scheduler runs.
 
-use etcd_config::Value;
 use etcd_config::load::{LoadErrors, Origin};
 use etcd_config::{
     Asked, Change, GivenOptions, OptionRow, Options, Refusal, Warning, judge_change,
 };
+use etcd_planner::Record;
 use etcd_planner::alarms::megabytes;
 
 use super::stored::{
     is_about_the_service, options_of, stored_target, without_new_programs,
 };
-use super::{Started, lines};
+use super::{Started, etcd_source, lines, signer};
 use crate::adapters::store::StoredTarget;
 use crate::controllers::options::etcd_choice;
 
@@ -66,25 +66,16 @@ pub fn propose(
     let (old, old_given) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
     let old = without_new_programs(&old, &started.options);
     let programs = present.target.program.clone();
+    let source = etcd_source::resolve(started, &old_given, &sent, replace)
+        .map_err(|refusal| NotProposed::Refused(vec![*refusal]))?;
     let base = match replace {
-        true if started.marathon.app.is_some() => {
-            old_given.only(OptionRow::is_etcd_source)
-        }
+        true if started.marathon.app.is_some() => GivenOptions::default(),
         // Callers that leave out the backup options expect those of the scheduler's file.
-        true => old_given
-            .only(OptionRow::is_etcd_source)
-            .onto(&started.given.only(OptionRow::configures_backups)),
+        true => started.given.only(OptionRow::configures_backups),
         false => old_given,
     };
-    // A directory takes the place of an archive, and the other way round.
-    let source = sent.applied_to(&Options::default());
-    let is_other_source = source
-        .scheduler
-        .etcd_dir
-        .is_some_and(|it| Some(it) != old.scheduler.etcd_dir)
-        || source.etcd.uri.is_some() && old.etcd.uri.is_none();
-    let base = base.only(|row| !(is_other_source && row.is_etcd_source()));
     let given = sent.only(is_about_the_service).onto(&base);
+    let given = source.onto(&given.only(|row| !row.is_etcd_source()));
     let defaults = Options::default().in_process_of(&old);
     let new = given.applied_to(&defaults);
     // What a start alone can change may be sent, if it is what holds already.
@@ -95,18 +86,14 @@ pub fn propose(
         None => Asked::WhileRunning,
     };
     let changes = judge_change(&old, &asked, how).map_err(NotProposed::Refused)?;
+    // Another etcd is validated once its version is known.
+    let is_other_source = old.with(&new, OptionRow::is_etcd_source) != old;
     if !is_other_source && let Some(refusal) = etcd_choice::judge_options(&programs, &new)
     {
         return Err(NotProposed::Refused(vec![refusal]));
     }
     if !old.backup.continuous
         && let Some(refusal) = etcd_choice::validate_continuous_backup(&programs, &new)
-    {
-        return Err(NotProposed::Refused(vec![refusal]));
-    }
-    // The etcd in a directory is asked for its version later.
-    if (how == Asked::AtStart || new.scheduler.etcd_dir.is_none())
-        && let Some(refusal) = without_effect(&changes, &sent)
     {
         return Err(NotProposed::Refused(vec![refusal]));
     }
@@ -128,28 +115,19 @@ pub fn propose(
     })
 }
 
-/// `etcd.version` and `etcd.sha256` only describe the archive at `etcd.uri`. Without that option, the DC/OS
-/// package ignores them.
-fn without_effect(changes: &[Change], sent: &GivenOptions) -> Option<Refusal> {
-    let has_archive = sent.applied_to(&Options::default()).etcd.uri.is_some();
-    let is_other_archive = changes.iter().any(|it| it.option == "etcd.sha256");
-    let change = changes
-        .iter()
-        .filter(|it| it.to != Value::Unset)
-        .find(|it| match it.option {
-            "etcd.version" => {
-                !has_archive || !is_other_archive && it.from != Value::Unset
-            }
-            "etcd.sha256" => !has_archive,
-            _ => false,
-        })?;
-    Some(Refusal {
-option: change.option,
-from: Some(change.from.clone()),
-to: change.to.clone(),
-reason: "it only describes the archive at etcd.uri, so the members would keep their etcd. Set etcd.uri, \
-                 etcd.sha256 and etcd.version together, or leave all three empty".to_owned(),
-})
+/// Refuses another signer of certificates, as the start would that DC/OS makes of the request.
+pub(crate) fn validate_signer(
+    present: &StoredTarget,
+    sent: &[u8],
+    record: &Record,
+) -> Result<(), NotProposed> {
+    let sent = GivenOptions::parse(sent, &Origin::Request)
+        .map_err(NotProposed::NotUnderstood)?;
+    let (old, _) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
+    match signer::judge(&old, &sent.applied_to(&old), record) {
+        Some(refusal) => Err(NotProposed::Refused(vec![refusal])),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a quota that is smaller than a database: after its restart, the member would

@@ -56,7 +56,7 @@ pub(super) fn without_new_programs(stored: &Options, started: &Options) -> Optio
 /// cannot read them.
 pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions)> {
     let options = under_new_names(stored.options.clone());
-    let options: Options = serde_json::from_value(options).ok()?;
+    let options = Options::from_json(options).ok()?;
     let given = match &stored.given {
         Some(given) => read_given(&stored.completing(given)).ok()?,
         None => GivenOptions::beside_defaults(&options).only(is_about_the_service),
@@ -108,14 +108,9 @@ const NEW: [(&str, &str); 16] = [
     ("etcd", "max_txn_ops"),
 ];
 
-fn as_json(options: &Options) -> Value {
-    // Plain data with string keys.
-    serde_json::to_value(options).unwrap_or_default()
-}
-
 /// Leaves out new options that have their defaults, so that operators can go back.
 fn for_the_release_before(mut options: Value) -> Value {
-    let defaults = as_json(&Options::default());
+    let defaults = Options::default().to_json();
     for (section, key) in NEW {
         if let Some(Value::Object(options)) = options.get_mut(section)
             && options.get(key) == Some(&defaults[section][key])
@@ -129,7 +124,7 @@ fn for_the_release_before(mut options: Value) -> Value {
 /// Stored options, with those that were left out.
 #[must_use]
 pub fn in_full(stored: &Value) -> Value {
-    etcd_config::merged(as_json(&Options::default()), stored)
+    etcd_config::merged(Options::default().to_json(), stored)
 }
 
 pub(super) fn stored_target(
@@ -140,7 +135,7 @@ pub(super) fn stored_target(
     let (options, given) = without_permission(options.clone(), given);
     StoredTarget {
         target: target(&options, programs),
-        options: for_the_release_before(as_json(&options)),
+        options: for_the_release_before(options.to_json()),
         given: Some(for_the_release_before(given.to_json())),
     }
 }
@@ -171,9 +166,9 @@ mod tests {
                 .collect();
         let unknown = |options: &Options| -> Vec<String> {
             // DC/OS gives every option.
-            let given = read_given(&as_json(options)).unwrap();
+            let given = read_given(&options.to_json()).unwrap();
             let stored = stored_target(options, &given, crate::samples::target().program);
-            assert_eq!(in_full(&stored.options), as_json(options));
+            assert_eq!(in_full(&stored.options), options.to_json());
             assert_eq!(&options_of(&stored).unwrap().0, options);
             let both = etcd_config::merged(stored.options, &json!(stored.given));
             let names = both

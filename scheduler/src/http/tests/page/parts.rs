@@ -27,7 +27,7 @@ async fn the_next_step_follows_the_headline() {
     let body = writer(&service).get("/page/").await.body;
     let banner = between(&body, "class=\"safety bad\"", "</header>");
     let step = between(banner, "</h1>", "</p>");
-    let advice = "Next step: </strong>Run <code>defragment --free-space</code>";
+    let advice = "Next step: </strong>Run <span class=\"copy\"><code>dcos-etcd defragment --free-space</code>";
     assert!(step.contains(advice), "{step}");
     assert!(banner.contains("value=\"free-space\""), "{banner}");
 }
@@ -46,6 +46,48 @@ async fn without_a_quorum_nothing_is_in_sync_or_offered_to_stop() {
         assert!(
             with_quorum.contains(part) && !without.contains(part),
             "{part}: {without}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_outage_has_one_count_of_voters_and_each_remedy_once() {
+    let mut model = samples::healthy_model();
+    for pod in [PodIndex(1), PodIndex(2)] {
+        model.see(pod, |seen| {
+            seen.task.as_mut().unwrap().state = TaskState::Unreachable;
+            seen.probe.as_mut().unwrap().answer = Err("no answer".into());
+        });
+    }
+    model.see(PodIndex(0), |seen| {
+        let answer = seen.probe.as_mut().unwrap().answer.as_mut().unwrap();
+        (answer.leader, answer.linearizable) = (None, false);
+    });
+    let turn = etcd_planner::Turn {
+        now: samples::NOW,
+        entropy: Default::default(),
+        identify_founders: crate::simulation::world::identify,
+    };
+    let decision = etcd_planner::plan(&model, &turn);
+    let published = Published::of(
+        &model,
+        decision.waiting,
+        decision.service_waiting,
+        samples::NOW,
+    );
+    let page = writer(&Service::showing(published))
+        .get("/page/")
+        .await
+        .body;
+    let page = between(&page, "<body", "</body>");
+    assert!(page.contains("No quorum: 1 of 3 voters are up"), "{page}");
+    assert_eq!(page.matches(" of 3 voters").count(), 1, "{page}");
+    assert_eq!(page.matches("Bring back 1 of").count(), 1, "{page}");
+    for command in ["agent gone ", "<code>dcos-etcd agent gone "] {
+        assert_eq!(
+            page.matches(command).count(),
+            2,
+            "one for each host: {page}"
         );
     }
 }

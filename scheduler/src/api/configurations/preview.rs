@@ -1,0 +1,204 @@
+//! What a change of options will do, for its dry run and for the answer to the change itself.
+
+use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
+use etcd_config::{Change, ChangeClass, Options};
+use etcd_planner::changes::rollout::{self, MemberChange, Prerequisite, Rollout};
+use etcd_planner::{Model, Target};
+
+use super::changing::option_change;
+use crate::api::ApiState;
+use crate::api::conditions::{STORE_NOT_IN_FILE, role};
+use crate::controllers::options::client_impact;
+use crate::controllers::options::options_in_use::Proposal;
+use crate::state::published::Published;
+
+pub(super) async fn build(
+    state: &ApiState,
+    published: &Published,
+    proposal: &Proposal,
+    options: &Options,
+    dry_run: bool,
+) -> ChangePreview {
+    let (changes, target) = (&proposal.changes, &proposal.wanted.target);
+    let rollout = predict(published, proposal, state.started.marathon.app.is_some());
+    let pods = |is_listed: fn(&MemberChange) -> bool| {
+        let members = rollout.members.iter().filter(|member| is_listed(member));
+        members.map(|member| member.pod.to_string()).collect()
+    };
+    let mut warnings: Vec<String> =
+        proposal.warnings.iter().map(ToString::to_string).collect();
+    warnings.extend(without_place(published, target));
+    warnings.extend(exceeded_quota(state, published, target, &rollout));
+    warnings.extend(backup_warnings(state, options, target).await);
+    let mut preview = ChangePreview::from(TargetChange {
+        target_id: proposal.wanted.id().0,
+        previous_id: published.target_id.0.clone(),
+        dry_run,
+        changes: changes
+            .iter()
+            .map(|change| describe(change, &rollout))
+            .collect(),
+        restarts_members: !rollout.members.is_empty(),
+        order: pods(|_| true),
+        client_impact: client_impact::of(
+            changes,
+            &rollout,
+            &state.readers.client,
+            published,
+        )
+        .await,
+        warnings,
+    });
+    preview.replaced = pods(|member| member.is_replaced);
+    preview.restart_rounds = rollout
+        .members
+        .iter()
+        .map(|member| member.restarts)
+        .max()
+        .unwrap_or(0);
+    preview.waits_for = waits(published, &rollout);
+    preview
+}
+
+/// The planner's prediction, with the members in the order of their restarts.
+fn predict(
+    published: &Published,
+    proposal: &Proposal,
+    restarts_scheduler: bool,
+) -> Rollout {
+    if proposal.changes.is_empty() {
+        return Rollout::default();
+    }
+    let (target, mut record) = (&proposal.wanted.target, published.record.clone());
+    if restarts_scheduler {
+        // To a start, the same archive at another URL is no change.
+        for recipe in record.recipes_mut() {
+            recipe.program.adopt(&target.program);
+        }
+    }
+    let mut model = Model::new(proposal.wanted.id(), target.clone(), record);
+    model.observed.agents.clone_from(&published.agents);
+    let mut rollout = rollout::predict(&model);
+    let order = &published.restart_order;
+    rollout
+        .members
+        .sort_by_key(|member| order.iter().position(|pod| *pod == member.pod));
+    rollout
+}
+
+/// The option table has the usual effect of an option. The members decide the actual one.
+fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
+    let mut described = option_change(change);
+    if change.class.restarts_members() {
+        if rollout.members.is_empty() {
+            described.meaning = ChangeClass::Free.to_string();
+        } else if rollout.members.iter().all(|member| member.restarts == 0) {
+            described.meaning = ChangeClass::RollingReplace.to_string();
+        }
+    }
+    described
+}
+
+fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
+    let changes_members = *rollout != Rollout::default();
+    let seats = published.record.seats.iter();
+    let unhealthy =
+        seats.filter(|(pod, _)| changes_members && !published.healthy.contains(pod));
+    let repairs = unhealthy.map(|(pod, seat)| match seat.wish.paused {
+        Some(_) => format!("`debug pod resume {pod}`, since that pod is paused"),
+        None => format!("{pod} to become healthy; see `status`"),
+    });
+    let prerequisites = rollout
+        .prerequisites
+        .iter()
+        .map(|prerequisite| prerequisite.describe().to_owned());
+    repairs.chain(prerequisites).collect()
+}
+
+fn exceeded_quota(
+    state: &ApiState,
+    published: &Published,
+    wanted: &Target,
+    rollout: &Rollout,
+) -> Option<String> {
+    let seats = published.record.seats.values();
+    let reserved: Vec<_> = seats
+        .filter_map(|seat| Some(seat.placement.as_ref()?.needs))
+        .collect();
+    // A successor is reserved beside the old member.
+    let members = wanted.members
+        + u16::from(rollout.prerequisites.contains(&Prerequisite::Volumes));
+    let findings = state.backups.context.findings.borrow();
+    let (cause, remedy) =
+        role::shortage(&findings.role, &wanted.needs, members, &reserved)?;
+    Some(etcd_conditions::explanation(&cause, &[remedy]))
+}
+
+async fn backup_warnings(
+    state: &ApiState,
+    options: &Options,
+    target: &Target,
+) -> Vec<String> {
+    let repository = &state.backups.repository;
+    let mut warnings = Vec::from_iter(
+        repository
+            .change_cost(&options.backup, target.program.version)
+            .await,
+    );
+    let store = &options.backup.store;
+    if state.started.marathon.app.is_none()
+        && *store != repository.config().options.store
+        && *store != state.started.options.backup.store
+    {
+        warnings.push(STORE_NOT_IN_FILE.to_owned());
+    }
+    warnings
+}
+
+/// Tells of new pods that no agent can have. With other constraints, that is seen only later.
+fn without_place(published: &Published, wanted: &Target) -> Option<String> {
+    let present = &published.target;
+    let is_as_before = wanted.placement == present.placement;
+    let room = published.room.filter(|_| is_as_before)?;
+    let count = usize::from(wanted.members);
+    (wanted.members > present.members && count > room).then(|| {
+        format!(
+            "node.count: {} of {count} pods cannot be placed. The agents have capacity for {room} \
+             members. Add agents, or change node.placement_constraint",
+            count - room
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+
+    #[test]
+    fn growth_without_agents_is_told() {
+        let mut published = samples::published(&samples::healthy_model());
+        let mut wanted = published.target.clone();
+        wanted.members = 5;
+        assert_eq!(without_place(&published, &wanted), None, "nothing is known");
+        published.room = Some(3);
+        let said = without_place(&published, &wanted).unwrap();
+        assert!(said.contains("2 of 5 pods cannot be placed"), "{said}");
+        published.room = Some(5);
+        assert_eq!(without_place(&published, &wanted), None);
+    }
+
+    #[test]
+    fn a_rollout_waits_for_an_unhealthy_member() {
+        let mut model = samples::healthy_model();
+        model.see(etcd_launch::PodIndex(1), |seen| seen.probe = None);
+        let published = samples::published(&model);
+        assert!(waits(&published, &Rollout::default()).is_empty());
+        model.target.tuning.heartbeat_interval_ms += 1;
+        let waits = waits(&published, &rollout::predict(&model));
+        assert!(
+            waits[0].starts_with("etcd-1 to become healthy"),
+            "{waits:?}"
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! Bounds the size and the time of request bodies that are read as a whole.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::Response;
+use etcd_config::load::DOCUMENT_LIMIT_BYTES;
+use futures_util::StreamExt;
+
+use super::{ANSWER_WITHIN, BODY_LIMIT_BYTES};
+use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::api::backups;
+use crate::api::refusal::Refusal;
+
+/// Shorter than the time for the answer, so that a slow client is not reported as a slow scheduler.
+const TIMEOUT: Duration = ANSWER_WITHIN.saturating_sub(Duration::from_secs(2));
+
+/// Whether the body is a database, which is streamed.
+pub(super) fn is_upload(request: &Request) -> bool {
+    let path = request.uri().path();
+    [backups::IMPORT, backups::CHECK].contains(&path)
+        || request.method() == Method::POST && path.starts_with(ARTIFACT_PATH)
+}
+
+pub(super) async fn enforce(
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Refusal> {
+    if !is_upload(&request) {
+        let limit = match request.uri().path() {
+            "/v1/configurations/target" => DOCUMENT_LIMIT_BYTES,
+            _ => BODY_LIMIT_BYTES,
+        };
+        let body = tokio::time::timeout(
+            TIMEOUT,
+            read(std::mem::take(request.body_mut()), limit),
+        );
+        *request.body_mut() = body
+            .await
+            .map_err(|_| Refusal::SlowBody(TIMEOUT.as_secs()))??;
+    }
+    Ok(next.run(request).await)
+}
+
+async fn read(body: Body, limit: usize) -> Result<Body, Refusal> {
+    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+    while let Some(chunk) = chunks.next().await {
+        bytes.extend_from_slice(
+            &chunk.map_err(|error| Refusal::BadBody(error.to_string()))?,
+        );
+        if bytes.len() > limit {
+            return Err(Refusal::LargeBody(limit));
+        }
+    }
+    Ok(bytes.into())
+}

@@ -1,0 +1,219 @@
+//! Compares each preview with the rollout that follows it. The planner's simulation stands in for Mesos and etcd.
+
+mod installation;
+
+use etcd_config::{ChangeClass, option_table};
+
+use self::installation::{Installation, Platform};
+
+/// Each line is one `update start`, on the result of the line before.
+type Changes = &'static [&'static str];
+
+const IN_PLACE: Changes = &[
+    "etcd.heartbeat_interval=110",
+    "etcd.election_timeout=1200",
+    "etcd.snapshot_count=7000",
+    "etcd.quota=1024",
+    "etcd.max_request_bytes=2000000",
+    "etcd.max_txn_ops=256",
+    "etcd.auto_compaction_period=77",
+    "etcd.auto_compaction_revisions=900 etcd.auto_compaction_period=0",
+    "etcd.extra_flags=--max-concurrent-streams=5000",
+    "etcd.enable_v2=true",
+    "node.cpus=0.6",
+    "node.mem=1500",
+    "node.disk=6000",
+    "scheduler.executor_cpus=0.2",
+    "scheduler.executor_mem=48",
+    "scheduler.executor_disk=300",
+    "etcd.client_port=2382",
+    "etcd.metrics_port=2381",
+    "service.update_strategy=serial-canary",
+    "etcd.kill_grace_seconds=17",
+];
+
+const MEMBERSHIP: Changes = &[
+    "node.count=5",
+    "node.count=3 service.allow_scale_in=true etcd.heartbeat_interval=110",
+    "node.placement_constraint=hostname:MAX_PER:1",
+    "etcd.peer_port=2383",
+    "service.user=nobody",
+    "node.disk_type=MOUNT",
+    "node.disk_profiles=fast",
+    "node.disk=6000",
+    "service.virtual_network_name=calico",
+    "service.virtual_network_plugin_labels=a:b",
+    "service.virtual_network_enabled=true",
+    "service.virtual_network_domain=example.org",
+];
+
+const TLS: Changes = &[
+    "etcd.tls_enabled=true",
+    "etcd.tls_extra_names=etcd.example.org",
+    "etcd.client_cert_auth=true",
+    "etcd.tls_enabled=false etcd.client_cert_auth=false etcd.tls_extra_names=",
+];
+
+const CERTIFICATES: Changes = &["etcd.tls_certificate=/b.crt", "etcd.tls_key=/b.key"];
+
+/// As a refusal advises it.
+const DEFAULT_ETCD: &str = "etcd.uri= etcd.sha256= etcd.version=";
+
+const ARCHIVE: &str =
+    "etcd.uri=http://127.0.0.1/a/etcd-v3.5.33.tar.gz etcd.sha256=SUM etcd.version=3.5.33";
+
+const BINARIES: Changes = &[
+    DEFAULT_ETCD,
+    ARCHIVE,
+    "etcd.uri=http://127.0.0.1/mirror/etcd-v3.5.33.tar.gz",
+    DEFAULT_ETCD,
+    ARCHIVE,
+    "--replace service.update_timeout=700",
+];
+
+/// Only on plain Mesos: an upgrade, and a downgrade.
+const DIRECTORIES: Changes = &["scheduler.etcd_dir=ROOT/3.6.17", "scheduler.etcd_dir="];
+
+async fn compare(installation: &mut Installation, line: &str) {
+    let preview = installation
+        .preview(line)
+        .await
+        .unwrap_or_else(|refusal| panic!("{line}: {refusal}"));
+    let context = format!("{line}, on {:?}: {preview:#?}", installation.platform);
+    let snapshot = installation.world.stored.snapshot.clone();
+    installation.apply(line).await;
+    let world = &mut installation.world;
+    let observed = world
+        .roll_out()
+        .unwrap_or_else(|error| panic!("{context}: {error}"));
+    let names = |pods: &[_]| pods.iter().map(ToString::to_string).collect::<Vec<_>>();
+    assert_eq!(preview.change.order, names(&observed.order), "{context}");
+    assert_eq!(preview.replaced, names(&observed.replaced), "{context}");
+    assert_eq!(preview.restart_rounds, observed.restart_rounds, "{context}");
+    assert_eq!(
+        preview.change.restarts_members,
+        !observed.order.is_empty(),
+        "{context}"
+    );
+    let (record, target) = (&world.stored, Some(world.model.target_id.clone()));
+    for (wait, has_happened) in [
+        ("a backup", record.snapshot != snapshot),
+        (
+            "`update resume`",
+            record.overrides.update_approved == target,
+        ),
+        (
+            "`plan resume switch-tls`",
+            record.overrides.tls_approved == target,
+        ),
+    ] {
+        assert_eq!(
+            preview.waits_for.concat().contains(wait),
+            has_happened,
+            "{wait}: {context}"
+        );
+    }
+}
+
+async fn compare_all(platforms: &[Platform], changes: Changes) {
+    for platform in platforms {
+        let mut installation = Installation::deploy(*platform, "").await;
+        for line in changes {
+            compare(&mut installation, line).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn restarts_in_place() {
+    compare_all(&Platform::ALL, IN_PLACE).await;
+}
+
+#[tokio::test]
+async fn scaling_and_replacements() {
+    compare_all(&Platform::ALL, MEMBERSHIP).await;
+}
+
+#[tokio::test]
+async fn tls() {
+    compare_all(&Platform::ALL, TLS).await;
+}
+
+#[tokio::test]
+async fn pre_issued_certificates() {
+    let first =
+        "etcd.tls_ca_certificate=/ca.crt etcd.tls_certificate=/a.crt etcd.tls_key=/a.key";
+    for platform in Platform::ALL {
+        let mut installation = Installation::deploy(platform, first).await;
+        for line in CERTIFICATES {
+            compare(&mut installation, line).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_etcd() {
+    compare_all(&Platform::ALL, BINARIES).await;
+    compare_all(&[Platform::Mesos], DIRECTORIES).await;
+}
+
+#[tokio::test]
+async fn the_advice_of_a_refusal_works() {
+    for platform in Platform::ALL {
+        let mut installation = Installation::deploy(platform, "").await;
+        compare(&mut installation, ARCHIVE).await;
+        for line in ["etcd.version=3.5.34", "etcd.uri="] {
+            let refusal = installation.preview(line).await.unwrap_err();
+            assert!(
+                refusal.replace("--set ", "").contains(DEFAULT_ETCD),
+                "{refusal}"
+            );
+        }
+        let too_new = ARCHIVE
+            .replace("3.5.33", "3.7.4")
+            .replace("SUM", &"b".repeat(64));
+        assert!(
+            installation
+                .preview(&too_new)
+                .await
+                .unwrap_err()
+                .contains("3.6")
+        );
+        compare(&mut installation, DEFAULT_ETCD).await;
+        assert_eq!(
+            installation
+                .world
+                .model
+                .target
+                .program
+                .version
+                .unwrap()
+                .to_string(),
+            "3.5.32"
+        );
+    }
+}
+
+#[test]
+fn no_option_is_forgotten() {
+    let lines = [
+        IN_PLACE,
+        MEMBERSHIP,
+        TLS,
+        CERTIFICATES,
+        BINARIES,
+        DIRECTORIES,
+    ]
+    .concat()
+    .join(" ");
+    for option in option_table().filter(|option| !option.change.only_at_start) {
+        let class = option.change.class;
+        if class.restarts_members() || class == ChangeClass::Scale {
+            assert!(
+                lines.contains(&format!("{}=", option.name)),
+                "{}",
+                option.name
+            );
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! A service whose options take the scheduler's real path: its API, or the package's template and a new start.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use etcd_api::configurations::ChangePreview;
+use etcd_config::load::{Sources, cleared, load};
+use etcd_config::{DeployStrategy, merged};
+use etcd_launch::write_program;
+use etcd_planner::Model;
+use etcd_universe::{Package, release, render};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::sync::mpsc;
+
+use crate::adapters::artifacts::Artifacts;
+use crate::controllers::options::binaries;
+use crate::controllers::options::etcd_choice::Served;
+use crate::controllers::options::marathon::Marathon;
+use crate::controllers::options::options_in_use::{Started, begin};
+use crate::http::tests::{Answer, Service, WRITE, healthy};
+use crate::simulation::world::{self, Faults, World};
+use crate::state::published::Published;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Platform {
+    Mesos,
+    Dcos,
+}
+
+impl Platform {
+    pub(super) const ALL: [Platform; 2] = [Platform::Mesos, Platform::Dcos];
+}
+
+pub(super) struct Installation {
+    pub(super) platform: Platform,
+    pub(super) world: Box<World>,
+    service: Box<Service>,
+    package: Package,
+    /// The options that DC/OS keeps.
+    kept: Value,
+    root: TempDir,
+}
+
+/// Writes stand-ins for all binaries, and builds the real package of them.
+fn build_package(root: &Path) -> Package {
+    for version in ["3.5.32", "3.6.17"] {
+        fs::create_dir(root.join(version)).unwrap();
+        for name in ["etcd", "etcdctl", "etcdutl"] {
+            write_program(
+                &root.join(version).join(name),
+                format!("#!/bin/sh\necho etcd Version: {version}\n"),
+            )
+            .unwrap();
+        }
+    }
+    let archive = "etcd-v3.5.32-linux-amd64.tar.gz";
+    for name in ["etcd-scheduler", "etcd-executor", "dcos-etcd", archive] {
+        write_program(&root.join(name), name).unwrap();
+    }
+    let parts = release::Parts {
+        programs: root.to_owned(),
+        etcd: root.join(archive),
+        etcd_version: "3.5.32".to_owned(),
+        url: "http://127.0.0.1/package".to_owned(),
+    };
+    release::build(&parts, &root.join("package")).unwrap()
+}
+
+impl Installation {
+    pub(super) async fn deploy(platform: Platform, options: &str) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let cluster = world::Service {
+            members: 3,
+            agents: 6,
+            strategy: DeployStrategy::Parallel,
+            replace_after_ms: None,
+            zoned: false,
+        };
+        let mut installation = Installation {
+            platform,
+            world: Box::new(World::new(1, cluster, Faults::NONE)),
+            service: Box::new(healthy()),
+            package: build_package(root.path()),
+            kept: json!({}),
+            root,
+        };
+        let document = installation.document(options);
+        fs::write(installation.options_file(), document.to_string()).unwrap();
+        if platform == Platform::Dcos {
+            installation.kept = document;
+        }
+        let mut model = installation.begin().await;
+        // The simulated master assigns it.
+        model.record.framework_id = None;
+        installation.restart_with(model);
+        installation.world.roll_out().unwrap();
+        installation
+    }
+
+    fn options_file(&self) -> PathBuf {
+        self.root.path().join("options.json")
+    }
+
+    fn environment(&self) -> BTreeMap<String, String> {
+        let root = self.root.path();
+        let variables = match self.platform {
+            Platform::Mesos => json!({
+                "ETCDFW_SCHEDULER__ETCD_DIR": root.join("3.5.32"),
+                "ETCDFW_SCHEDULER__EXECUTOR": root.join("etcd-executor"),
+            }),
+            Platform::Dcos => {
+                let mut app = render::app(&self.package, &self.kept, None, "").unwrap();
+                merged(
+                    app["env"].take(),
+                    &json!({"MARATHON_APP_ID": "/etcd", "ETCDFW_SCHEDULER__ZOOKEEPER": ""}),
+                )
+            }
+        };
+        serde_json::from_value(merged(
+            variables,
+            &json!({"ETCDFW_SCHEDULER__MASTERS": "127.0.0.1:5050"}),
+        ))
+        .unwrap()
+    }
+
+    /// What a start of the scheduler does with its options.
+    async fn begin(&mut self) -> Model {
+        let environment = self.environment();
+        let marathon = Marathon::new(|name| environment.get(name).cloned());
+        let loaded = load(&Sources {
+            file: (self.platform == Platform::Mesos).then(|| self.options_file()),
+            environment: environment.into_iter().collect(),
+            ..Sources::default()
+        })
+        .unwrap();
+        let (executor, etcd) = binaries::sources(&loaded.options).unwrap();
+        let served = Served::preview(
+            &loaded.options,
+            Artifacts::preview(&executor, &etcd).unwrap(),
+        )
+        .await;
+        let state = &mut self.service.state;
+        state.started = Arc::new(Started::with(&loaded, marathon));
+        let model = begin(&state.store, &state.started, &served).unwrap().model;
+        assert_eq!(model.observed.target_errors, [""; 0]);
+        model
+    }
+
+    fn restart_with(&mut self, model: Model) {
+        (self.world.stored, self.world.model) = (model.record.clone(), model);
+        self.world.crash();
+    }
+
+    /// What the CLI sends for a line of `OPTION=VALUE`.
+    fn document(&self, line: &str) -> Value {
+        let mut document = if line.contains("--replace") {
+            json!({})
+        } else {
+            self.kept.clone()
+        };
+        let line = line
+            .replace("SUM", &"a".repeat(64))
+            .replace("ROOT", self.root.path().to_str().unwrap());
+        for (option, text) in line.split(' ').filter_map(|word| word.split_once('=')) {
+            let (section, key) = option.split_once('.').unwrap();
+            document[section][key] = match text {
+                "" => cleared(option),
+                _ => serde_json::from_str(text).unwrap_or_else(|_| text.into()),
+            };
+        }
+        document
+    }
+
+    async fn put(&mut self, line: &str, dry_run: bool) -> Answer {
+        let path = format!(
+            "/v1/configurations/target?dry_run={dry_run}&replace={}",
+            line.contains("--replace")
+        );
+        let body = self.document(line).to_string();
+        let (world, (sender, mut orders)) = (&mut self.world, mpsc::channel(1));
+        self.service.state.commands = sender;
+        let published = Published::of(&world.model, BTreeMap::new(), None, world.now);
+        self.service._published.send_replace(Arc::new(published));
+        let event_loop = async {
+            while let Some(order) = orders.recv().await {
+                let (event, _) =
+                    order.command.judge(&world.model, "alice".into()).unwrap();
+                world.model.apply(event, world.now);
+                order.reply.send(Ok(None)).unwrap();
+            }
+        };
+        tokio::select! {
+            answer = self.service.ask_with("PUT", &path, Some(WRITE), body.into()) => answer,
+            () = event_loop => unreachable!("the service has a sender"),
+        }
+    }
+
+    pub(super) async fn preview(&mut self, line: &str) -> Result<ChangePreview, String> {
+        let answer = self.put(line, true).await;
+        serde_json::from_str(&answer.body).map_err(|_| answer.body)
+    }
+
+    pub(super) async fn apply(&mut self, line: &str) {
+        let store = &self.service.state.store;
+        store
+            .save(&self.world.stored, store.load().unwrap().unwrap().version)
+            .unwrap();
+        if self.platform == Platform::Mesos {
+            let answer = self.put(line, false).await;
+            assert_eq!(answer.status, 200, "{line}: {}", answer.body);
+        } else {
+            self.kept = self.document(line);
+            let model = self.begin().await;
+            self.restart_with(model);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Shows each remedy once on a page, with commands that can be pasted.
+
+use std::collections::BTreeSet;
+
+use etcd_conditions::{Code, Condition, Remedy};
+use maud::{Markup, html};
+
+use super::quantities::{with_code, with_commands};
+use crate::api::doctor::CLI;
+
+/// The advice that a page has so far.
+#[derive(Default)]
+pub(super) struct Remedies {
+    shown: BTreeSet<String>,
+}
+
+impl Remedies {
+    /// As [`etcd_conditions::advice`], without what was rendered before. `None` if nothing is left.
+    pub(super) fn render(&mut self, condition: &Condition) -> Option<Markup> {
+        let mut sentences = Vec::new();
+        for remedy in &condition.remedies {
+            if let Some(refusal) = &remedy.refused {
+                sentences.extend(
+                    self.shown
+                        .insert(refusal.clone())
+                        .then(|| with_code(refusal)),
+                );
+                break;
+            }
+            let commands: String =
+                remedy.actions.iter().map(ToString::to_string).collect();
+            // Conditions may introduce the same commands in other words.
+            let key = if commands.is_empty() {
+                remedy.text.clone()
+            } else {
+                commands
+            };
+            sentences.extend(self.shown.insert(key).then(|| with_command_lines(remedy)));
+        }
+        let (first, rest) = sentences.split_first()?;
+        Some(html! { (first) @for sentence in rest { ". " (sentence) } })
+    }
+}
+
+fn with_command_lines(remedy: &Remedy) -> Markup {
+    with_commands(&remedy.text, |code| {
+        let mut actions = remedy.actions.iter();
+        actions
+            .find(|action| action.to_string() == format!("`{code}`"))?
+            .command_line(CLI)
+    })
+}
+
+/// A pod's waiting reason, without its advice if the list of conditions has that.
+pub(super) fn cause_only(
+    conditions: &[Condition],
+    pod: &str,
+    code: Code,
+    reason: &str,
+) -> Markup {
+    let listed = conditions
+        .iter()
+        .find(|condition| condition.code == code && condition.subject.to_string() == pod);
+    with_code(listed.map_or(reason, |condition| &condition.cause))
+}
