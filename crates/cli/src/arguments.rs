@@ -1,5 +1,6 @@
 //! The command line's grammar, made from the table of requests.
 
+pub(crate) mod guesses;
 pub(crate) mod help;
 mod moment;
 

@@ -250,7 +250,11 @@ async fn change_options(
                     target_id: Some(change.target_id),
                 });
         output.answer(&answer, |change| {
-            update::told(&change, &call.typed(), output.paint)
+            update::told(
+                &change,
+                &update::started(given, &call.typed()),
+                output.paint,
+            )
         })?;
     }
     match given.is_set(arg::WAIT) {

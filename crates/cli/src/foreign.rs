@@ -66,7 +66,19 @@ pub(crate) fn judge_file(
 }
 
 /// Words of other tools, and what does it here.
-const WORDS: [(&str, &str); 6] = [
+const WORDS: [(&str, &str); 9] = [
+    (
+        "ui",
+        "For the web UI, open the scheduler's URL in a browser. On DC/OS, that is /service/NAME/.",
+    ),
+    (
+        "upgrade",
+        "To upgrade, run `update start` with --package-version, or with the options of another etcd.",
+    ),
+    (
+        "rollback",
+        "To undo the last change of options, run `update cancel`.",
+    ),
     ("scale", "To scale, run `update start --set node.count=5`."),
     (
         "compact",

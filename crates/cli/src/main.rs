@@ -16,7 +16,7 @@ mod samples;
 
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::error::ErrorKind;
 use console::Term;
 
 use crate::arguments::help::EXAMPLE_PREFIX;
@@ -81,13 +81,8 @@ fn not_understood(call: &Call, error: &clap::Error, output: &Output) -> ExitCode
     ];
     let typed = format!(" {} ", words.join(" "));
     let json = json.iter().any(|it| typed.contains(&format!(" {it} ")));
-    let mut text = text.trim_end().trim_start_matches("error: ").to_owned();
-    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
-        && let Some(place) = words.iter().position(|it| it == word)
-        && let Some(here) = foreign::here(&words[..place], word)
-    {
-        text = format!("unrecognized subcommand '{word}'. {here}");
-    }
+    let text = arguments::guesses::explain(error, &words)
+        .unwrap_or_else(|| text.trim_end().trim_start_matches("error: ").to_owned());
     ended(call, json, Err(Failure::Usage(text)))
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList, BackupState, RecoveryRange};
-use etcd_api::summary::bytes as mb;
+use etcd_api::keys::size;
 use sha2::{Digest, Sha256};
 
 use crate::client::request::Request;
@@ -46,9 +46,7 @@ pub(crate) async fn run(
         }
         Some(CommandId::BackupVerify) => verify(client, given).await?,
         _ if given.is_set(arg::VERIFY) => {
-            let created = create(client).await?;
-            let command = Given::to(CommandId::BackupVerify.ask());
-            verify(client, &command.with_value(arg::ID, &created.id)).await?
+            verify_once(client, &create(client).await?).await?
         }
         _ => create(client).await?,
     };
@@ -199,8 +197,8 @@ async fn follow(client: &Client, mut backup: Backup) -> Result<Backup, Failure> 
     while backup.state == BackupState::Running {
         let copied = format!(
             "{} of {}",
-            mb(backup.copied_bytes),
-            mb(backup.database_bytes)
+            size(backup.copied_bytes),
+            size(backup.database_bytes)
         );
         display.show(vec![
             Row::working("backup", "copying data", &copied)
@@ -293,6 +291,44 @@ async fn start_when_free(client: &Client, request: &Request) -> Result<Backup, F
 /// Begins a verification, and waits for its end.
 async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
     let begun = start_when_free(client, &Request::of(given)).await?;
+    wait_for_verification(client, &begun).await
+}
+
+/// Waits for the scheduler's own verification of a new backup, and asks for one only if there is none.
+async fn verify_once(client: &Client, created: &Backup) -> Result<Backup, Failure> {
+    let command =
+        Given::to(CommandId::BackupVerify.ask()).with_value(arg::ID, &created.id);
+    for attempt in 1..=START_ATTEMPTS {
+        let backup = poll(client, &created.id).await?;
+        if backup.is_being_verified || backup.verified.is_some() {
+            break;
+        }
+        match client.ask(&Request::of(&command)).await {
+            Ok(_) => break,
+            Err(Failure::Refused(busy))
+                if busy.status == 409 && attempt < START_ATTEMPTS =>
+            {
+                progress(&busy.text);
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    wait_for_verification(
+        client,
+        &Backup {
+            verified: None,
+            ..created.clone()
+        },
+    )
+    .await
+}
+
+/// `begun` is the backup as it was before the verification.
+async fn wait_for_verification(
+    client: &Client,
+    begun: &Backup,
+) -> Result<Backup, Failure> {
     let mut backup = poll(client, &begun.id).await?;
     while backup.is_being_verified {
         progress("a task restores the backup");
@@ -364,7 +400,7 @@ async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failu
                         received += piece.len() as u64;
                         part.write(piece)?;
                         display.show(vec![
-                            Row::working("backup", "downloading", &mb(received))
+                            Row::working("backup", "downloading", &size(received))
                                 .with_count(received, total),
                         ]);
                     }
@@ -436,8 +472,8 @@ pub(crate) fn drawn(backup: &Backup) -> String {
             "archive: {}\nrevision: {} or later\nsize: {}, archive {}\nsha256: {}\nfrom: {}, etcd {}, cluster {}\n",
             content.location,
             content.revision,
-            mb(backup.database_bytes),
-            mb(content.archive_bytes),
+            size(backup.database_bytes),
+            size(content.archive_bytes),
             content.archive_sha256,
             if content.pod.is_empty() {
                 "elsewhere"
@@ -591,7 +627,7 @@ fn row(backup: &Backup) -> [Cell; 7] {
         Cell::plain(&backup.id),
         state,
         verified,
-        Cell::plain(mb(backup.database_bytes)),
+        Cell::plain(size(backup.database_bytes)),
         Cell::maybe(revision.as_deref()),
         Cell::maybe(content.map(|it| it.etcd_version.as_str())),
         Cell::plain(&backup.by),
@@ -642,9 +678,9 @@ mod tests {
         (list.is_own_disk, list.next_at_ms) = (false, Some(0));
         let expected = "Store: file:///backups\n\
             Next backup: 1970-01-01T00:00:00.000Z, 1970-01-01T00:01:00.000Z\n\n\
-            BACKUP  STATE     VERIFIED  SIZE  REVISION  ETCD    BY\n\
-            1       complete  no        3 MB  7         3.6.17  alice\n\
-            2       failed    -         3 MB  -         -       alice\n";
+            BACKUP  STATE     VERIFIED  SIZE     REVISION  ETCD    BY\n\
+            1       complete  no        3072 kB  7         3.6.17  alice\n\
+            2       failed    -         3072 kB  -         -       alice\n";
         assert_eq!(listed(&list, Paint::Plain), expected);
         list.backups[0].doubt = Some("it has 3 keys, and 0 has 9".into());
         list.backups[1].earlier_store = Some("file:///old".into());

@@ -1,7 +1,7 @@
 //! Options and versions of a service that DC/OS keeps: they change through Cosmos.
 
 use etcd_api::asks::{Given, arg};
-use etcd_api::configurations::TargetChange;
+use etcd_api::configurations::{ChangePreview, TargetChange};
 use etcd_config::merged;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -36,6 +36,10 @@ struct Package {
 
 const UNCHECKED: &str = "The scheduler does not answer, so the options are not checked yet. \
                          `status` shows whether the scheduler accepts them.";
+
+/// The running scheduler cannot know what another package contains.
+const OTHER_PACKAGE: &str = "Another package version brings its own executor, and its own etcd unless etcd.uri is set. \
+    Each member restarts once for them, whatever the options need.";
 
 /// Asks Cosmos for the service.
 ///
@@ -90,7 +94,7 @@ pub(crate) async fn update(
     {
         return Err(Failure::Usage(update::NOTHING_GIVEN.to_owned()));
     }
-    let mut told = update::started(typed);
+    let mut told = update::started(given, typed);
     let (mut restarts, mut changed) = (true, Vec::new());
     if let Some(options) = &mut options {
         let present = describe(client, service).await?;
@@ -107,6 +111,13 @@ pub(crate) async fn update(
         let whole = whole.unwrap_or_default();
         end_permission(&whole, options);
         let whole = merged(whole, options);
+        // Not left to the scheduler, since a change also goes ahead if that does not answer.
+        if let Some(refusal) = etcd_config::load::validate_environment(&whole).first() {
+            return Err(Failure::NotDone(format!(
+                "{} is refused: {}",
+                refusal.option, refusal.reason
+            )));
+        }
         if !given.is_set(arg::REPLACE)
             && let Ok(current) = client
                 .read::<Value>(&Request::get(&[
@@ -130,13 +141,14 @@ pub(crate) async fn update(
                 return output.print(&laid_out(&answer)).map(|()| None);
             }
             Ok(answer) => {
-                let mut change: TargetChange = answer.parse()?;
+                let mut preview: ChangePreview = answer.parse()?;
+                let change = &mut preview.change;
                 restarts = !change.changes.is_empty()
                     || given.optional(arg::PACKAGE_VERSION).is_some();
-                changed = update::changed_options(&change);
-                confirm_protections(&change, options);
+                changed = update::changed_options(change);
+                confirm_protections(change, options);
                 change.dry_run = given.is_set(arg::DRY_RUN);
-                told = update::told(&change, typed, output.paint);
+                told = update::told(&preview, &told, output.paint);
             }
             // New options may be what a scheduler needs that does not start.
             Err(failure) if failure.may_pass() && !given.is_set(arg::DRY_RUN) => {
@@ -145,12 +157,13 @@ pub(crate) async fn update(
             Err(failure) => return Err(failure),
         }
     }
+    if given.is_set(arg::DRY_RUN) && options.is_none() {
+        told = "Dry run: nothing was changed. `update package-versions` lists the versions that DC/OS allows.".to_owned();
+    }
+    if given.optional(arg::PACKAGE_VERSION).is_some() {
+        told = format!("{OTHER_PACKAGE}\n\n{told}");
+    }
     if given.is_set(arg::DRY_RUN) {
-        if options.is_none() {
-            told = "Dry run: nothing was changed. `update package-versions` lists the versions \
-                    that DC/OS allows."
-                .to_owned();
-        }
         return output.prose(&told).map(|()| None);
     }
     let body = json!({

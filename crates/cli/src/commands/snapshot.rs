@@ -130,6 +130,9 @@ impl<'a> Part<'a> {
     /// Fails if the target exists, before gigabytes are sent.
     pub(crate) fn of(to: &'a Given) -> Result<Self, Failure> {
         let target = to.file("file");
+        if target == Path::new("-") {
+            return Err(Failure::Usage("this command checks the data before it creates the file, so it cannot write to stdout. Name a file".to_owned()));
+        }
         if !to.is("force") && fs::symlink_metadata(target).is_ok() {
             return Err(exists(target));
         }

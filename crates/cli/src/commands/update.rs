@@ -4,10 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use etcd_api::asks::{Given, arg};
-use etcd_api::configurations::{OptionChange, TargetChange};
-use etcd_config::load::{
-    Origin, cleared, duplicate_warnings, read_document, read_limited,
-};
+use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
+use etcd_config::load::{Origin, cleared, file_remarks, read_document, read_limited};
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -15,7 +13,7 @@ use crate::client::request::{DRY_RUN, Request};
 use crate::failure::Failure;
 use crate::output::table::{self, Cell};
 use crate::output::tree;
-use crate::output::{Paint, one_line};
+use crate::output::{Paint, one_line, wrap};
 
 /// As in the SDK, these names mean the standard input.
 const STANDARD_INPUT: [&str; 2] = ["stdin", "-"];
@@ -138,26 +136,28 @@ pub(crate) fn read(path: &Path) -> Result<(String, Value), Failure> {
         ))
     })?;
     read_document(&bytes, &Origin::File(path.to_owned()))
-        .inspect(|(text, _)| {
-            duplicate_warnings(text)
+        .inspect(|_| {
+            file_remarks(&bytes)
                 .iter()
-                .for_each(|warning| eprintln!("warning: {warning}"))
+                .for_each(|line| eprintln!("{line}"))
         })
         .map_err(|why| Failure::Usage(why.to_string()))
 }
 
-/// The text for a change that was accepted, or for a dry run.
-pub(crate) fn told(change: &TargetChange, typed: &str, paint: Paint) -> String {
+/// The text for a change that was accepted, which ends with `started`, or for a dry run.
+pub(crate) fn told(preview: &ChangePreview, started: &str, paint: Paint) -> String {
+    let change = &preview.change;
     let mut text = String::new();
     if change.changes.is_empty() {
         text.push_str("Nothing changes: the service already has these options.");
     } else {
         text.push_str(&changes(&change.changes, paint));
     }
-    if let Some(restarts) = change.restarts() {
+    for restarts in preview.member_changes() {
         text.push_str(&format!("\n\n{restarts}"));
     }
     for (title, lines) in [
+        ("The change waits for", &preview.waits_for),
         ("Client impact", &change.client_impact),
         ("Warnings", &change.warnings),
     ] {
@@ -170,13 +170,16 @@ pub(crate) fn told(change: &TargetChange, typed: &str, paint: Paint) -> String {
     if change.dry_run {
         text.push_str("\n\nDry run: nothing was changed.");
     } else if !change.changes.is_empty() {
-        text.push_str(&format!("\n\n{}", started(typed)));
+        text.push_str(&format!("\n\n{started}"));
     }
     text
 }
 
 /// The SDK's sentence.
-pub(crate) fn started(typed: &str) -> String {
+pub(crate) fn started(given: &Given, typed: &str) -> String {
+    if given.is_set(arg::WAIT) {
+        return "Update started.".to_owned();
+    }
     format!("Update started. Please use `{typed} update status` to view progress.")
 }
 
@@ -190,16 +193,28 @@ pub(crate) fn changed_options(change: &TargetChange) -> Vec<String> {
 
 /// The table of changes.
 pub(crate) fn changes(changes: &[OptionChange], paint: Paint) -> String {
+    let columns = wrap::columns(&console::Term::stdout());
+    // The two values share what the names and two gaps leave.
+    let names = changes
+        .iter()
+        .map(|change| change.option.len())
+        .max()
+        .unwrap_or(0);
+    let longest = columns.map_or(table::LONGEST_CELL, |columns| {
+        columns.saturating_sub(names + 4) / 2
+    });
     let rows = changes.iter().map(|change| {
         [
             Cell::plain(&change.option),
-            Cell::plain(change.from.to_string()),
-            Cell::plain(change.to.to_string()),
+            Cell::shortened(&change.from.to_string(), longest),
+            Cell::shortened(&change.to.to_string(), longest),
             Cell::plain(one_line(&change.meaning)),
         ]
     });
     let heads = ["option", "from", "to", "what it means"];
-    table::drawn(heads, rows, paint).trim_end().to_owned()
+    table::drawn_within(heads, rows, paint, columns)
+        .trim_end()
+        .to_owned()
 }
 
 #[cfg(test)]
@@ -232,7 +247,14 @@ mod tests {
     fn what_is_told() {
         #[track_caller]
         fn check(change: &TargetChange, expected: &[&str]) {
-            let told = told(change, "dcos etcd", Paint::Plain);
+            let told = told(
+                &change.clone().into(),
+                &started(
+                    &Given::to(etcd_api::asks::CommandId::UpdateStart.ask()),
+                    "dcos etcd",
+                ),
+                Paint::Plain,
+            );
             let lines: Vec<&str> = told.lines().map(str::trim_end).collect();
             assert_eq!(lines, expected);
         }
@@ -270,8 +292,27 @@ mod tests {
         );
         let mut back = change(true, &mem);
         (back.restarts_members, back.order) = (false, Vec::new());
-        let told = told(&back, "dcos etcd", Paint::Plain);
+        let told = told(&back.into(), "", Paint::Plain);
         assert!(told.contains("No restart needed"), "{told}");
+    }
+
+    #[test]
+    fn rounds_replacements_and_waits_are_shown_and_long_values_shortened() {
+        let mut preview =
+            ChangePreview::from(change(true, &[("etcd.tls_extra_names", 0, 0)]));
+        preview.change.changes[0].to = "name,".repeat(10_000).into();
+        preview.replaced = vec!["etcd-2".into()];
+        preview.restart_rounds = 3;
+        preview.waits_for = vec!["a backup".into()];
+        let text = told(&preview, "", Paint::Plain);
+        for expected in [
+            "replaced in this order: etcd-2\n",
+            "restart in 3 rounds",
+            "waits for:\n- a backup",
+        ] {
+            assert!(text.contains(expected), "{text}");
+        }
+        assert!(text.len() < 1000, "{text}");
     }
 
     #[test]

@@ -49,7 +49,7 @@ fn drawn(usage: &Usage, has_bars: bool) -> String {
             format!("{:5.1} %", it.share * 100.0),
             if has_bar { bar(it) } else { String::new() },
         ]
-        .map(Cell::plain)
+        .map(|text| Cell::shortened(&text, table::LONGEST_CELL))
     });
     let heads = ["PREFIX", "KEYS", "NOW", "OLD REVISIONS", "SHARE", ""];
     format!(

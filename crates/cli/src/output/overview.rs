@@ -190,14 +190,14 @@ fn newest_backup(status: &ServiceStatus) -> String {
         };
         return format!("Newest backup: none{since}");
     };
-    let seconds = status.at_ms.saturating_sub(at) / 1000;
+    let age = etcd_api::summary::duration(status.at_ms.saturating_sub(at));
     let continuous = status.recovery_point_ms.map(|point| {
         let seconds = status.at_ms.saturating_sub(point) / 1000;
         format!(
             "\nContinuous backup: RPO {seconds} s (the writes that are lost if all members fail)"
         )
     });
-    format!("Newest backup: {}, {seconds} s ago", utc::text(at))
+    format!("Newest backup: {}, {age} ago", utc::text(at))
         + &continuous.unwrap_or_default()
 }
 

@@ -5,6 +5,9 @@ use crate::output::{Paint, Tone};
 /// Between two columns.
 const GAP: &str = "  ";
 
+/// Characters of a key or a value, if no terminal limits them.
+pub(crate) const LONGEST_CELL: usize = 100;
+
 /// One cell.
 #[derive(Clone, Debug)]
 pub(crate) struct Cell {
@@ -20,6 +23,19 @@ impl Cell {
     pub(crate) fn plain(text: impl Into<String>) -> Self {
         let text = text.into();
         Cell { text, tone: None }
+    }
+
+    /// Text without its middle, if it has more than `longest` characters. URLs and keys often differ only at their end.
+    pub(crate) fn shortened(text: &str, longest: usize) -> Self {
+        const GAP_MARK: &str = "...";
+        const SHORTEST: usize = 15;
+        let (length, longest) = (text.chars().count(), longest.max(SHORTEST));
+        if length <= longest {
+            return Cell::plain(text);
+        }
+        let kept = (longest - GAP_MARK.len()) / 2;
+        let (start, end) = (text.chars().take(kept), text.chars().skip(length - kept));
+        Cell::plain(start.chain(GAP_MARK.chars()).chain(end).collect::<String>())
     }
 
     /// Text that may be missing.

@@ -78,7 +78,7 @@ fn a_healthy_cluster_with_failing_backups() {
         etcd (scheduler 0.1.0)
         Mesos: connected since 2023-11-14T21:56:40.000Z, framework f-1
         Cluster: created, id c0
-        Newest backup: 2023-11-14T22:03:20.000Z, 600 s ago
+        Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
     .assert_eq(&screen(&service));
@@ -113,7 +113,7 @@ fn one_fault_with_a_long_cause() {
           too many open files in the system; the same error was repeated 14 times since
           the last start of the member (for 45 s; replacement in 5 min)
 
-        Newest backup: 2023-11-14T22:03:20.000Z, 600 s ago
+        Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
     .assert_eq(&screen(&service));
@@ -182,7 +182,7 @@ fn a_lost_quorum() {
         etcd-2  voter  failing  192.168.100.102  -       -        0         -
           agent 192.168.100.102 is unreachable. Its etcd may still run (for 45 s)
 
-        Newest backup: 2023-11-14T22:03:20.000Z, 600 s ago
+        Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
     .assert_eq(&screen(&service));
@@ -214,7 +214,7 @@ fn a_scheduler_that_is_cut_off() {
         etcd-1  voter  unknown  192.168.100.101  -     -        0         -
         etcd-2  voter  unknown  192.168.100.102  -     -        0         -
 
-        Newest backup: 2023-11-14T22:03:20.000Z, 600 s ago
+        Newest backup: 2023-11-14T22:03:20.000Z, 10 min ago
         Continuous backup: RPO 2 s (the writes that are lost if all members fail)
     "#]]
     .assert_eq(&screen(&service));

@@ -1,0 +1,67 @@
+//! Names the real command for a word or flag that exists, but elsewhere.
+
+use clap::error::{ContextKind, ErrorKind};
+use etcd_api::asks::{ASKS, Ask};
+
+use crate::foreign;
+
+/// A better message than clap's, which suggests only by spelling. `words` are the arguments as typed.
+pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<String> {
+    if error.kind() == ErrorKind::UnknownArgument
+        && error.get(ContextKind::InvalidArg)?.to_string() == "--wait"
+    {
+        return Some(
+            "this command has no --wait. To follow a plan, run `plan watch PLAN`."
+                .to_owned(),
+        );
+    }
+    let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    let position = words.iter().position(|typed| typed.as_ref() == word)?;
+    let advice = foreign::here(&words[..position], &word).map(str::to_owned);
+    let advice = advice.or_else(|| commands_named(&word, position == 0))?;
+    Some(format!("unrecognized subcommand '{word}'. {advice}"))
+}
+
+/// After a group, the commands of other groups would mislead: `pod delete` is not `backup delete`.
+fn commands_named(word: &str, is_first: bool) -> Option<String> {
+    let is_named = |ask: &&Ask| {
+        ask.words == word
+            || is_first
+                && ask.command().1.is_none()
+                && ask.words.ends_with(&format!(" {word}"))
+    };
+    let commands: Vec<String> = ASKS
+        .iter()
+        .filter(is_named)
+        .map(|ask| format!("`{}`", ask.words))
+        .collect();
+    (!commands.is_empty() && !word.is_empty())
+        .then(|| format!("Did you mean {}?", commands.join(" or ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn advice(line: &str) -> Option<String> {
+        let words: Vec<&str> = line.split(' ').collect();
+        let grammar = crate::arguments::grammar().no_binary_name(true);
+        explain(&grammar.try_get_matches_from(&words).unwrap_err(), &words)
+    }
+
+    #[test]
+    fn natural_guesses_name_the_real_command() {
+        for (line, expected) in [
+            ("replace etcd-2", "Did you mean `pod replace`?"),
+            ("drain host", "Did you mean `agent drain`?"),
+            ("backup restore latest", "Did you mean `restore`?"),
+            ("snapshot restore etcd.db", "Did you mean `restore`?"),
+            ("ui", "web UI"),
+            ("plan resume switch-tls --wait", "`plan watch PLAN`"),
+        ] {
+            assert!(advice(line).unwrap().contains(expected), "{line}");
+        }
+        assert_eq!(advice("staus"), None);
+        assert_eq!(advice("plan delete"), None);
+    }
+}
