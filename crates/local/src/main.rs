@@ -1,6 +1,7 @@
 //! The `etcd-local` program.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -32,6 +33,14 @@ enum Do {
     /// Emulate the parts of DC/OS that the dcos clients talk to. `up` starts it.
     #[command(hide = true)]
     Gateway(gateway::GatewayArguments),
+    /// Print the variables for etcdctl. The file `env` runs it.
+    #[command(hide = true)]
+    ClientEnv {
+        #[arg(long)]
+        root: PathBuf,
+        service: String,
+        programs: PathBuf,
+    },
     /// Fail, and say why, if agents on this machine cannot enforce limits.
     #[command(hide = true)]
     CanIsolate,
@@ -95,6 +104,11 @@ fn run(command: Do) -> anyhow::Result<()> {
         Do::Down(arguments) => up::down(&arguments),
         Do::Status(arguments) => up::status(&arguments),
         Do::Gateway(arguments) => gateway::run(&arguments),
+        Do::ClientEnv {
+            root,
+            service,
+            programs,
+        } => up::print_client_env(&root, &service, &programs),
         Do::CanIsolate => mesos::Isolation::Linux.check(),
         Do::BuildMesos => {
             let cache = cache_directory()?;

@@ -134,18 +134,39 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
         drop(lock);
         if arguments.no_install {
             say(&format!(
+                "web UI, once installed: {}",
+                progress::page(&layout, &service)
+            ));
+            say(&format!(
                 "next: {}; dcos package install etcd",
                 env::source_command(&layout)
             ));
             return Ok(());
         }
         let status = progress::wait_until_healthy(&layout, &service).await?;
-        if progress::endpoints(&status).starts_with("https:") {
-            client::issue(&layout, &programs, &service)?;
-        }
+        client::ensure_certificates(
+            &layout,
+            &programs,
+            &service,
+            &progress::endpoints(&status),
+        )
+        .await?;
         env::write(&layout, &service, Some(&status), &programs, &etcd.etcdctl())?;
         // `| head` closes the pipe early, which is no error.
         let _ = progress::write_summary(&mut io::stdout(), &layout, &status);
+        Ok(())
+    })
+}
+
+/// Prints the variables with which `etcdctl` reaches the members as they are now. The file `env` evaluates them.
+pub fn print_client_env(root: &Path, service: &str, programs: &Path) -> Result<()> {
+    let layout = Layout::open(root)?;
+    on_runtime(async {
+        let endpoints = progress::endpoints(&progress::fetch(&layout, service).await?);
+        if !endpoints.is_empty() {
+            client::ensure_certificates(&layout, programs, service, &endpoints).await?;
+            print!("{}", env::client_variables(&layout, &endpoints));
+        }
         Ok(())
     })
 }

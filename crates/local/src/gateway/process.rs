@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs::{self, OpenOptions};
+use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -81,7 +82,16 @@ pub(super) async fn supervise(
                 let why = format!("{status}\n{}", last_lines(&log, 6));
                 (!NOT_HEALED_BY_A_RESTART.contains(&code), why)
             }
-            Err(error) => (true, format!("{error:#}")),
+            Err(error) => {
+                // As with Mesos, `dcos task log` has the reason.
+                let log = services.layout.scheduler_log(service.name());
+                let _ = fs::File::options()
+                    .create(true)
+                    .append(true)
+                    .open(log)
+                    .and_then(|mut log| writeln!(log, "{error:#}"));
+                (true, format!("{error:#}"))
+            }
         };
         eprintln!("the scheduler of {} ended: {why}", service.name());
         services.note_failure(&service, Some(why));

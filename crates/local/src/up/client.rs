@@ -3,15 +3,50 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_api::asks::CommandId;
 
 use super::env::OF_OTHER_CLUSTERS;
+use super::install;
 use crate::layout::Layout;
+
+/// Well within the year for which a client certificate is valid.
+const RENEW_AFTER: Duration = Duration::from_hours(30 * 24);
+
+/// Provides the certificates that these endpoints need, unless they exist for the current CA.
+pub(super) async fn ensure_certificates(
+    layout: &Layout,
+    programs: &Path,
+    service: &str,
+    endpoints: &str,
+) -> Result<()> {
+    if !endpoints.starts_with("https:") {
+        return Ok(());
+    }
+    let request = install::get(
+        layout,
+        &format!("/service/{service}{}", CommandId::TlsAuthority.ask().path),
+    )?;
+    let authority = request.send().await?.error_for_status()?.bytes().await?;
+    // Several shells may read the file `env` at once.
+    let lock = fs::File::create(layout.client_directory().with_extension("lock"))?;
+    lock.lock()?;
+    let marker = layout.client_directory().join("issued-by");
+    let issued = fs::metadata(&marker).and_then(|metadata| metadata.modified());
+    let is_recent =
+        issued.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < RENEW_AFTER));
+    if !is_recent || fs::read(&marker)? != authority {
+        issue(layout, programs, service)?;
+        fs::write(marker, authority)?;
+    }
+    Ok(())
+}
 
 /// Has `dcos-etcd` make a new key and certificate. An older one may be of an earlier cluster.
 /// Members that sign for themselves let in everyone, and there is only their own certificate.
-pub(super) fn issue(layout: &Layout, programs: &Path, service: &str) -> Result<()> {
+fn issue(layout: &Layout, programs: &Path, service: &str) -> Result<()> {
     let directory = layout.client_directory();
     // There may be none.
     let _ = fs::remove_dir_all(&directory);

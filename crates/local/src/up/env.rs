@@ -9,6 +9,7 @@ use etcd_api::status::ServiceStatus;
 use super::client::AUTHORITY;
 use super::{dcos_client, progress};
 use crate::layout::Layout;
+use crate::programs::HelperProgram;
 
 /// What leads `dcos-etcd` or `etcdctl` to another cluster, or fits only that one. `ETCDFW_URL` counts
 /// before `DCOS_URL`, so a command for this machine would go there.
@@ -42,6 +43,39 @@ pub(super) fn write(
         Some(status) => progress::endpoints(status),
         None => default_endpoints(layout)?,
     };
+    let client = client_variables(layout, &endpoints);
+    let refresh = format!(
+        "eval \"$({} client-env --root {} {} {} 2>/dev/null)\"",
+        quoted(HelperProgram::find()?.path().as_os_str()),
+        quoted(layout.root().as_os_str()),
+        quoted(OsStr::new(service)),
+        quoted(programs.as_os_str())
+    );
+    // For the usual name, `dcos config set etcd.service_name` decides.
+    let name = match service {
+        "etcd" => String::new(),
+        name => format!("export DCOS_ETCD_SERVICE_NAME={name}\n"),
+    };
+    let text = format!(
+        "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
+         export MESOS_MASTER={}\n{client}{refresh}\n\
+         export PATH={}:{}:\"$PATH\"\n",
+        OF_OTHER_CLUSTERS.join(" "),
+        layout.gateway_address(),
+        layout.token()?,
+        layout.master_address(),
+        quoted(programs.as_os_str()),
+        quoted(dcos_client::directory(layout).as_os_str()),
+    );
+    let directory = dcos_client::directory(layout);
+    std::fs::create_dir_all(&directory)?;
+    let script = wrapper_script(&layout.with_names()?, etcdctl);
+    etcd_launch::write_program(&directory.join("etcdctl"), script)?;
+    layout.write_private(&layout.root().join("env"), &text)
+}
+
+/// The shell commands that point `etcdctl` at these members.
+pub(super) fn client_variables(layout: &Layout, endpoints: &str) -> String {
     let is_secure = endpoints.starts_with("https:");
     let files = [
         ("CACERT", AUTHORITY),
@@ -56,27 +90,10 @@ pub(super) fn write(
             format!("export ETCDCTL_{name}={}\n", quoted(file.as_os_str()))
         })
         .collect();
-    // For the usual name, `dcos config set etcd.service_name` decides.
-    let name = match service {
-        "etcd" => String::new(),
-        name => format!("export DCOS_ETCD_SERVICE_NAME={name}\n"),
-    };
-    let text = format!(
-        "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
-         export MESOS_MASTER={}\nexport ETCDCTL_ENDPOINTS={endpoints}\n{tls}\
-         export PATH={}:{}:\"$PATH\"\n",
-        OF_OTHER_CLUSTERS.join(" "),
-        layout.gateway_address(),
-        layout.token()?,
-        layout.master_address(),
-        quoted(programs.as_os_str()),
-        quoted(dcos_client::directory(layout).as_os_str()),
-    );
-    let directory = dcos_client::directory(layout);
-    std::fs::create_dir_all(&directory)?;
-    let script = wrapper_script(&layout.with_names()?, etcdctl);
-    etcd_launch::write_program(&directory.join("etcdctl"), script)?;
-    layout.write_private(&layout.root().join("env"), &text)
+    format!(
+        "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY\nexport ETCDCTL_ENDPOINTS={}\n{tls}",
+        quoted(OsStr::new(endpoints))
+    )
 }
 
 /// Where members will listen if the package is installed with its default options.
@@ -96,7 +113,7 @@ pub(super) fn source_command(layout: &Layout) -> String {
 /// One word for a shell.
 pub(super) fn quoted(word: &OsStr) -> String {
     let word = word.display().to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word,
         false => format!("'{}'", word.replace('\'', r"'\''")),

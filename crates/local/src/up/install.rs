@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use etcd_config::load::{Origin, duplicate_warnings, read_document};
+use etcd_config::load::{Origin, file_remarks, read_document};
 use etcd_universe::release::{self, Parts, VERSION};
 use etcd_universe::{Package, render, schema};
 use serde_json::{Value, json};
@@ -82,10 +82,10 @@ impl Wanted {
     ) -> Result<Self> {
         let read = |path: &Path| -> Result<Value> {
             let text = fs::read(path).or_cannot("read", path)?;
-            let (text, options) = read_document(&text, &Origin::File(path.to_owned()))?;
-            duplicate_warnings(&text)
+            let (_, options) = read_document(&text, &Origin::File(path.to_owned()))?;
+            file_remarks(&text)
                 .iter()
-                .for_each(|warning| eprintln!("warning: {warning}"));
+                .for_each(|line| eprintln!("{line}"));
             Ok(options)
         };
         let options = options.map(read).transpose()?;
@@ -120,7 +120,9 @@ impl Wanted {
                     "appId": id, "packageVersion": VERSION,
                     "replace": options.is_some(), "options": options,
                 });
-                eprintln!("the package etcd is installed; updating it to {VERSION}");
+                eprintln!(
+                    "the package etcd is installed; applying any changed binaries and options"
+                );
                 post(layout, "/cosmos/service/update", "service.update", &body).await?;
             }
         }
@@ -181,11 +183,22 @@ pub(super) async fn wait_for_gateway(
     Ok(())
 }
 
-/// Why the scheduler of a service exited, unless it has been started again.
-pub(super) async fn failure(layout: &Layout, service: &str) -> Option<String> {
+async fn app(layout: &Layout, service: &str) -> Option<Value> {
     let request = get(layout, &format!("/marathon/v2/apps/{service}")).ok()?;
     let answer = request.send().await.ok()?.text().await.ok()?;
-    let answer: Value = serde_json::from_str(&answer).ok()?;
+    serde_json::from_str(&answer).ok()
+}
+
+/// Whether the scheduler from before an update may still be the one that answers.
+pub(super) async fn is_deploying(layout: &Layout, service: &str) -> bool {
+    app(layout, service)
+        .await
+        .is_some_and(|answer| answer.pointer("/app/deployments/0").is_some())
+}
+
+/// Why the scheduler of a service exited, unless it has been started again.
+pub(super) async fn failure(layout: &Layout, service: &str) -> Option<String> {
+    let answer = app(layout, service).await?;
     let message = answer.pointer("/app/lastTaskFailure/message")?;
     message.as_str().map(str::to_owned)
 }

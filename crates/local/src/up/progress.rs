@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use etcd_api::status::{ClusterState, PodStatus, ServiceStatus};
+use etcd_api::status::{ClusterState, PlanSummary, PodStatus, ServiceStatus};
 use reqwest::StatusCode;
 
 use super::{env, install};
@@ -56,7 +56,27 @@ pub(crate) fn is_healthy(status: &ServiceStatus) -> bool {
         && status.pods.iter().all(|pod| pod.healthy)
 }
 
-/// Waits until all members are healthy, with one line for each step.
+/// The plans that carry out a change of options or binaries.
+fn rollouts(status: &ServiceStatus) -> impl Iterator<Item = &PlanSummary> {
+    let plans = status.plans.iter();
+    plans.filter(|plan| ["deploy", "update", "switch-tls"].contains(&plan.name.as_str()))
+}
+
+/// Whether a change continues without an operator.
+fn is_changing(status: &ServiceStatus) -> bool {
+    let switches_auth = |plan: &PlanSummary| {
+        plan.waiting
+            .as_ref()
+            .is_some_and(|waiting| waiting.code == "switching_auth")
+    };
+    let mut unfinished = rollouts(status)
+        .filter(|plan| plan.has_work() || switches_auth(plan))
+        .peekable();
+    unfinished.peek().is_some()
+        && unfinished.all(|plan| plan.status != "WAITING" || switches_auth(plan))
+}
+
+/// Waits until all members are healthy and each change is complete or paused, with one line for each step.
 pub(crate) async fn wait_until_healthy(
     layout: &Layout,
     service: &str,
@@ -64,11 +84,23 @@ pub(crate) async fn wait_until_healthy(
     let started = Instant::now();
     let mut told = Told::default();
     while started.elapsed() < HEALTHY_WITHIN {
+        let is_deploying = install::is_deploying(layout, service).await;
         match fetch(layout, service).await {
             Ok(status) => {
                 told.tell(steps(&status), started);
-                if is_healthy(&status) {
-                    return Ok(status);
+                if is_healthy(&status) && !is_deploying {
+                    if let Some(plan) =
+                        rollouts(&status).find(|plan| plan.status == "ERROR")
+                    {
+                        bail!(
+                            "the cluster is healthy, but the last change was refused or has failed. For the reason, run: {}; dcos-etcd plan status {}",
+                            env::source_command(layout),
+                            plan.name
+                        );
+                    }
+                    if !is_changing(&status) {
+                        return Ok(status);
+                    }
                 }
                 let waiting = status.waiting.as_ref();
                 if waiting.is_some_and(|waiting| waiting.code == "uninstalled") {
@@ -91,7 +123,7 @@ pub(crate) async fn wait_until_healthy(
         tokio::time::sleep(LOOK_AGAIN).await;
     }
     bail!(
-        "the cluster is not healthy after {} s. The scheduler keeps trying. Run make status to \
+        "the cluster is not ready after {} s. The scheduler keeps trying. Run make status to \
          see what it waits for.\nLast lines of the scheduler's log {}:\n{}",
         HEALTHY_WITHIN.as_secs(),
         layout.scheduler_log(service).display(),
@@ -121,8 +153,14 @@ fn steps(status: &ServiceStatus) -> Vec<Step> {
         kind: waiting.code.clone(),
         text: waiting.text.clone(),
     });
+    let change = (is_healthy(status) && is_changing(status)).then(|| Step {
+        who: "change".to_owned(),
+        kind: String::new(),
+        text: status.headline(),
+    });
     service
         .into_iter()
+        .chain(change)
         .chain(status.pods.iter().map(pod_step))
         .collect()
 }
@@ -243,12 +281,16 @@ pub(crate) fn endpoints(status: &ServiceStatus) -> String {
         .iter()
         .filter_map(|pod| pod.client_url.as_deref())
         .collect();
+    // During a TLS switch all members accept http while any needs it, and etcdctl cannot mix schemes.
+    if urls.iter().any(|url| url.starts_with("http:")) {
+        return urls.join(",").replace("https:", "http:");
+    }
     urls.join(",")
 }
 
 /// The scheduler's page for operators. Browsers keep what is behind `#` to themselves, and the page
 /// makes a session of it.
-fn page(layout: &Layout, service: &str) -> String {
+pub(super) fn page(layout: &Layout, service: &str) -> String {
     let mut address = layout.api_address();
     let services = Kept::read(layout).unwrap_or_default().services;
     if let Some(service) = services.values().find(|it| it.name() == service) {
