@@ -72,6 +72,7 @@ build-tests: preflight
 
 # What the system tests need beyond `make up`: older etcd releases, ZooKeeper, a browser.
 setup-tests: build-tests
+	@$(CARGO) build --workspace --profile test --test system
 	@$(LOCAL) setup --for-tests >/dev/null
 
 test: build-tests
@@ -141,7 +142,7 @@ packages: release
 	packages/build $(RELEASE) target/packages
 
 # The harness measures the binaries beside it. Unoptimised, its clients would take the CPU that etcd needs.
-bench: ALSO = --bin=etcd-bench
+bench: ALSO = --example=etcd-bench
 bench: release build-tests
-	cp $(LOCAL) target/x86_64-unknown-linux-musl/release/etcd-bench $(RELEASE)
+	cp $(LOCAL) target/x86_64-unknown-linux-musl/release/examples/etcd-bench $(RELEASE)
 	env $(addprefix -u ,$(filter ETCDCTL_% ETCDFW_% DCOS_%,$(.VARIABLES))) $(RELEASE)/etcd-bench $(B)

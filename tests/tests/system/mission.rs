@@ -2,12 +2,13 @@
 //! real `dcos` client, in a directory with a space in its name, while a client writes.
 
 use std::collections::BTreeSet;
-use std::fs;
+
 use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::Result;
 use etcd_api::ServiceStatus;
+use etcd_api::backups::Backup;
 use etcd_tests::Machine;
 use etcd_tests::mission::Operator;
 
@@ -84,26 +85,50 @@ fn replace_and_update(shell: &Shell) {
     );
 }
 
-fn enable_tls(shell: &Shell) {
-    shell.run_from_readme("dcos etcd update start --set etcd.tls_enabled=true");
-    shell.wait_for("dcos-etcd plan status switch-tls", |it| {
-        it.contains("plan resume switch-tls")
-    });
-    shell.run(
-        "dcos etcd tls authority >ca.crt
-         echo export ETCDCTL_CACERT=ca.crt ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS//http:/https:} >client.env",
-    );
-    shell.run("dcos etcd plan resume switch-tls && dcos etcd plan watch switch-tls");
-    let urls = etcd_tests::witness::client_urls(&shell.healthy(3));
-    assert!(urls.iter().all(|url| url.starts_with("https:")), "{urls:?}");
+/// The README's block of commands that has this text.
+fn readme_block(text: &str) -> &'static str {
+    let mut blocks = README
+        .split("```")
+        .filter_map(|block| block.strip_prefix("sh\n"));
+    blocks.find(|block| block.contains(text)).unwrap()
 }
 
-#[test]
-fn install_replace_update_tls_scale_backup_restore() {
-    run_on(&Machine::new("etcd mission").unwrap());
+fn enable_tls(machine: &Machine, shell: &Shell) {
+    // The checkout's `make up` would use the default addresses.
+    let (before, after) = readme_block("tls_enabled")
+        .split_once("make up && ")
+        .unwrap();
+    shell.run(before);
+    machine.up(&[]).unwrap();
+    shell.run(after);
+    let urls = etcd_tests::witness::client_urls(&shell.status());
+    assert!(urls.iter().all(|url| url.starts_with("https:")), "{urls:?}");
+    let plain = urls[0].replace("https:", "http:");
+    assert!(
+        !shell
+            .output(&format!("curl --fail {plain}/version"))
+            .status
+            .success()
+    );
+}
+
+fn back_up_with_curl(shell: &Shell) {
+    shell.run("etcdctl put /curl saved");
+    let started: Backup = serde_json::from_str(&shell.run(readme_block("curl"))).unwrap();
+    assert!(
+        shell
+            .run("dcos-etcd backup get etcd.db /curl")
+            .contains("saved")
+    );
+    shell.wait_for(&format!("dcos-etcd backup show {}", started.id), |text| {
+        text.contains("state: complete")
+    });
 }
 
 pub(crate) fn run_on(machine: &Machine) {
+    let cache = etcd_local::cache_directory().unwrap();
+    etcd_local::setup::machine::ensure_jq_and_curl(&cache, &|step| eprintln!("{step}"))
+        .unwrap();
     machine.up(&["--no-install", "--agents", "5"]).unwrap();
     let shell = Shell::new(machine);
     shell.run_from_readme("dcos package install etcd --yes");
@@ -111,9 +136,12 @@ pub(crate) fn run_on(machine: &Machine) {
     let members = shell.run("dcos task exec etcd-0-node etcdctl member list");
     assert!(members.contains("etcd-2"), "{members}");
 
+    // Two of the agents have no member.
+    shell.run("etcdctl endpoint health");
+    back_up_with_curl(&shell);
     let acknowledged = [
         shell.under_writer("update", || replace_and_update(&shell)),
-        shell.under_writer("tls", || enable_tls(&shell)),
+        shell.under_writer("tls", || enable_tls(machine, &shell)),
         shell.under_writer("scale", || shell.grow().unwrap()),
     ];
 
@@ -131,18 +159,4 @@ pub(crate) fn run_on(machine: &Machine) {
         );
     }
     machine.down(&["--clean"]).unwrap();
-}
-
-#[test]
-fn up_shows_the_error_of_a_scheduler_that_exits() {
-    let machine = Machine::new("etcd-failing-scheduler").unwrap();
-    machine.up(&["--no-install", "--agents", "1"]).unwrap();
-    let sandbox = machine.root().join("services/etcd");
-    fs::create_dir_all(&sandbox).unwrap();
-    fs::write(sandbox.join("state"), "a file in place of the directory").unwrap();
-    let error = machine.up(&["--agents", "1"]).unwrap_err().to_string();
-    assert!(
-        error.contains("the scheduler exited") && error.contains("etcd/state"),
-        "{error}"
-    );
 }

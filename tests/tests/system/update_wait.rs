@@ -1,148 +1,20 @@
 //! At the moment at which `update start --wait` returns, etcd's member list and the members' processes are as
 //! requested. Nothing here waits a second time.
 
+mod rows;
+
 use std::collections::BTreeSet;
 use std::fs;
 
-use etcd_config::ChangeClass;
+use etcd_api::configurations::ChangePreview;
 use etcd_tests::{Service, programs};
 use serde_json::json;
 
-use self::Expected::{
+use self::rows::Expected::{
     Argument, Authentication, Members, Replaced, Restarted, RootPassword,
 };
+use self::rows::{MEMBERSHIP, RESOURCES, Row, SECURITY, TUNING, VERSIONS};
 use crate::shell::Shell;
-
-#[derive(Clone, Copy, Debug)]
-enum Expected {
-    /// Each member has a new process.
-    Restarted,
-    /// The same, and its command line has this.
-    Argument(&'static str),
-    /// Each member has a new ID.
-    Replaced,
-    Members(usize),
-    Authentication(bool),
-    RootPassword,
-}
-
-/// An option, its new value with any further arguments, and what follows.
-type Row = (&'static str, &'static str, Expected);
-
-const TUNING: &[Row] = &[
-    (
-        "etcd.heartbeat_interval",
-        "110",
-        Argument("--heartbeat-interval=110"),
-    ),
-    (
-        "etcd.election_timeout",
-        "1200",
-        Argument("--election-timeout=1200"),
-    ),
-    (
-        "etcd.snapshot_count",
-        "7000",
-        Argument("--snapshot-count=7000"),
-    ),
-    (
-        "etcd.quota",
-        "32",
-        Argument("--quota-backend-bytes=33554432"),
-    ),
-    (
-        "etcd.max_request_bytes",
-        "2000000",
-        Argument("--max-request-bytes=2000000"),
-    ),
-    ("etcd.max_txn_ops", "256", Argument("--max-txn-ops=256")),
-    (
-        "etcd.auto_compaction_period",
-        "77",
-        Argument("--auto-compaction-retention=77"),
-    ),
-    (
-        "etcd.auto_compaction_revisions",
-        "900 --set etcd.auto_compaction_period=0",
-        Argument("--auto-compaction-retention=900"),
-    ),
-    (
-        "etcd.extra_flags",
-        "--max-concurrent-streams=5000",
-        Argument("--max-concurrent-streams=5000"),
-    ),
-    ("etcd.kill_grace_seconds", "17", Restarted),
-];
-
-const RESOURCES: &[Row] = &[
-    ("node.cpus", "0.6", Restarted),
-    ("node.mem", "600", Restarted),
-    ("node.disk", "1500", Restarted),
-    ("scheduler.executor_cpus", "0.2", Restarted),
-    ("scheduler.executor_mem", "48", Restarted),
-    ("scheduler.executor_disk", "300", Restarted),
-    ("etcd.client_port", "31379", Argument(":31379")),
-    ("etcd.metrics_port", "31381", Argument(":31381")),
-];
-
-const MEMBERSHIP: &[Row] = &[
-    ("etcd.peer_port", "31380", Replaced),
-    ("service.user", "nobody", Replaced),
-    ("node.count", "5", Members(5)),
-    (
-        "node.count",
-        "3 --set service.allow_scale_in=true",
-        Members(3),
-    ),
-];
-
-/// The first wait ends at the pause.
-const AFTER_THE_PAUSE: &str = "true 2>paused && exit 1; grep -i error paused && exit 1; \
-    dcos-etcd tls issue --cn root --out .; dcos-etcd plan resume switch-tls; \
-    dcos-etcd update start --wait --set etcd.tls_enabled=true";
-
-const SECURITY: &[Row] = &[
-    (
-        "etcd.tls_enabled",
-        AFTER_THE_PAUSE,
-        Argument("--initial-advertise-peer-urls=https:"),
-    ),
-    ("etcd.tls_extra_names", "etcd.example.com", Restarted),
-    (
-        "etcd.client_cert_auth",
-        "true",
-        Argument("--client-cert-auth"),
-    ),
-    ("etcd.auth_enabled", "true", Authentication(true)),
-    ("etcd.root_password", "$PWD/password", RootPassword),
-    (
-        "etcd.auth_enabled",
-        "false --set etcd.root_password=",
-        Authentication(false),
-    ),
-];
-
-/// From etcd 3.5.
-const VERSIONS: &[Row] = &[
-    ("etcd.enable_v2", "true", Argument("--enable-v2")),
-    ("etcd.enable_v2", "false", Restarted),
-    ("scheduler.etcd_dir", "$NEXT_ETCD", Restarted),
-];
-
-/// These need special agents or files. Each shares its change rule, and so its plan, with a row above.
-const WITHOUT_A_ROW: &[&str] = &[
-    "service.virtual_network_enabled",
-    "service.virtual_network_name",
-    "service.virtual_network_plugin_labels",
-    "service.virtual_network_domain",
-    "node.disk_type",
-    "node.disk_profiles",
-    "etcd.tls_certificate",
-    "etcd.tls_key",
-    "etcd.uri",
-    "etcd.sha256",
-    "etcd.version",
-];
 
 /// What the hosts and etcd show, without the scheduler.
 struct Cluster {
@@ -212,6 +84,11 @@ async fn check(rows: &[Row], agents: u8, minor_version: &str) {
     shell.run("umask 077; printf only-for-this-test >password");
     let mut before = Cluster::read(&service, &shell);
     for (option, value, expected) in rows {
+        let settings = value.split(" 2>").next().unwrap();
+        let preview: ChangePreview = serde_json::from_str(&shell.run(&format!(
+            "dcos-etcd update start --dry-run --json --set {option}={settings}"
+        )))
+        .unwrap();
         shell.run(&format!(
             "dcos-etcd update start --wait --set {option}={value}"
         ));
@@ -245,6 +122,16 @@ async fn check(rows: &[Row], agents: u8, minor_version: &str) {
             "{option}: not {expected:?}: {:?}",
             after.command_lines
         );
+        assert_eq!(
+            preview.change.restarts_members,
+            before.pids.is_disjoint(&after.pids),
+            "{preview:?}"
+        );
+        assert_eq!(
+            preview.replaced.len() == 3,
+            before.member_ids.is_disjoint(&after.member_ids),
+            "{preview:?}"
+        );
         before = after;
     }
 }
@@ -272,21 +159,4 @@ async fn security() {
 #[tokio::test]
 async fn versions() {
     check(VERSIONS, 3, "3.5").await;
-}
-
-#[test]
-fn no_option_is_forgotten() {
-    let rows = [TUNING, RESOURCES, MEMBERSHIP, SECURITY, VERSIONS].concat();
-    let forgotten: Vec<&str> = etcd_config::option_table()
-        .filter(|option| {
-            option.change.class.restarts_members()
-                || option.change.class == ChangeClass::Scale
-        })
-        .filter(|option| !option.change.only_at_start)
-        .map(|option| option.name)
-        .filter(|name| {
-            !WITHOUT_A_ROW.contains(name) && rows.iter().all(|row| row.0 != *name)
-        })
-        .collect();
-    assert!(forgotten.is_empty(), "{forgotten:?}");
 }

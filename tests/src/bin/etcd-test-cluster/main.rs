@@ -29,6 +29,15 @@ struct Run {
 }
 
 fn main() -> Result<()> {
+    if std::env::args()
+        .nth(1)
+        .is_some_and(|argument| argument.starts_with('-'))
+    {
+        println!(
+            "Usage: etcd-test-cluster [SERVICE]\n\nTests the empty service that dcos-etcd finds. Without its name, nothing is changed."
+        );
+        return Ok(());
+    }
     // A second call in the same process only says that it was done.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let status: ServiceStatus = Cli.json("status")?;
@@ -71,7 +80,9 @@ fn main() -> Result<()> {
     if let (Err(_), Err(error)) = (&result, &cleaned) {
         eprintln!("Error: {error:#}");
     }
-    result.and(cleaned)
+    result.and(cleaned)?;
+    println!("\nThe test has passed, and its keys and backups are removed.");
+    Ok(())
 }
 
 fn backups() -> Result<Vec<Backup>> {

@@ -1,79 +1,12 @@
-//! Runs the request table against a service. A new row is either run as it is, or fails until it is named here.
+//! Runs the request table against a service. A new row is either run as it is, or fails until `changes.rs` or
+//! the quick tests name it.
 
-use etcd_api::asks::{self, ASKS, Ask, Given, Sent};
+use etcd_api::asks::{self, Ask, Given, Sent};
 use etcd_api::routes::Method;
 use etcd_tests::{Service, etcd};
 
+use super::changes::CHANGES;
 use super::{at_rest, run};
-
-/// Reversible changes. The service comes to rest after each group.
-const CHANGES: [&[&str]; 7] = [
-    &[
-        "backup create",
-        "backup verify latest",
-        "backup accept latest",
-        "backup download latest FILE --force",
-        "backup import FILE",
-        "backup delete latest",
-        "backup create",
-    ],
-    &[
-        "restore latest --prefix /step/ --yes",
-        "partial-restore stop",
-    ],
-    &[
-        "update start --set service.update_timeout=700 --wait",
-        "update cancel --wait",
-    ],
-    &["debug pod pause etcd-2", "debug pod resume etcd-2"],
-    &["pod restart etcd-1 --wait"],
-    &["defragment etcd-0", "plan watch maintenance"],
-    &[
-        "defragment --free-space",
-        "plan pause maintenance",
-        "plan resume maintenance",
-        "plan watch maintenance",
-    ],
-];
-
-/// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
-const NOT_REPEATED: [&str; 17] = [
-    "state",
-    "agent",
-    "migrate",
-    "debug dismiss-migration",
-    "backup discard-kept-data",
-    "plan force",
-    "plan start",
-    "plan stop",
-    "pod replace",
-    "pod reset",
-    "reseed",
-    "restore",
-    "tls issue",
-    "uninstall",
-    "update force",
-    "update pause",
-    "update resume",
-];
-
-#[test]
-fn every_change_of_the_request_table_is_classified() {
-    for ask in ASKS
-        .iter()
-        .filter(|it| it.method != Method::Get && !it.words.is_empty())
-    {
-        let is_run = CHANGES
-            .concat()
-            .iter()
-            .any(|line| line.starts_with(ask.command().0));
-        assert!(
-            is_run || NOT_REPEATED.iter().any(|it| ask.words.starts_with(it)),
-            "{}",
-            ask.words
-        );
-    }
-}
 
 pub(super) async fn change_and_undo(service: &mut Service) {
     let file = service.root().join("backup.tar.gz").display().to_string();

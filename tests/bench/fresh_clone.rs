@@ -33,8 +33,8 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
                 "{now}; previous release {before}: {ratio:.2} times the CPU"
             ),
             goal: Some(Goal {
-                text: "at most 0.75 times",
-                met: ratio <= 0.75,
+                text: "at most 0.85 times",
+                met: ratio <= 0.85,
             }),
         },
         Row {

@@ -46,7 +46,10 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
             continue;
         }
         for values in Values::ALL {
-            rows.extend(Box::pin(measure(build, isolation, values)).await?);
+            let measured = Box::pin(measure(build, isolation, values)).await?;
+            // The next case takes minutes, and may fail.
+            measured.iter().for_each(|row| eprintln!("{row}"));
+            rows.extend(measured);
         }
     }
     Ok(rows)

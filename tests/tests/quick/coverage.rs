@@ -1,0 +1,85 @@
+//! A new command or option needs a row in the tables of the long tier.
+
+#[path = "../system/aged/changes.rs"]
+mod aged;
+#[path = "../system/update_wait/rows.rs"]
+#[expect(dead_code, reason = "only the options' names are read here")]
+mod update_wait;
+
+use etcd_api::asks::ASKS;
+use etcd_api::routes::Method;
+use etcd_config::ChangeClass;
+
+use self::aged::CHANGES;
+use self::update_wait::{MEMBERSHIP, RESOURCES, SECURITY, TUNING, VERSIONS};
+
+/// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
+const NOT_REPEATED: [&str; 17] = [
+    "state",
+    "agent",
+    "migrate",
+    "debug dismiss-migration",
+    "backup discard-kept-data",
+    "plan force",
+    "plan start",
+    "plan stop",
+    "pod replace",
+    "pod reset",
+    "reseed",
+    "restore",
+    "tls issue",
+    "uninstall",
+    "update force",
+    "update pause",
+    "update resume",
+];
+
+#[test]
+fn every_change_of_the_request_table_is_classified() {
+    for ask in ASKS
+        .iter()
+        .filter(|it| it.method != Method::Get && !it.words.is_empty())
+    {
+        let is_run = CHANGES
+            .concat()
+            .iter()
+            .any(|line| line.starts_with(ask.command().0));
+        assert!(
+            is_run || NOT_REPEATED.iter().any(|it| ask.words.starts_with(it)),
+            "{}",
+            ask.words
+        );
+    }
+}
+
+/// These need special agents or files. Each shares its change rule, and so its plan, with a row above.
+const WITHOUT_A_ROW: &[&str] = &[
+    "service.virtual_network_enabled",
+    "service.virtual_network_name",
+    "service.virtual_network_plugin_labels",
+    "service.virtual_network_domain",
+    "node.disk_type",
+    "node.disk_profiles",
+    "etcd.tls_certificate",
+    "etcd.tls_key",
+    "etcd.uri",
+    "etcd.sha256",
+    "etcd.version",
+];
+
+#[test]
+fn no_option_is_forgotten() {
+    let rows = [TUNING, RESOURCES, MEMBERSHIP, SECURITY, VERSIONS].concat();
+    let forgotten: Vec<&str> = etcd_config::option_table()
+        .filter(|option| {
+            option.change.class.restarts_members()
+                || option.change.class == ChangeClass::Scale
+        })
+        .filter(|option| !option.change.only_at_start)
+        .map(|option| option.name)
+        .filter(|name| {
+            !WITHOUT_A_ROW.contains(name) && rows.iter().all(|row| row.0 != *name)
+        })
+        .collect();
+    assert!(forgotten.is_empty(), "{forgotten:?}");
+}

@@ -1,0 +1,33 @@
+//! The system tests of `make test`. They are a binary of their own, so that it need not compile the others.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod coverage;
+#[path = "../system/mission.rs"]
+mod mission;
+#[path = "../system/shell.rs"]
+#[expect(dead_code, reason = "shared with the other system tests")]
+mod shell;
+
+use std::fs;
+
+use etcd_tests::Machine;
+
+#[test]
+fn mission_install_replace_update_tls_scale_backup_restore() {
+    mission::run_on(&Machine::new("etcd mission").unwrap());
+}
+
+#[test]
+fn up_shows_the_error_of_a_scheduler_that_exits() {
+    let machine = Machine::new("etcd-failing-scheduler").unwrap();
+    machine.up(&["--no-install", "--agents", "1"]).unwrap();
+    let sandbox = machine.root().join("services/etcd");
+    fs::create_dir_all(&sandbox).unwrap();
+    fs::write(sandbox.join("state"), "a file in place of the directory").unwrap();
+    let error = machine.up(&["--agents", "1"]).unwrap_err().to_string();
+    assert!(
+        error.contains("the scheduler exited") && error.contains("etcd/state"),
+        "{error}"
+    );
+}

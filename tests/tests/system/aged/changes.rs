@@ -1,0 +1,31 @@
+//! The commands that the aged cluster gets after each step of its history.
+
+/// Reversible changes. The service comes to rest after each group.
+pub(crate) const CHANGES: [&[&str]; 7] = [
+    &[
+        "backup create",
+        "backup verify latest",
+        "backup accept latest",
+        "backup download latest FILE --force",
+        "backup import FILE",
+        "backup delete latest",
+        "backup create",
+    ],
+    &[
+        "restore latest --prefix /step/ --yes",
+        "partial-restore stop",
+    ],
+    &[
+        "update start --set service.update_timeout=700 --wait",
+        "update cancel --wait",
+    ],
+    &["debug pod pause etcd-2", "debug pod resume etcd-2"],
+    &["pod restart etcd-1 --wait"],
+    &["defragment etcd-0", "plan watch maintenance"],
+    &[
+        "defragment --free-space",
+        "plan pause maintenance",
+        "plan resume maintenance",
+        "plan watch maintenance",
+    ],
+];
