@@ -77,8 +77,12 @@ impl Request {
     /// Whether the command gives the cluster other data. If it came twice, writes between the
     /// two would be lost.
     pub(crate) fn replaces_data(&self) -> bool {
+        let is_dry_run = self
+            .query
+            .iter()
+            .any(|(name, value)| *name == DRY_RUN && value == "true");
         let mut parts = self.path.iter();
-        parts.any(|part| matches!(part.as_str(), "restore" | "reseed"))
+        !is_dry_run && parts.any(|part| matches!(part.as_str(), "restore" | "reseed"))
     }
 
     fn new(method: Method, path: &[&str]) -> Self {

@@ -372,6 +372,42 @@ fn backup_create_waits_for_a_takeover_and_reports_the_interruption() {
     );
 }
 
+/// The manual has it right after the scheduler's start, which then still waits for the lock.
+#[test]
+fn the_dry_run_of_state_restore_waits_for_the_lock() {
+    let standing_by = response(
+        "503 Service Unavailable",
+        TEXT,
+        "This scheduler is standing by.",
+    );
+    let stand_in =
+        StandIn::answering(&[&standing_by, &refused("not_now", "there is no copy")]);
+    let ended = run("state restore --yes", &[("ETCDFW_URL", &stand_in.url())]);
+    assert!(ended.error.contains("there is no copy"), "{}", ended.error);
+}
+
+#[test]
+fn backup_create_joins_the_schedulers_own_verification() {
+    let backup = |more: &str| {
+        let fields = r#""id": "b1", "state": "complete", "by": "alice", "begun_at_ms": 1, "copied_bytes": 0, "database_bytes": 0"#;
+        response("200 OK", JSON, &format!("{{{fields}{more}}}"))
+    };
+    let stand_in = StandIn::answering(&[
+        &backup(""),
+        &backup(""),
+        &refused("busy", "backup b1 is being verified"),
+        &backup(r#", "is_being_verified": true"#),
+        &backup(r#", "verified": {"at_ms": 2}"#),
+    ]);
+    let ended = run("backup create --verify", &[("ETCDFW_URL", &stand_in.url())]);
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    let asked = stand_in.asked();
+    assert!(
+        asked[3..].iter().all(|request| request.starts_with("GET ")),
+        "{asked:?}"
+    );
+}
+
 /// A status in which the plan has completed this operation.
 fn completed(plan: &str, operation: &str) -> String {
     let status = status(plan, 1, 1);
