@@ -26,9 +26,11 @@ impl Operator {
         let (_, name) = file.unwrap().split_once('/').unwrap();
         let version = name.trim_start_matches("etcd-v").split('-').next().unwrap();
         let url = self.machine.variable("DCOS_URL").unwrap() + "/package-files";
+        let archive = self.machine.root().join(name);
+        fs::copy(self.repository().join(file.unwrap()), &archive).unwrap();
         let built = Command::new(programs.join("etcd-universe"))
             .args(["build", "--etcd-version", version, "--url", &url, "--etcd"])
-            .arg(etcd_local::cache_directory().unwrap().join(name))
+            .arg(archive)
             .arg("--programs")
             .arg(programs)
             .arg("--out")
