@@ -78,12 +78,6 @@ pub fn predict(model: &Model) -> Rollout {
             !pod.is_leaving() && target.wants(*pod) && seat.launch.is_some()
         })
     };
-    // A sole member ends each round itself, so only the pause of a TLS switch separates its restarts.
-    let most_restarts = if target.members == 1 && record.seats.values().len() == 1 {
-        2
-    } else {
-        usize::MAX
-    };
     let members: Vec<MemberChange> = staying()
         .map(|(pod, seat)| {
             let is_replaced = update::is_misplaced(model, seat);
@@ -91,8 +85,7 @@ pub fn predict(model: &Model) -> Rollout {
             MemberChange {
                 pod,
                 is_replaced,
-                restarts: most_restarts
-                    .min(usize::from(is_updated) + tls_rounds(model, seat)),
+                restarts: usize::from(is_updated) + tls_rounds(model, seat),
             }
         })
         .filter(|member| member.is_replaced || member.restarts > 0)

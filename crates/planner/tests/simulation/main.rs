@@ -682,13 +682,19 @@ fn rollouts_are_predicted() {
             );
             let predicted = rollout::predict(&world.model).members;
             let observed = world.roll_out()?;
+            let rounds = predicted
+                .iter()
+                .map(|member| member.restarts)
+                .max()
+                .unwrap_or(0);
+            // A sole member is the last of each round, and may pass several with one restart.
+            let fewest = if predicted.len() == 1 {
+                rounds.min(2)
+            } else {
+                rounds
+            };
             let is_right = predicted.len() == observed.order.len()
-                && predicted
-                    .iter()
-                    .map(|member| member.restarts)
-                    .max()
-                    .unwrap_or(0)
-                    == observed.restart_rounds
+                && (fewest..=rounds).contains(&observed.restart_rounds)
                 && predicted.iter().all(|member| {
                     member.is_replaced == observed.replaced.contains(&member.pod)
                 });
