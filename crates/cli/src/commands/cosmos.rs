@@ -161,7 +161,7 @@ pub(crate) async fn update(
         told = "Dry run: nothing was changed. `update package-versions` lists the versions that DC/OS allows.".to_owned();
     }
     if given.optional(arg::PACKAGE_VERSION).is_some() {
-        told = format!("{OTHER_PACKAGE}\n\n{told}");
+        told = format!("{told}\n\n{OTHER_PACKAGE}");
     }
     if given.is_set(arg::DRY_RUN) {
         return output.prose(&told).map(|()| None);
