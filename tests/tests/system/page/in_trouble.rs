@@ -28,10 +28,14 @@ const BELOW_THE_HEADLINE: &str = "
     const first = below.sort((one, other) => top(one) - top(other))[0];
     const banner = headline.parentElement;
     const [red, green] = getComputedStyle(banner).borderLeftColor.match(/\\d+/g);
+    // Unlike status, the page has whole command lines, each with a button that copies it.
+    const words = first.cloneNode(true);
+    words.querySelectorAll('.copy').forEach((copy) =>
+        copy.replaceWith(copy.querySelector('code').textContent.replace(/^dcos-etcd /, '')));
     return {
-        text: first.getBoundingClientRect().bottom + scrollY < innerHeight ? first.innerText : '',
+        text: first.getBoundingClientRect().bottom + scrollY < innerHeight ? words.textContent : '',
         is_red: red - green > 80,
-        buttons: [...banner.querySelectorAll('.next button')].map((it) => it.innerText),
+        buttons: [...banner.querySelectorAll('.next button:not(.copy button)')].map((it) => it.innerText),
     };";
 
 async fn nothing_sticks_out(browser: &Browser) {
