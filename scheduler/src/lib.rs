@@ -13,6 +13,8 @@ mod web_ui;
 
 pub use adapters::{artifacts, members, mesos, store};
 pub use controllers::{certificates, options, workers as backups};
+#[cfg(test)]
+use simulation::{chance, etcd};
 
 #[cfg(test)]
 #[path = "../tests/fixtures/samples.rs"]
@@ -33,5 +35,3 @@ mod simulation {
     pub(crate) mod etcd;
     pub(crate) mod world;
 }
-#[cfg(test)]
-use simulation::{chance, etcd};
