@@ -104,6 +104,24 @@ fn the_request_is_refused_for_what_would_fail_it_later() {
 }
 
 #[test]
+fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
+    let placement = pod(3).placement.unwrap();
+    let volume = placement.reservation_id.clone();
+    let mut run = Run::restoring(5000 * MB, |model| {
+        model.record.abandoned.push(AbandonedPlacement::new(
+            PodIndex(3),
+            placement,
+            NOW,
+            "decommissioned",
+            Fate::KeepForOperator,
+        ));
+    });
+    drop(run.decides());
+    (0..3).for_each(|pod| run.ends(pod));
+    assert_eq!(run.decides().record.unread_volumes, [volume].into());
+}
+
+#[test]
 fn an_unread_volume_is_destroyed_only_if_its_pod_is_named() {
     let (mut run, former) = (Run::new(|_| {}), PodIndex(3));
     let placement = pod(former.0).placement.unwrap();

@@ -123,7 +123,13 @@ pub(super) fn record_stop(
             .any(|ids| former.superseded.contains(&ids));
         let was_empty = record.volume_faults.get(&former.placement.reservation_id)
             == Some(&VolumeFault::Missing);
-        was_empty || former.fate == Fate::Keep && (is_member || !is_complete)
+        was_empty
+            || match former.fate {
+                Fate::Keep => is_member || !is_complete,
+                // An operator can release it at any time, also after the others were lost unsaved.
+                Fate::KeepForOperator => true,
+                Fate::GiveBack => false,
+            }
     });
     let unread: Vec<ReservationId> = of_members
         .chain(former.map(|former| &former.placement))
