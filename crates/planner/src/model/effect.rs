@@ -505,7 +505,7 @@ impl fmt::Display for Effect {
             Effect::Release { pod, placement, .. } => {
                 write!(
                     f,
-                    "release {pod}'s empty reservation on {}",
+                    "release {pod}'s former reservation on {}",
                     placement.hostname
                 )
             }

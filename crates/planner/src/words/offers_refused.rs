@@ -54,7 +54,7 @@ pub enum PortCause {
     Kept {
         /// The pod.
         pod: PodIndex,
-        /// Whether the place is kept until an operator gives it up.
+        /// Whether the place is kept until an operator gives it up, and needs no repair before that.
         awaits_approval: bool,
     },
 }

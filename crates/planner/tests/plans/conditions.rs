@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use etcd_conditions::{Code, Condition};
+use etcd_conditions::{Code, Condition, Precondition};
 use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::observed::{NewestBackup, NoAnswer};
 use etcd_planner::offer::Bundle;
 use etcd_planner::record::{AbandonedPlacement, Fate, VolumeFault};
 
+use super::lost_hosts::{facts, offer_of};
 use super::resizing::{Run, whole};
 use super::*;
 
@@ -77,6 +78,55 @@ fn a_former_volume_needs_an_operator() {
         .volume_faults
         .insert(id, VolumeFault::Unwritable);
     assert_holds(&mut run, Code::VolumeUnwritable);
+}
+
+#[test]
+fn no_advice_releases_an_unwritable_volume_before_its_repair() {
+    let (mut run, former) = (Run::new(|target| target.members = 5), PodIndex(3));
+    for agent in [3, 4] {
+        let placement = pod(agent).placement.unwrap();
+        run.model.record.abandoned.push(AbandonedPlacement::new(
+            former,
+            placement,
+            NOW,
+            "replaced",
+            Fate::KeepForOperator,
+        ));
+    }
+    let record = &mut run.model.record;
+    record
+        .volume_faults
+        .insert(ReservationId("r-3".into()), VolumeFault::Unwritable);
+    record.unread_volumes.insert(ReservationId("r-4".into()));
+    let agents = (0..5).map(facts).map(|agent| (agent.id.clone(), agent));
+    run.model.observed.agents = Some(agents.collect());
+    let mut offer = offer_of(4, NOW);
+    offer.free = Bundle {
+        ports: Vec::new(),
+        ..whole(&needs())
+    };
+    run.model.apply(Event::Offers(vec![offer]), NOW);
+
+    let conditions = conditions(&mut run);
+    assert!(
+        conditions
+            .iter()
+            .any(|condition| condition.cause.contains("kept with the old volume")),
+        "{conditions:?}"
+    );
+    let remedies = conditions.iter().flat_map(|condition| &condition.remedies);
+    let releases: Vec<_> = remedies
+        .filter(|remedy| remedy.text.contains("resume decommission"))
+        .collect();
+    assert_eq!(releases.len(), 2, "{releases:?}");
+    for remedy in releases {
+        assert!(
+            remedy
+                .text
+                .starts_with("Repair the volume on agent 10.0.0.3")
+        );
+        assert_eq!(remedy.only_if, Some(Precondition::DataNotNeeded));
+    }
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub enum HostNeeded {
     },
     /// The member left the service, and an operator decides about the data.
     #[error(
-        "the volume of {0} is kept there. To delete it: `plan resume decommission {0}`"
+        "the volume of {0} is kept there. Unless `status` warns about it, delete it: `plan resume decommission {0}`"
     )]
     HasKeptVolume(PodIndex),
     /// Perhaps the name is mistyped.

@@ -68,6 +68,12 @@ impl Record {
             == Some(&VolumeFault::Unwritable)
     }
 
+    /// One command releases all retained volumes of a pod. With an unwritable one, only the advice to repair it may name that command.
+    pub(crate) fn retains_unwritable_volume(&self, pod: PodIndex) -> bool {
+        self.kept_for_operator()
+            .any(|former| former.pod == pod && self.is_unwritable(&former.placement))
+    }
+
     /// Whether a pod has a member whose data is not known to be gone or unusable.
     pub(crate) fn may_have_data(&self, pod: PodIndex) -> bool {
         let seat = self.seats.get(pod);
