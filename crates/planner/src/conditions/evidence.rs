@@ -14,6 +14,7 @@ use crate::health::{answers, links, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::evidence::ClientCheckError;
+use crate::model::member_status::Gap;
 use crate::model::time::Timestamp;
 
 /// A member is checked every 5 s, so two checks in a row have failed by then.
@@ -37,6 +38,15 @@ pub(super) fn conditions(model: &Assessment<'_>, serving: &[PodIndex]) -> Vec<Co
             (outage.subject, outage.impact) = (Subject::Service, Verdict::Down);
         }
     }
+    // A missed probe does not end a fault.
+    let unprobed = model
+        .pods()
+        .filter(|pod| model.status(*pod).gap() == Some(Gap::MissedProbe));
+    conditions.extend(
+        unprobed
+            .filter_map(|pod| client_check(model, pod))
+            .filter(Condition::is_fault),
+    );
     match silent_master(model) {
         Some(master) => conditions.push(master),
         None => conditions.extend(

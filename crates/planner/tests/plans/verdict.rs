@@ -47,6 +47,14 @@ fn each_source_expires_and_comes_back() {
 }
 
 #[test]
+fn a_missed_probe_does_not_hide_a_failed_client_check() {
+    let mut service = Service::healthy(3);
+    service.pass(45, only(ONE, |sources| sources.client_check = None));
+    assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
+    service.assert_next_step(Code::ClientCheckFailed, "");
+}
+
+#[test]
 fn a_silent_master_is_named_instead_of_the_executors() {
     let mut service = Service::healthy(3);
     service.is_master_silent = true;
