@@ -37,8 +37,8 @@ impl Injected {
                 condition.pod() == Some(pod)
                     && (condition.is_fault() || condition.needs_operator())
                     || [Code::ShutOut, Code::CertificateExpired].contains(&condition.code)
-// Each look may have met another gap.
-|| condition.code == Code::Flapping && condition.pod().is_none()
+                    // Each look may have met another gap.
+                    || condition.code == Code::Flapping && condition.pod().is_none()
             }
             Injected::LockedOut(pod) => {
                 let mut actions =

@@ -110,7 +110,8 @@ impl World {
             else {
                 continue;
             };
-            if member.is_learner {
+            // Only a probe tells of a promotion, and learners get no client check.
+            if member.is_learner || is_misled && !seat.membership.has_vote() {
                 continue;
             }
             let task_id = seat.running().map(|launch| &launch.task_id);
