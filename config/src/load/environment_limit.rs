@@ -11,9 +11,9 @@ const VARIABLE_LIMIT_BYTES: usize = 128 << 10;
 pub fn validate_environment(document: &serde_json::Value) -> Vec<Refusal> {
     let refusals = option_table().filter_map(|row| {
         let (section, key) = row.name.split_once('.')?;
-// The package takes lists as strings too.
-let text = document[section][key].as_str()?;
-let limit = VARIABLE_LIMIT_BYTES - variable_of(row.name).len() - "=\0".len();
+        // The package takes lists as strings too.
+        let text = document[section][key].as_str()?;
+        let limit = VARIABLE_LIMIT_BYTES - variable_of(row.name).len() - "=\0".len();
         (text.len() > limit).then(|| Refusal {
             option: row.name,
             from: None,

@@ -254,19 +254,23 @@ fn tag(path: &str) -> &str {
 
 fn parameter(route: &Ask, argument: &Argument) -> Value {
     let is_in_path = route.has_in_path(argument);
+    let schema = match argument.kind {
+        Kind::Switch => json!({"type": "boolean"}),
+        // The released `Kind` has no range.
+        Kind::Count if argument.name == "depth" => {
+            json!({"type": "integer", "minimum": 1, "maximum": u8::MAX})
+        }
+        Kind::Count | Kind::Since => json!({"type": "integer", "minimum": 0}),
+        Kind::OneOf(words) => json!({"type": "string", "enum": words}),
+        _ => json!({"type": "string"}),
+    };
     json!({
-            "name": argument.sent_name(),
-            "in": if is_in_path { "path" } else { "query" },
-            "required": is_in_path,
-            "description": argument.help,
-            "schema": match argument.kind {
-                Kind::Switch => json!({"type": "boolean"}),
-                Kind::Count if argument.name == "depth" => json!({"type": "integer", "minimum": 1, "maximum": u8::MAX}),
-    Kind::Count | Kind::Since => json!({"type": "integer", "minimum": 0}),
-                Kind::OneOf(words) => json!({"type": "string", "enum": words}),
-                _ => json!({"type": "string"}),
-            },
-        })
+        "name": argument.sent_name(),
+        "in": if is_in_path { "path" } else { "query" },
+        "required": is_in_path,
+        "description": argument.help,
+        "schema": schema,
+    })
 }
 
 /// Links between Rust's documentation lead nowhere from here.

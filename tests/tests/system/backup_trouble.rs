@@ -197,9 +197,9 @@ async fn the_advice_to_restore_ends_once_it_is_followed() {
     service.start_scheduler(None).unwrap();
     let url = shell.healthy(1).pods.remove(0).client_url.unwrap();
     shell.run(&format!(
-"export ETCDCTL_ENDPOINTS={url}; for set in a b c; do (echo; seq -f \"put /app/$set%g v\" 100; echo; echo) | etcdctl txn; done; \
+        "export ETCDCTL_ENDPOINTS={url}; for set in a b c; do (echo; seq -f \"put /app/$set%g v\" 100; echo; echo) | etcdctl txn; done; \
          dcos-etcd backup create; etcdctl del --prefix /app/; dcos-etcd backup create"
-));
+    ));
     let advice = "dcos-etcd status --json | grep -om1 'restore [0-9-]* --all-keys --only-missing' | head -1";
     shell.wait_for(advice, |advice| !advice.is_empty());
     shell.run(&format!("dcos-etcd $({advice}) --yes"));

@@ -197,8 +197,8 @@ async fn on_own_disks() -> (Service, Shell, String, Vec<LoopDisk>) {
 
 fn leave_free(shell: &Shell, megabytes: u32) {
     shell.run(&format!(
-"for disk in disk-?; do fallocate -l $(($(df -m --output=avail $disk/ | tail -1) - {megabytes}))M $disk/filler-{megabytes}; done"
-));
+        "for disk in disk-?; do fallocate -l $(($(df -m --output=avail $disk/ | tail -1) - {megabytes}))M $disk/filler-{megabytes}; done"
+    ));
 }
 
 #[tokio::test]

@@ -128,9 +128,9 @@ fn volumes(model: &Model) -> Vec<Condition> {
                 "The volume is unwritable, and is kept until you release it."
             } else if old.absent_since.is_some() {
                 "The agent no longer offers the volume."
-} else if record.protection(&old.placement.reservation_id).is_some() {
+            } else if record.protection(&old.placement.reservation_id).is_some() {
                 "The volume may have data from before a restore, and is kept until that is saved or you release it."
-} else if old.fate == Fate::GiveBack {
+            } else if old.fate == Fate::GiveBack {
                 "The volume is deleted when the agent offers it."
             } else {
                 "The volume is kept until all members are healthy without it."

@@ -49,8 +49,8 @@ fn by_executor(model: &Model, pod: PodIndex) -> Option<Availability> {
     let is_proof = fails_for_executor(model, pod)
         && report.log_end.is_some()
         && model.task(pod).is_none_or(|task| task.at <= report.at)
-// Such files exclude the executor too, but no client that is connected.
-&& certificates::file_error(model, pod).is_none();
+        // Such files exclude the executor too, but no client that is connected.
+        && certificates::file_error(model, pod).is_none();
     is_proof.then_some(Availability::Unresponsive)
 }
 

@@ -289,7 +289,9 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
         let is_stopped = (seat.wish.restart_asked || seat.is_told_to_stop())
             && draft.is_reachable(pod);
         let counts = (seat.deployed || draft.record.cluster.is_formed())
-            && seat.votes() && seat.wish.paused.is_none() && !is_stopped
+            && seat.votes()
+            && seat.wish.paused.is_none()
+            && !is_stopped
             // The scheduler may be the one that is cut off.
             && !model.is_seen_serving(pod)
             && defragmenting::busy(model, &draft.record, now) != Some(pod);

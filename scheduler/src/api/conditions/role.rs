@@ -79,7 +79,7 @@ pub(super) fn explain_quota(facts: &Facts<'_>, conditions: &mut Vec<Condition>) 
             condition.remedies = vec![remedy];
         }
     }
-    conditions.extend(for_one_member( None).map(|(cause, remedy)| {
+    conditions.extend(for_one_member(None).map(|(cause, remedy)| {
         let cause = format!("{cause} for another member. No member can move to another agent, and a backup's verification may wait");
         Condition::of_service(Code::RoleQuota, cause).with([remedy])
     }));

@@ -114,9 +114,9 @@ pub(crate) fn remarks(
             .then_some("The current data stays on the volumes until the scheduler has saved it as another backup."),
     };
     let fence = (!fenced.is_empty()).then_some(
-"Fenced pods take no part in staging, and need other agents for their new members. If a fenced host \
+        "Fenced pods take no part in staging, and need other agents for their new members. If a fenced host \
          returns, its volume is saved or retained.",
-);
+    );
     let sentences: Vec<&str> = data
         .into_iter()
         .chain(fence)
