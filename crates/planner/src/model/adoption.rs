@@ -169,7 +169,8 @@ impl NotAdopted {
                     .map(|stop| format!("stop the last members with {stop}, and then "));
                 let release = Action::ReleaseReservations;
                 let text = format!(
-                    "To delete the volumes that are left, {}run {release}",
+                    "The volumes that are left may have writes that no backup has: \
+                     see \"Rebuild from a backup\" in the manual. To delete them, {}run {release}",
                     first.unwrap_or_default()
                 );
                 (

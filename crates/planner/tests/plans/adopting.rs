@@ -374,7 +374,8 @@ fn what_is_not_taken_over() {
             found.places.truncate(1);
         },
         "it has no quorum, and no agent shows the volume of etcd-1, etcd-2. Bring back the agents. \
-         To delete the volumes that are left, stop the last members with `curl -d frameworkId=f \
+         The volumes that are left may have writes that no backup has: see \"Rebuild from a backup\" in the manual. \
+         To delete them, stop the last members with `curl -d frameworkId=f \
          http://MASTER:5050/master/teardown`, and then run `debug reservations --release`. On a secured Mesos, use https:// and add `--cacert CA_FILE -u PRINCIPAL`",
     );
     check(
@@ -384,7 +385,8 @@ fn what_is_not_taken_over() {
             found.places.truncate(1);
         },
         "it has no quorum, and no agent shows the volume of etcd-1, etcd-2. Bring back the agents. \
-         To delete the volumes that are left, run `debug reservations --release`",
+         The volumes that are left may have writes that no backup has: see \"Rebuild from a backup\" in the manual. \
+         To delete them, run `debug reservations --release`",
     );
     // Its task would be killed.
     check(
