@@ -26,6 +26,7 @@ mod kept;
 pub mod load;
 mod names;
 mod options;
+mod package;
 pub mod placement;
 mod plugin_labels;
 mod protections;

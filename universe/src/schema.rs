@@ -9,32 +9,6 @@ use etcd_config::{
 };
 use serde_json::{Map, Value, json};
 
-/// Options that the Marathon app sets: an operator cannot know them before the scheduler
-/// runs.
-const SET_BY_THE_APP: [&str; 18] = [
-    "scheduler.client_ca",
-    // Files of the operator do not follow the scheduler to another host.
-    "scheduler.ca_key_file",
-    // Admin Router speaks to the scheduler inside the cluster.
-    "scheduler.tls_certificate",
-    "scheduler.tls_key",
-    "scheduler.programs_listen",
-    "scheduler.listen",
-    "scheduler.advertise_url",
-    "scheduler.state_dir",
-    "scheduler.token_file",
-    // Marathon starts another scheduler by itself.
-    "scheduler.standby",
-    "scheduler.zookeeper_credentials",
-    "scheduler.mesos_credential",
-    "scheduler.mesos_certificate",
-    "scheduler.mesos_key",
-    "scheduler.executor",
-    "scheduler.executor_uri",
-    "scheduler.executor_sha256",
-    "scheduler.etcd_dir",
-];
-
 /// Options without which there is no service. They are those of the original package.
 const REQUIRED: [&str; 9] = [
     "service.name",
@@ -50,7 +24,7 @@ const REQUIRED: [&str; 9] = [
 
 /// The rows of the options that the package has.
 pub fn options() -> impl Iterator<Item = &'static OptionRow> {
-    option_table().filter(|row| !SET_BY_THE_APP.contains(&row.name))
+    option_table().filter(|row| !row.is_set_by_package())
 }
 
 /// The schema.

@@ -2,7 +2,7 @@
 
 use etcd_api::asks::{Given, arg};
 use etcd_api::configurations::{ChangePreview, TargetChange};
-use etcd_config::merged;
+use etcd_config::{merged, option_table};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -111,13 +111,7 @@ pub(crate) async fn update(
         let whole = whole.unwrap_or_default();
         end_permission(&whole, options);
         let whole = merged(whole, options);
-        // Not left to the scheduler, since a change also goes ahead if that does not answer.
-        if let Some(refusal) = etcd_config::load::validate_environment(&whole).first() {
-            return Err(Failure::NotDone(format!(
-                "{} is refused: {}",
-                refusal.option, refusal.reason
-            )));
-        }
+        validate_for_package(&whole)?;
         if !given.is_set(arg::REPLACE)
             && let Ok(current) = client
                 .read::<Value>(&Request::get(&[
@@ -254,9 +248,39 @@ pub(crate) fn hide_passwords(options: &mut Value) {
     }
 }
 
+/// Not left to the scheduler, since a change also goes ahead if that does not answer.
+fn validate_for_package(options: &Value) -> Result<(), Failure> {
+    let refuse = |option: &str, reason: &str| {
+        Err(Failure::NotDone(format!("{option} is refused: {reason}")))
+    };
+    if let Some(refusal) = etcd_config::load::validate_environment(options).first() {
+        return refuse(refusal.option, &refusal.reason);
+    }
+    for row in option_table().filter(|row| row.is_set_by_package()) {
+        let value = options.pointer(&format!("/{}", row.name.replace('.', "/")));
+        if value.is_some_and(|value| !value.is_null()) {
+            return refuse(row.name, "it is only for plain Mesos; the package sets it");
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_option_that_the_package_sets_is_refused_before_the_preview() {
+        assert!(validate_for_package(&json!({"scheduler": {"mem": 512}})).is_ok());
+        let refusal =
+            validate_for_package(&json!({"scheduler": {"etcd_dir": "/opt/etcd"}}));
+        assert!(
+            refusal
+                .unwrap_err()
+                .to_string()
+                .contains("scheduler.etcd_dir")
+        );
+    }
 
     #[test]
     fn a_permission_ends_with_the_next_change() {

@@ -167,7 +167,7 @@ pub fn judge_options(programs: &Programs, options: &Options) -> Option<Refusal> 
         reason: format!(
             "etcd {version} has no v2 API; the last version with it is 3.5. Set \
              etcd.enable_v2 = false, or install a new service with etcd 3.5: name its archive with \
-             etcd.uri, etcd.sha256 and etcd.version, or its directory with scheduler.etcd_dir"
+             etcd.uri, etcd.sha256 and etcd.version, or on plain Mesos its directory with scheduler.etcd_dir"
         ),
     })
 }
