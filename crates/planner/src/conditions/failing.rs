@@ -194,6 +194,9 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
             Remedy::command("If that is the cause, roll back with", Action::CancelUpdate),
         ];
     }
+    if waits_for_majority(model, pod) {
+        return Vec::new();
+    }
     let mut remedies = Vec::from_iter(on_host(model, pod));
     let phase = model.phase(pod);
     if matches!(phase, None | Some(Phase::Answering { .. })) {
@@ -221,6 +224,16 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
             .only_if(Precondition::NoProgress { pod: Pod(pod) }),
     );
     remedies
+}
+
+/// A member cannot have a leader while most voters are away, so the advice is theirs.
+fn waits_for_majority(model: &Assessment<'_>, pod: PodIndex) -> bool {
+    let voters = quorum::voters(&model.record);
+    let present = voters.iter().filter(|voter| {
+        quorum::fresh_answer(model, **voter).is_some() || model.is_seen_serving(**voter)
+    });
+    model.status(pod).symptom() == Some(Symptom::NoLeader)
+        && present.count() < quorum::majority(voters.len())
 }
 
 /// What to look at on the member's host, where the symptom points to something.

@@ -1,6 +1,6 @@
 //! `healthy` needs proof. Each test lets one source or member fail, second by second.
 
-use etcd_conditions::{Code, Verdict};
+use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::Phase;
 use etcd_launch::health::{Diagnostics, ProcessState};
 use etcd_planner::health::member_status;
@@ -52,6 +52,33 @@ fn a_missed_probe_does_not_hide_a_failed_client_check() {
     service.pass(45, only(ONE, |sources| sources.client_check = None));
     assert_eq!(service.pass(1, only(ONE, refused)), Verdict::Degraded);
     service.assert_next_step(Code::ClientCheckFailed, "");
+}
+
+#[test]
+fn the_survivor_of_a_lost_quorum_gets_no_advice() {
+    let mut service = Service::healthy(3);
+    for pod in [0, 2] {
+        service.report(PodIndex(pod), crashed(1));
+    }
+    let verdict = service.pass(45, |pod, sources| {
+        if pod == ONE {
+            no_leader(sources);
+        } else {
+            refused(sources);
+            sources.executor = None;
+        }
+    });
+    assert_eq!(verdict, Verdict::Down);
+    let advised = service
+        .conditions
+        .iter()
+        .filter(|condition| !condition.remedies.is_empty());
+    let pods: Vec<_> = advised.filter_map(Condition::pod).collect();
+    assert!(
+        pods.contains(&PodIndex(0)) && !pods.contains(&ONE),
+        "{:?}",
+        service.conditions
+    );
 }
 
 #[test]
