@@ -41,6 +41,8 @@ async fn a_member_grows_without_a_free_cpu_and_a_quota_is_named() {
         .wait_for("the next step names the quota", names_quota)
         .await
         .unwrap();
+    let preview = shell.run("dcos-etcd update start --dry-run --set node.mem=400");
+    assert!(preview.contains("- a larger quota"), "{preview}");
     set_quota(&mut service, 2000).await;
     let has_moved = |now: &ServiceStatus| {
         is_healthy(now) && pod(now, "etcd-0").unwrap().host != before.pods[0].host

@@ -49,7 +49,9 @@ impl Prerequisite {
             Self::Backup => {
                 "a backup, which is taken before the first member gets the other etcd"
             }
-            Self::Resources => "the additional resources on each member's agent",
+            Self::Resources => {
+                "the additional resources on each member's agent; a member that lacks them goes last"
+            }
             Self::Volumes => {
                 "capacity for each new volume, on another agent or beside the old one"
             }

@@ -28,7 +28,7 @@ pub(super) async fn build(
     let mut warnings: Vec<String> =
         proposal.warnings.iter().map(ToString::to_string).collect();
     warnings.extend(without_place(published, target));
-    warnings.extend(exceeded_quota(state, published, target, &rollout));
+
     warnings.extend(backup_warnings(state, options, target).await);
     let mut preview = ChangePreview::from(TargetChange {
         target_id: proposal.wanted.id().0,
@@ -57,6 +57,9 @@ pub(super) async fn build(
         .max()
         .unwrap_or(0);
     preview.waits_for = waits(published, &rollout);
+    preview
+        .waits_for
+        .extend(exceeded_quota(state, published, target, &rollout));
     preview
 }
 
@@ -131,7 +134,8 @@ fn exceeded_quota(
     let findings = state.backups.context.findings.borrow();
     let (cause, remedy) =
         role::shortage(&findings.role, &wanted.needs, members, &reserved)?;
-    Some(etcd_conditions::explanation(&cause, &[remedy]))
+    let explanation = etcd_conditions::explanation(&cause, &[remedy]);
+    Some(format!("a larger quota. {explanation}"))
 }
 
 async fn backup_warnings(

@@ -105,7 +105,11 @@ pub fn propose(
     {
         warnings.push(Warning {
             option: change.option,
-            message: format!("the store keeps {}", asked.backup.kept()),
+            message: if asked.backup.store.is_some() {
+                format!("the store keeps {}", asked.backup.kept())
+            } else {
+                "it has no effect without backup.store".to_owned()
+            },
         });
     }
     Ok(Proposal {

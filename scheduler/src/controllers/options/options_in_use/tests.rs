@@ -538,12 +538,14 @@ fn a_change_says_how_many_backups_stay() {
             .map(|it| it.message)
     };
     assert!(
-        said(json!({"keep_last": 5}))
+        said(json!({"store": "s3://b", "keep_last": 5}))
             .unwrap()
             .contains("up to 19 backups")
     );
-    let only =
-        json!({"keep_last": 5, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0});
+    assert!(said(json!({"keep_last": 5})).unwrap().contains("no effect"));
+    let only = json!({
+        "store": "s3://b", "keep_last": 5, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0
+    });
     assert_eq!(said(only).unwrap(), "the store keeps the newest 5");
     assert_eq!(said(json!({"verify": false})), None);
 }
