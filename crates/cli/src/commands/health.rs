@@ -52,13 +52,34 @@ pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
         {
             fault.to_string()
         }
-        _ => status.headline(),
+        _ => headline(status, &members, &conditions),
     };
     HealthReport {
         healthy,
         cluster: one_line(&cluster),
         members,
         conditions,
+    }
+}
+
+/// If each member is healthy, no other line says why the check fails.
+fn headline(
+    status: &ServiceStatus,
+    members: &[MemberHealth],
+    conditions: &[Condition],
+) -> String {
+    let summary = status.summary();
+    let is_explained = summary.activity.is_some()
+        || summary.why.is_some()
+        || members.iter().any(|member| !member.healthy);
+    match conditions
+        .iter()
+        .find(|condition| condition.fails_health_check())
+    {
+        Some(cause) if !is_explained && cause.code == Code::MemberChanging => {
+            format!("{}. {}", summary.health, cause.statement())
+        }
+        _ => status.headline(),
     }
 }
 
@@ -157,6 +178,14 @@ member a2 etcd-2 is healthy: http://10.0.0.3:2379
 cluster is healthy
 ",
         );
+    }
+
+    #[test]
+    fn a_failure_with_healthy_members_has_its_cause() {
+        let status = status();
+        let unchecked = Condition::of_service(Code::MemberChanging, "not checked yet");
+        let text = headline(&status, &judge(&status).members, &[unchecked]);
+        assert!(text.ends_with(". Not checked yet"), "{text}");
     }
 
     #[test]
