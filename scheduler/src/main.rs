@@ -7,6 +7,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
+use etcd_config::load::file_remarks;
 use etcd_scheduler::cycle::failpoint;
 use etcd_scheduler::options::marathon::Marathon;
 use etcd_scheduler::options::options_in_use::Started;
@@ -66,16 +67,29 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_OPTIONS);
         }
     };
+    // A pipe cannot be read again.
+    let file = command_line.options.as_ref().filter(|path| path.is_file());
+    let remarks = file_remarks(
+        &file
+            .and_then(|path| std::fs::read(path).ok())
+            .unwrap_or_default(),
+    );
     if command_line.print_config {
         let _ = write!(std::io::stdout(), "{}", loaded.print_config());
         loaded
             .warnings
             .iter()
             .for_each(|it| eprintln!("warning: {it}"));
+        for remark in &remarks {
+            eprintln!("{remark}");
+        }
         return ExitCode::SUCCESS;
     }
     let options = &loaded.options;
     logging::start(options.service.log_level, options.scheduler.log_format);
+    for remark in &remarks {
+        tracing::info!("{remark}");
+    }
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }

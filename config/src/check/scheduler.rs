@@ -139,7 +139,8 @@ impl Findings<'_> {
                 members_sign && etcd.client_cert_auth,
                 "etcd.client_cert_auth",
                 &["etcd.use_auto_tls"],
-                "it needs a CA that signs client certificates. Set etcd.use_auto_tls = false",
+                "it needs a CA that signs client certificates. Set etcd.use_auto_tls = false; \
+                 a running cluster needs etcd.tls_enabled = false before that",
             ),
             (
                 members_sign && etcd.tls_certificate.is_some(),
@@ -152,7 +153,8 @@ impl Findings<'_> {
                 "etcd.use_auto_tls",
                 &["service.virtual_network_enabled"],
                 "members on a virtual network cannot self-sign a certificate for their address. Set \
-                 etcd.use_auto_tls = false",
+                 etcd.use_auto_tls = false; \
+                 a running cluster needs etcd.tls_enabled = false before that",
             ),
             (
                 etcd.client_cert_auth && !etcd.tls_enabled,

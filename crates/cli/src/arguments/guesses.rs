@@ -35,8 +35,9 @@ fn commands_named(word: &str, is_first: bool) -> Option<String> {
         .filter(is_named)
         .map(|ask| format!("`{}`", ask.words))
         .collect();
+    let position = if is_first { "" } else { ", as the first word" };
     (!commands.is_empty() && !word.is_empty())
-        .then(|| format!("Did you mean {}?", commands.join(" or ")))
+        .then(|| format!("Did you mean {}{position}?", commands.join(" or ")))
 }
 
 #[cfg(test)]
@@ -54,8 +55,8 @@ mod tests {
         for (line, expected) in [
             ("replace etcd-2", "Did you mean `pod replace`?"),
             ("drain host", "Did you mean `agent drain`?"),
-            ("backup restore latest", "Did you mean `restore`?"),
-            ("snapshot restore etcd.db", "Did you mean `restore`?"),
+            ("backup restore latest", "`restore`, as the first word?"),
+            ("snapshot restore etcd.db", "`restore`, as the first word?"),
             ("ui", "web UI"),
             ("plan resume switch-tls --wait", "`plan watch PLAN`"),
         ] {

@@ -63,7 +63,9 @@ pub(crate) async fn restore(
                     .iter()
                     .filter(|checked| !checked.etcd_version.is_empty())
                     .map(|checked| {
-                        format!("It is from etcd {}.\n", checked.etcd_version)
+                        // A database names only its minor version.
+                        let version = checked.etcd_version.trim_end_matches(".0");
+                        format!("It is from etcd {version}.\n")
                     }),
             );
             notes += &outage(
@@ -400,7 +402,7 @@ pub(crate) fn left_out(list: &BackupList, chosen: &Backup) -> String {
         .filter_map(|it| Some((&it.id, it.doubt.as_ref()?)))
         .next_back();
     let newest = newest.map(|(id, doubt)| {
-        format!("Backup {id} is newer, but {doubt}. To restore that one, type its id.\n")
+        format!("Backup {id} is newer, but {doubt}. To restore {id}, type that ID.\n")
     });
     newest.unwrap_or_default()
 }
@@ -554,8 +556,8 @@ mod tests {
             backups: vec![newer, backup("2", 0, None)],
             ..BackupList::default()
         };
-        let expected = "Backup 1 is newer, but it has 3 keys, and 0 has 9. To restore that one, type \
-            its id.\n";
+        let expected = "Backup 1 is newer, but it has 3 keys, and 0 has 9. To restore 1, type \
+            that ID.\n";
         assert_eq!(left_out(&list, &Backup::default()), expected);
         assert_eq!(left_out(&list, &list.backups[0]), "");
     }

@@ -319,8 +319,9 @@ pub(crate) fn write_summary(
     };
     writeln!(
         out,
-        "next:      {tool} status; {tool} down (keeps the data); {tool} down {clean} (deletes it)"
+        "next:      {tool} status; {tool} down (keeps the data);"
     )?;
+    writeln!(out, "           {tool} down {clean} (deletes it)")?;
     writeln!(out, "scripts:   {source}")
 }
 

@@ -43,6 +43,10 @@ impl WaitingReason {
                 format!("{by} has paused {part}"),
                 vec![Remedy::command("Resume it with", part.resume_action())],
             ),
+            WaitingReason::NotStarted { plan: PlanName::Restore } => (
+                "not started".to_owned(),
+                vec![Remedy::manual("Start it with `restore ID`")],
+            ),
             WaitingReason::NotStarted { plan } => (
                 "not started".to_owned(),
                 vec![Remedy::command("Start it with", Action::plan(PlanCommand::Start, plan))],
