@@ -6,6 +6,7 @@ use etcd_tests::service::member_ids;
 use etcd_tests::{Service, etcd};
 use serde_json::json;
 
+use crate::adoption::lose_state;
 use crate::shell::Shell;
 
 const MANUAL: &str = include_str!("../../../docs/recovery/quorum-loss.md");
@@ -99,6 +100,29 @@ async fn a_fenced_restore_works_at_the_first_attempt() {
                 value.contains("tuesday")
             });
     }
+}
+
+#[tokio::test]
+async fn hosts_that_are_lost_with_the_state_can_be_given_up() {
+    let mut site = Site::start(3).await;
+    site.set_power(&["etcd-1", "etcd-2"], false);
+    site.wait_for_conditions(Code::AgentUnreachable, 2).await;
+    lose_state(&mut site.service);
+    let advised = "dcos-etcd status --json | grep -o 'agent gone [^`]\\+' | sort -u";
+    site.shell
+        .wait_for(advised, |commands| commands.lines().count() == 2);
+    for command in site.shell.run(advised).lines() {
+        site.shell.run(&format!("dcos-etcd {command} --yes"));
+    }
+    site.shell
+        .wait_for("dcos-etcd reseed etcd-0 --yes", |answer| {
+            answer.contains("has started")
+        });
+    let url = site.before.pods[0].client_url.clone().unwrap();
+    site.shell
+        .wait_for(&format!("etcdctl --endpoints {url} get /key"), |value| {
+            value.contains("tuesday")
+        });
 }
 
 #[tokio::test]

@@ -66,6 +66,8 @@ impl Known<'_> {
             if !places.iter().any(is_known) {
                 let site = Site {
                     agent_id: task.agent_id.value.clone(),
+                    // Nor its hostname, and `agent gone` needs a name.
+                    hostname: task.agent_id.value.clone(),
                     ..Site::default()
                 };
                 let found = site.places(&task.resources, target).into_iter();
