@@ -25,7 +25,7 @@ use crate::{Build, Goal, Row, median};
 const MEGABYTES: u64 = 500;
 const MEMBERS: usize = 3;
 /// For random values, which Python packs fastest.
-const AGAINST_PYTHON: f64 = 0.6;
+const AGAINST_PYTHON: f64 = 0.35;
 /// An operator needs longer to decide. Meanwhile the scheduler notices the loss.
 const DOWN_FOR: Duration = Duration::from_secs(15);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
