@@ -226,7 +226,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// Times beside their baseline. `published` is their ratio on the benchmarks page.
+    /// Times beside their baseline. `published` is a ratio, for [`Goal::near`].
     pub(crate) fn ratio(figure: String, pairs: &Pairs, published: f64) -> Self {
         Row {
             figure,
@@ -243,10 +243,11 @@ pub(crate) struct Goal {
 }
 
 impl Goal {
-    /// For a figure of the benchmarks page where lower is better. Timings are noisy, hence the margin.
+    /// For a figure where lower is better. Timings are noisy, hence the margin. `published` is from the benchmarks
+    /// page of this or an earlier release: it follows neither a regression nor a faster machine.
     pub(crate) fn near(published: f64, measured: f64) -> Self {
         Goal {
-            text: "at most 1.5 times the published figure",
+            text: "at most 1.5 times the reference figure",
             met: measured <= 1.5 * published,
         }
     }

@@ -96,7 +96,7 @@ fn rows_of(updates: &[(Update, Update)]) -> Vec<Row> {
         goal: Some(Goal { text, met }),
     };
     vec![
-        Row::ratio("rolling update of three members".to_owned(), &took, 1.5),
+        Row::ratio("rolling update of three members".to_owned(), &took, 1.3),
         row(
             "a restarted member takes no write",
             away.to_string(),
