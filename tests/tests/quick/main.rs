@@ -10,8 +10,10 @@ mod mission;
 mod shell;
 
 use std::fs;
+use std::process::Command;
 
 use etcd_tests::Machine;
+use etcd_tests::programs::own_program;
 
 #[test]
 fn mission_install_replace_update_tls_scale_backup_restore() {
@@ -30,4 +32,26 @@ fn up_shows_the_error_of_a_scheduler_that_exits() {
         error.contains("the scheduler exited") && error.contains("etcd/state"),
         "{error}"
     );
+}
+
+#[test]
+fn scheduler_notes_comments_in_its_options_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (text, has_note) in [
+        (r#"{"node": {"count": 5}}"#, false),
+        (r#"{"node": {"count": 5,}} // two may fail"#, true),
+    ] {
+        fs::write(&file, text).unwrap();
+        let output = Command::new(own_program("etcd-scheduler").unwrap())
+            .env_clear()
+            .args(["--masters", "127.0.0.1:1", "--etcd-dir", "/opt/etcd"])
+            .args(["--print-config", "--options"])
+            .arg(file.path())
+            .output()
+            .unwrap();
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stdout.contains("node.count = 5"), "{text}: {stderr}");
+        assert_eq!(stderr.contains("dcos package install"), has_note, "{text}");
+    }
 }
