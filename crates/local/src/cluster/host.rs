@@ -111,6 +111,9 @@ impl Host {
                 DiskKind::Path => {
                     std::fs::create_dir_all(&root).or_cannot("create", &root)?
                 }
+                DiskKind::Mount if disk.is_ext4 => {
+                    mounts::mount_ext4_disk(&root, disk.megabytes)?
+                }
                 DiskKind::Mount => mounts::mount_disk(&root, disk.megabytes)?,
             }
         }

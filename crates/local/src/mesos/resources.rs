@@ -24,13 +24,14 @@ pub struct HostResources {
 }
 
 /// A disk beside that of the agent's work directory. The directory of a PATH disk is
-/// made; a MOUNT disk is a file system in memory, for which the test must be root.
+/// made; a MOUNT disk is a file system of its own, for which the test must be root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
     pub(crate) kind: DiskKind,
     name: String,
     pub(crate) megabytes: u32,
     profile: Option<String>,
+    pub(crate) is_ext4: bool,
 }
 
 impl Disk {
@@ -44,12 +45,21 @@ impl Disk {
         Disk::new(DiskKind::Mount, name.into(), megabytes)
     }
 
+    /// A MOUNT disk with ext4 on a loop device, instead of a file system in memory.
+    pub fn ext4(name: impl Into<String>, megabytes: u32) -> Self {
+        Disk {
+            is_ext4: true,
+            ..Disk::mount(name, megabytes)
+        }
+    }
+
     fn new(kind: DiskKind, name: String, megabytes: u32) -> Self {
         Disk {
             kind,
             name,
             megabytes,
             profile: None,
+            is_ext4: false,
         }
     }
 
