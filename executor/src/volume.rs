@@ -3,11 +3,12 @@
 
 pub mod aside_removal;
 pub mod data_gate;
+pub(crate) mod files;
 pub(crate) mod kept_data;
 pub(crate) mod wal_reserve;
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -18,6 +19,8 @@ use etcd_launch::{
     ClusterId, FORMAT, Guard, INITIALIZED_MARKER, Identity, MemberId, Phase,
     SupersededIdentity,
 };
+
+use self::files::{PathContext, sync_directory};
 
 /// The directory that etcd creates in its data directory.
 const MEMBER_DIRECTORY: &str = "member";
@@ -32,13 +35,15 @@ const STAGED_PREFIX: &str = "staged-";
 /// Reads the guard file. A guard that cannot be read is an error, and does not count as
 /// missing.
 pub fn read_guard(data: &Path) -> io::Result<Option<Guard>> {
-    let text = match fs::read(data.join(GUARD_FILE)) {
+    let path = data.join(GUARD_FILE);
+    let text = match files::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
     let guard: Guard = serde_json::from_slice(&text)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+        .with_path("parse", &path)?;
     if guard.format > FORMAT {
         let why = format!(
             "{GUARD_FILE} has format {}, newer than this executor",
@@ -52,7 +57,7 @@ pub fn read_guard(data: &Path) -> io::Result<Option<Guard>> {
 /// What the volume of a paused member holds.
 pub fn held(data: &Path, guard: &Guard) -> io::Result<Phase> {
     // The guard file is written at each start of etcd.
-    let started = fs::metadata(data.join(GUARD_FILE))?.modified()?;
+    let started = files::metadata(&data.join(GUARD_FILE))?.modified()?;
     let started = started.duration_since(UNIX_EPOCH).unwrap_or_default();
     Ok(Phase::Holds {
         cluster_id: guard.identity.cluster_id,
@@ -67,10 +72,8 @@ pub fn held(data: &Path, guard: &Guard) -> io::Result<Phase> {
 pub fn write_guard(data: &Path, guard: &Guard) -> io::Result<()> {
     let text = serde_json::to_vec_pretty(guard)?;
     let new = data.join(format!("{GUARD_FILE}.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(&text)?;
-    file.sync_all()?;
-    fs::rename(&new, data.join(GUARD_FILE))?;
+    files::write_synced(&new, &text)?;
+    files::rename(&new, &data.join(GUARD_FILE))?;
     sync_directory(data)
 }
 
@@ -91,7 +94,7 @@ pub(crate) fn set_aside_marked(
         .map_or(1, |(last, _)| last + 1);
     let aside = loop {
         let name = aside_name(owner.cluster_id, owner.member_id, number);
-        match fs::create_dir(data.join(&name)) {
+        match files::create_dir(&data.join(&name)) {
             Ok(()) => break data.join(name),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
             Err(error) => return Err(error),
@@ -115,9 +118,12 @@ pub(crate) fn set_aside_marked(
 
 /// Makes restored data the data of the member. Until then, etcd does not see it.
 pub fn put_in_place(data: &Path, restored: &Path) -> io::Result<()> {
-    fs::rename(restored.join(MEMBER_DIRECTORY), data.join(MEMBER_DIRECTORY))?;
+    files::rename(
+        &restored.join(MEMBER_DIRECTORY),
+        &data.join(MEMBER_DIRECTORY),
+    )?;
     sync_directory(data)?;
-    fs::remove_dir_all(restored)
+    files::remove_dir_all(restored)
 }
 
 /// Where the finished data directory of a future member is.
@@ -130,7 +136,7 @@ pub(crate) fn staged(data: &Path, member: &Identity) -> PathBuf {
 
 /// Declares the restored data complete.
 pub(crate) fn finish_staging(data: &Path, member: &Identity) -> io::Result<()> {
-    fs::rename(data.join(UNFINISHED), staged(data, member))?;
+    files::rename(&data.join(UNFINISHED), &staged(data, member))?;
     sync_directory(data)
 }
 
@@ -145,8 +151,7 @@ pub(crate) fn use_staged(data: &Path, member: &Identity) -> io::Result<bool> {
 
 /// Deletes all staged data, finished or not.
 pub(crate) fn remove_staged(data: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(data)? {
-        let entry = entry?;
+    for entry in files::read_dir(data)? {
         let name = entry.file_name();
         if name
             .to_str()
@@ -154,13 +159,13 @@ pub(crate) fn remove_staged(data: &Path) -> io::Result<()> {
         {
             // A crash must not leave a part of it under this name.
             let _ = fs::remove_dir_all(data.join(UNFINISHED));
-            fs::rename(entry.path(), data.join(UNFINISHED))?;
+            files::rename(&entry.path(), &data.join(UNFINISHED))?;
         }
     }
     let is_left = |error: &io::Error| error.kind() != io::ErrorKind::NotFound;
     let removed = [
-        fs::remove_file(data.join(DOWNLOAD)),
-        fs::remove_dir_all(data.join(UNFINISHED)),
+        files::remove_file(&data.join(DOWNLOAD)),
+        files::remove_dir_all(&data.join(UNFINISHED)),
     ];
     removed
         .into_iter()
@@ -228,10 +233,9 @@ fn directories_of(
 /// links do not count, whatever their name.
 pub fn directories_set_aside(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(data)? {
-        let entry = entry?;
+    for entry in files::read_dir(data)? {
         let is_one = entry.file_name().to_str().is_some_and(is_aside_name);
-        if is_one && entry.file_type()?.is_dir() {
+        if is_one && entry.file_type().with_path("stat", &entry.path())?.is_dir() {
             found.push(entry.path());
         }
     }
@@ -242,7 +246,7 @@ pub fn directories_set_aside(data: &Path) -> io::Result<Vec<PathBuf>> {
 /// Deletes one of [`directories_set_aside`]. Links in it are deleted and not followed. If
 /// a crash leaves a part of it, the next call finds that.
 pub fn delete_set_aside(aside: &Path) -> io::Result<()> {
-    fs::remove_dir_all(aside)
+    files::remove_dir_all(aside)
 }
 
 /// Deletes data that was set aside if the volume has no room for as much new data, or for what is
@@ -261,8 +265,7 @@ pub fn make_room(data: &Path, limit: u64, needed: u64, copies: u64) -> io::Resul
 
 /// How many bytes the volume can still take. `limit` and `copies` are as in [`make_room`].
 pub(crate) fn free_space(data: &Path, limit: u64, copies: u64) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(data)?;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize) / copies;
+    let free = files::available_bytes(data)? / copies;
     Ok(match limit {
         0 => free,
         _ => free.min(limit.saturating_sub(size_of(data)?)),
@@ -277,9 +280,8 @@ pub fn size_of_member(data: &Path) -> io::Result<u64> {
 /// The size of all files below a directory, in bytes.
 fn size_of(directory: &Path) -> io::Result<u64> {
     let mut size = 0;
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
+    for entry in files::read_dir(directory)? {
+        let metadata = entry.metadata().with_path("stat", &entry.path())?;
         size += match metadata.is_dir() {
             true => size_of(&entry.path())?,
             false => metadata.len(),
@@ -289,7 +291,7 @@ fn size_of(directory: &Path) -> io::Result<u64> {
 }
 
 fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {
-    match fs::rename(from, to) {
+    match files::rename(from, to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -297,10 +299,12 @@ fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Marks the data as ready, for operators and their scripts.
 pub fn mark_initialized(data: &Path) -> io::Result<()> {
+    let marker = data.join(INITIALIZED_MARKER);
     File::options()
         .create(true)
         .append(true)
-        .open(data.join(INITIALIZED_MARKER))
+        .open(&marker)
+        .with_path("create", &marker)
         .map(drop)
 }
 
@@ -311,12 +315,8 @@ pub fn is_marked_initialized(data: &Path) -> bool {
 
 /// Deletes etcd's files.
 pub fn remove_member(data: &Path) -> io::Result<()> {
-    fs::remove_dir_all(data.join(MEMBER_DIRECTORY))?;
+    files::remove_dir_all(&data.join(MEMBER_DIRECTORY))?;
     sync_directory(data)
-}
-
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
 
 use super::error::JobError;
+use crate::volume::files::PathContext;
 
 /// How long the other side may say nothing.
 const SILENT_AT_MOST: Duration = Duration::from_secs(60);
@@ -126,7 +127,8 @@ pub(crate) async fn download(
         .truncate(true)
         .mode(0o600)
         .open(into)
-        .await?;
+        .await
+        .with_path("create", into)?;
     let mut file = BufWriter::with_capacity(WRITTEN_AT_ONCE, file);
     while let Some(piece) = response
         .chunk()
@@ -142,16 +144,16 @@ pub(crate) async fn download(
                 .transpose()?;
             let part = unpacked.as_deref().unwrap_or(part);
             look_at(part);
-            file.write_all(part).await?;
+            file.write_all(part).await.with_path("write", into)?;
         }
     }
     opening.map_or(Ok(()), Opening::finish)?;
     if let Some(mut unpacker) = unpacker {
         let last = unpacker.finish()?;
         look_at(&last);
-        file.write_all(&last).await?;
+        file.write_all(&last).await.with_path("write", into)?;
     }
-    Ok(file.flush().await?)
+    Ok(file.flush().await.with_path("write", into)?)
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use crate::jobs::download::download_snapshot;
 use crate::jobs::lone_etcd::LoneEtcd;
 use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::etcd_process::EtcdProcess;
+use crate::volume::files::{self, PathContext};
 use crate::volume::wal_reserve;
 use crate::volume::{self, UNFINISHED};
 
@@ -59,7 +60,7 @@ struct TemporaryFile(PathBuf);
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if self.0.exists()
-            && let Err(error) = fs::remove_file(&self.0)
+            && let Err(error) = files::remove_file(&self.0)
         {
             tracing::warn!(%error, "cannot delete the snapshot");
         }
@@ -115,36 +116,45 @@ async fn reseed(
 ) -> Result<(), JobError> {
     let (data, database) = (sandbox.join(DATA_DIRECTORY), former.join(volume::DATABASE));
     let reused = former.join(REUSED);
-    if !reused.try_exists()? {
+    if !files::exists(&reused)? {
         let finished = finish(spec, former, sandbox).await;
         wal_reserve::remove_spare_files(former);
         finished?;
     }
     if volume::free_space(&data, spec.history.volume_bytes, 1)?
-        >= fs::metadata(&database)?.len() + NEW_WAL_BYTES
+        >= files::metadata(&database)?.len() + NEW_WAL_BYTES
     {
         return build(spec, version, sandbox, &database).await;
     }
     tracing::warn!("the volume has no space for a copy; reusing the former database");
-    let original = File::options().read(true).write(true).open(&database)?;
+    let original = File::options()
+        .read(true)
+        .write(true)
+        .open(&database)
+        .with_path("open", &database)?;
     let skeleton = TemporaryFile(data.join(volume::DOWNLOAD));
-    in_place::write_skeleton(&original, File::create(&skeleton.0)?)?;
+    let file = File::create(&skeleton.0).with_path("create", &skeleton.0)?;
+    in_place::write_skeleton(&original, file).with_path(
+        &format!("copy the metadata of {} to", database.display()),
+        &skeleton.0,
+    )?;
 
     // Applied to the changed database, the WAL would repeat its writes.
-    if !reused.try_exists()? {
-        fs::rename(former.join("member/wal"), &reused)?;
-        File::open(former)?.sync_all()?;
+    if !files::exists(&reused)? {
+        files::rename(&former.join("member/wal"), &reused)?;
+        files::sync_directory(former)?;
     }
-    for file in fs::read_dir(&reused)? {
-        fs::remove_file(file?.path())?;
+    for file in files::read_dir(&reused)? {
+        files::remove_file(&file.path())?;
     }
     build(spec, version, sandbox, &skeleton.0).await?;
     let restored = data.join(UNFINISHED).join(volume::DATABASE);
-    in_place::merge_skeleton(&original, &File::open(&restored)?)?;
-    fs::remove_file(&restored)?;
+    in_place::merge_skeleton(&original, &files::open(&restored)?)
+        .with_path(&format!("merge {} into", restored.display()), &database)?;
+    files::remove_file(&restored)?;
     // The former directory keeps its name for the file, in case this cluster never forms.
-    fs::hard_link(&database, &restored)?;
-    Ok(File::open(restored.with_file_name(""))?.sync_all()?)
+    files::hard_link(&database, &restored)?;
+    Ok(files::sync_directory(&restored.with_file_name(""))?)
 }
 
 /// Has `etcdutl` write the data directory of the member in `spec` to [`UNFINISHED`].
@@ -175,13 +185,21 @@ pub(crate) async fn build(
     let tool = tool(&programs)?;
     run(&tool, &arguments, sandbox).await?;
     let database = unfinished.join(volume::DATABASE);
-    let restored = fs::metadata(&database).map_err(|_| JobError::MissingTool)?;
+    let restored = match files::metadata(&database) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Err(JobError::MissingTool);
+        }
+        restored => restored?,
+    };
     // Otherwise etcd would refuse each write, although most of the pages may be free.
     if restored.len() >= spec.tuning.quota_backend_bytes {
         run(&tool, &["defrag".to_owned(), directory], sandbox).await?;
     }
     if let Some(index) = spec.first_raft_index {
-        let advance = move || etcd_admin::advance_raft_index(&unfinished, index);
+        let advance = move || {
+            etcd_admin::advance_raft_index(&unfinished, index)
+                .with_path("advance the Raft index in", &unfinished)
+        };
         spawn_blocking(advance).await.map_err(io::Error::from)??;
     }
     Ok(())
@@ -189,7 +207,11 @@ pub(crate) async fn build(
 
 /// `None` if the pages of the database cannot be parsed.
 async fn read_contents(database: PathBuf) -> io::Result<Option<Contents>> {
-    spawn_blocking(move || Ok(Pages::read(File::open(database)?)?.finish().ok())).await?
+    spawn_blocking(move || {
+        let pages = Pages::read(files::open(&database)?).with_path("read", &database)?;
+        Ok(pages.finish().ok())
+    })
+    .await?
 }
 
 /// Whether the service can go on with a snapshot that its options name.

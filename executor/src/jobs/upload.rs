@@ -9,6 +9,7 @@ use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 
 use crate::jobs::download::client_for;
+use crate::volume::files::PathContext;
 
 const READ_AT_ONCE: usize = 1 << 20;
 
@@ -16,24 +17,29 @@ const READ_AT_ONCE: usize = 1 << 20;
 /// still. Errors never contain the URL, which is secret.
 pub(crate) async fn upload(
     url: &str,
-    file: &Path,
+    path: &Path,
     progress: impl Fn(u64, u64) + Send + 'static,
 ) -> anyhow::Result<()> {
     let (url, begin, sealing) =
         Sealing::upload(url)?.context("the scheduler has sent no key")?;
-    let file = File::open(file).await?;
-    let (length, mut sent) = (file.metadata().await?.len(), 0);
-    let pieces =
-        stream::try_unfold((file, Some(sealing)), async |(mut file, sealing)| {
+    let file = File::open(path).await.with_path("open", path)?;
+    let metadata = file.metadata().await.with_path("stat", path)?;
+    let (length, mut sent) = (metadata.len(), 0);
+    let pieces = stream::try_unfold(
+        (file, path.to_owned(), Some(sealing)),
+        async |(mut file, path, sealing)| {
             let Some(mut sealing) = sealing else {
                 return anyhow::Ok(None);
             };
             let mut piece = Vec::with_capacity(READ_AT_ONCE);
-            Ok(Some(match file.read_buf(&mut piece).await? {
-                0 => (sealing.finish()?, (file, None)),
-                _ => (sealing.seal(&piece)?, (file, Some(sealing))),
-            }))
-        });
+            Ok(Some(
+                match file.read_buf(&mut piece).await.with_path("read", &path)? {
+                    0 => (sealing.finish()?, (file, path, None)),
+                    _ => (sealing.seal(&piece)?, (file, path, Some(sealing))),
+                },
+            ))
+        },
+    );
     let body = stream::iter([Ok(begin)])
         .chain(pieces)
         .inspect(move |piece| {

@@ -19,6 +19,7 @@ use crate::jobs::upload::upload;
 use crate::jobs::{download, headroom, restoring};
 use crate::process::container_limits::ContainerLimits;
 use crate::process::program_check;
+use crate::volume::files::PathContext;
 use crate::volume::{self, kept_data, wal_reserve};
 
 /// The state of one kind of job.
@@ -165,7 +166,9 @@ impl Worker<'_> {
             .await?;
             self.stage.set(JobState::Processing);
             restoring::build(&next, version, self.sandbox, &file).await?;
-            tokio::fs::remove_file(&file).await?;
+            tokio::fs::remove_file(&file)
+                .await
+                .with_path("delete", &file)?;
             Ok(volume::finish_staging(&self.data, &next.identity)?)
         };
         tokio::select! {

@@ -18,6 +18,7 @@ use tracing::{debug, warn};
 
 use crate::supervisor::reporter::EtcdSeen;
 use crate::volume;
+use crate::volume::files::{self, PathContext};
 
 /// A member with a quorum writes more often, unless it has nothing to do.
 const QUIET_AFTER: Duration = Duration::from_secs(10);
@@ -96,10 +97,10 @@ async fn look(
     let asked = tokio::task::spawn_blocking(move || {
         let copies = copies_of_snapshot(&sandbox)?;
         let data = sandbox.join(DATA_DIRECTORY);
-        let free = free_bytes(&data)?;
+        let free = files::available_bytes(&data)?;
         Ok(Looked {
             free_bytes: free,
-            snapshot_bytes: free_bytes(&sandbox)?.min(free / copies),
+            snapshot_bytes: files::available_bytes(&sandbox)?.min(free / copies),
             log: quiet_log(&data, log),
             data_bytes: volume::size_of_member(&data).ok(),
             etcd: EtcdSigns {
@@ -152,15 +153,14 @@ fn quiet_log(data: &Path, last: Option<QuietLog>) -> Option<QuietLog> {
     Some(QuietLog { since, end })
 }
 
-fn free_bytes(directory: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(directory)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
-
 /// How many copies of a snapshot are on the volume's disk while it is restored: the new data, and the
 /// download if the sandbox is on the same disk.
 pub(crate) fn copies_of_snapshot(sandbox: &Path) -> io::Result<u64> {
-    let disk = |path: &Path| rustix::fs::stat(path).map(|it| it.st_dev);
+    let disk = |path: &Path| {
+        rustix::fs::stat(path)
+            .with_path("stat", path)
+            .map(|it| it.st_dev)
+    };
     let is_shared = disk(sandbox)? == disk(&sandbox.join(DATA_DIRECTORY))?;
     Ok(1 + u64::from(is_shared))
 }

@@ -1,8 +1,7 @@
 //! Data of a replaced cluster that is in no backup yet. A marker file in its directory keeps it from being
 //! deleted, whatever later launch specs say, so it also outlives the loss of the scheduler's state.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use etcd_admin::data_dir::{self, DataDir};
@@ -11,6 +10,7 @@ use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{LaunchSpec, LogPosition, SupersededIdentity};
 
 use crate::volume;
+use crate::volume::files::{self, PathContext};
 
 const MARKER: &str = "kept.json";
 
@@ -31,9 +31,10 @@ pub(crate) fn wanted(
     };
     let lacks_wal = wal.damage.is_some() || wal.index == 0;
     let database = data.join(volume::DATABASE);
-    if lacks_wal && database.try_exists()? {
+    if lacks_wal && files::exists(&database)? {
         // A database that cannot be parsed cannot be saved either.
-        let contents = Pages::read(File::open(database)?)?
+        let contents = Pages::read(files::open(&database)?)
+            .with_path("read", &database)?
             .finish()
             .unwrap_or_default();
         if contents.applied_index > wal.index {
@@ -77,11 +78,9 @@ pub(crate) fn lacks_wal(data: &Path) -> io::Result<bool> {
 /// Marks a directory before the data is moved there.
 pub(crate) fn mark(aside: &Path, kept: &KeptData) -> io::Result<()> {
     let new = aside.join(format!("{MARKER}.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(&serde_json::to_vec(kept)?)?;
-    file.sync_all()?;
-    fs::rename(new, aside.join(MARKER))?;
-    File::open(aside)?.sync_all()
+    files::write_synced(&new, &serde_json::to_vec(kept)?)?;
+    files::rename(&new, &aside.join(MARKER))?;
+    files::sync_directory(aside)
 }
 
 /// Whether a directory must not be deleted. In doubt it stays.
@@ -91,13 +90,16 @@ pub(crate) fn is_kept(aside: &Path) -> bool {
 
 /// The marker of a directory, if it has one.
 pub(crate) fn read(aside: &Path) -> io::Result<Option<KeptData>> {
-    match fs::read(aside.join(MARKER)) {
+    let marker = aside.join(MARKER);
+    match files::read(&marker) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        text => Ok(Some(serde_json::from_slice(&text?)?)),
+        text => Ok(Some(
+            serde_json::from_slice(&text?).with_path("parse", &marker)?,
+        )),
     }
 }
 
 /// From now on the directory is deleted like any other that was set aside.
 pub(crate) fn release(aside: &Path) -> io::Result<()> {
-    fs::remove_file(aside.join(MARKER))
+    files::remove_file(&aside.join(MARKER))
 }

@@ -3,10 +3,12 @@
 //! etcd preallocates its next WAL file as `wal/0.tmp` or `1.tmp`, and deletes it when it exits. A hard link keeps that
 //! space from other programs and from failing restores, so that a restart or a rollback needs no new space.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use tracing::warn;
+
+use crate::volume::files;
 
 const RESERVE: &str = "wal.reserve";
 
@@ -17,18 +19,18 @@ fn spare_files(data: &Path) -> [PathBuf; 2] {
 /// To be called before etcd is told to stop.
 pub(crate) fn hold(data: &Path) {
     for spare in spare_files(data) {
-        report(fs::hard_link(spare, data.join(RESERVE)));
+        report(files::hard_link(&spare, &data.join(RESERVE)));
     }
 }
 
 pub(crate) fn release(data: &Path) {
-    report(fs::remove_file(data.join(RESERVE)));
+    report(files::remove_file(&data.join(RESERVE)));
 }
 
 /// For a data directory whose etcd has ended. One that is killed, or cannot allocate the whole file, leaves it behind.
 pub(crate) fn remove_spare_files(data: &Path) {
     for spare in spare_files(data) {
-        report(fs::remove_file(spare));
+        report(files::remove_file(&spare));
     }
 }
 
