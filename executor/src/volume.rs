@@ -278,16 +278,31 @@ pub fn size_of_member(data: &Path) -> io::Result<u64> {
 }
 
 /// The size of all files below a directory, in bytes.
+///
+/// Two kinds of entries count as empty: those that are deleted meanwhile, and those that this user may not read. The
+/// latter are not ours, like the `lost+found` that ext4 has at the top of a MOUNT disk.
 fn size_of(directory: &Path) -> io::Result<u64> {
     let mut size = 0;
     for entry in files::read_dir(directory)? {
-        let metadata = entry.metadata().with_path("stat", &entry.path())?;
-        size += match metadata.is_dir() {
-            true => size_of(&entry.path())?,
-            false => metadata.len(),
-        };
+        match size_of_entry(&entry) {
+            Ok(bytes) => size += bytes,
+            Err(error) => match error.kind() {
+                io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {}
+                _ => return Err(error),
+            },
+        }
     }
     Ok(size)
+}
+
+fn size_of_entry(entry: &fs::DirEntry) -> io::Result<u64> {
+    let path = entry.path();
+    let metadata = entry.metadata().with_path("stat", &path)?;
+    if metadata.is_dir() {
+        size_of(&path)
+    } else {
+        Ok(metadata.len())
+    }
 }
 
 fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {

@@ -9,6 +9,7 @@
 //! | paused, and what an operator did meanwhile | `paused.rs` |
 //! | older and damaged data | `data_signs.rs` |
 //! | a new cluster that begins with a snapshot | `restoring.rs` |
+//! | a volume with directories that the member may not use | `foreign_files.rs` |
 //! | programs, ports and specs that cannot be used | `refusals.rs` |
 //! | options that are tried beside the member | `trial.rs` |
 //! | an executor in a sandbox of its own | `sandbox.rs`, `executor.rs` |
@@ -23,6 +24,7 @@ mod data;
 mod data_signs;
 mod etcd_program;
 mod executor;
+mod foreign_files;
 mod life;
 mod paused;
 mod refusals;

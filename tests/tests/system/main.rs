@@ -25,6 +25,7 @@ mod disks;
 mod dist;
 mod doctor;
 mod emptied_volumes;
+mod ext4_disks;
 mod extra_flags;
 mod fault_matrix;
 mod faults;
