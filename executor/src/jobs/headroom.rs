@@ -2,6 +2,7 @@
 //! whole container at either limit.
 
 use std::convert::Infallible;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,9 +28,13 @@ pub(crate) async fn guarded<T>(
     tokio::select! {
         biased;
         why = memory_is_short() => Err(JobState::NoCapacity(why)),
-        why = disk_is_short(data, volume_bytes) => Err(JobState::NoCapacity(why)),
-        done = job => done.map_err(|error| JobState::Failed(error.fault().annotate(error))),
+        state = disk_is_short(data, volume_bytes) => Err(state),
+        done = job => done.map_err(failed),
     }
+}
+
+pub(super) fn failed(error: JobError) -> JobState {
+    JobState::Failed(error.fault().annotate(error))
 }
 
 async fn memory_is_short() -> String {
@@ -45,27 +50,30 @@ async fn memory_is_short() -> String {
     )
 }
 
-async fn disk_is_short(data: &Path, volume_bytes: u64) -> String {
+/// A volume that cannot be measured ends the job too, since nothing else would keep it below the limit.
+async fn disk_is_short(data: &Path, volume_bytes: u64) -> JobState {
     loop {
         let data = data.to_owned();
-        let shortage = tokio::task::spawn_blocking(move || {
-            // Files that vanish while they are counted are no reason to stop.
-            let is_short = |limit| {
-                volume::free_space(&data, limit, 1)
-                    .is_ok_and(|free| free < HEADROOM_BYTES)
-            };
-            if is_short(0) {
-                Some("the disk of its volume is nearly full. Free space on that disk")
-            } else {
-                is_short(volume_bytes)
-                    .then_some("the volume is nearly full. Raise node.disk")
-            }
-        });
-        if let Ok(Some(why)) = shortage.await {
-            return why.to_owned();
+        let shortage =
+            tokio::task::spawn_blocking(move || disk_shortage(&data, volume_bytes));
+        match shortage.await.map_err(io::Error::from).flatten() {
+            Ok(None) => sleep(CHECK_DISK_EVERY).await,
+            Ok(Some(why)) => return JobState::NoCapacity(why.to_owned()),
+            Err(error) => return failed(error.into()),
         }
-        sleep(CHECK_DISK_EVERY).await;
     }
+}
+
+fn disk_shortage(data: &Path, volume_bytes: u64) -> io::Result<Option<&'static str>> {
+    if volume::free_space(data, 0, 1)? < HEADROOM_BYTES {
+        return Ok(Some(
+            "the disk of its volume is nearly full. Free space on that disk",
+        ));
+    }
+    if volume::free_space(data, volume_bytes, 1)? < HEADROOM_BYTES {
+        return Ok(Some("the volume is nearly full. Raise node.disk"));
+    }
+    Ok(None)
 }
 
 /// Flushes growing files in small steps. One large flush would hold up the member's WAL on the same disk,
@@ -79,5 +87,23 @@ pub(crate) async fn keep_flushing(files: &[PathBuf]) -> Infallible {
             }
         }
         sleep(CHECK_DISK_EVERY / 4).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_does_not_run_on_while_its_volume_cannot_be_measured() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let data = sandbox.path().join("unmounted");
+        let job = std::future::pending::<Result<(), JobError>>();
+        let ended =
+            tokio::time::timeout(Duration::from_secs(30), guarded(job, &data, 1 << 30));
+        match ended.await {
+            Ok(Err(JobState::Failed(why))) => assert!(why.contains("unmounted"), "{why}"),
+            other => panic!("{other:?}"),
+        }
     }
 }

@@ -68,10 +68,12 @@ impl Drop for TemporaryFile {
 }
 
 /// Whether a download and its restored copy fit beside all that the volume has.
-pub(crate) fn fits_on_volume(spec: &LaunchSpec, data: &Path) -> bool {
-    let free = volume::free_space(data, spec.history.volume_bytes, 1);
-    spec.snapshot_url.is_some()
-        && free.is_ok_and(|free| spec.restored_bytes <= largest_staged(free))
+pub(crate) fn fits_on_volume(spec: &LaunchSpec, data: &Path) -> io::Result<bool> {
+    if spec.snapshot_url.is_none() {
+        return Ok(false);
+    }
+    let free = volume::free_space(data, spec.history.volume_bytes, 1)?;
+    Ok(spec.restored_bytes <= largest_staged(free))
 }
 
 /// Writes the member's data directory to [`UNFINISHED`].
@@ -87,7 +89,7 @@ pub(crate) async fn prepare(
         return reseed(spec, version, sandbox, &former).await;
     }
     // An agent that enforces disk limits allows the sandbox only `scheduler.executor_disk`.
-    let snapshot = TemporaryFile(if fits_on_volume(spec, &data) {
+    let snapshot = TemporaryFile(if fits_on_volume(spec, &data)? {
         data.join(volume::DOWNLOAD)
     } else {
         sandbox.join(SNAPSHOT_FILE)

@@ -147,9 +147,9 @@ impl Worker<'_> {
         }
         self.remove_staged().await;
         let limit = self.spec.history.volume_bytes;
-        if volume::free_space(&self.data, limit, 1)
-            .is_ok_and(|free| largest_staged(free) < job.bytes)
-        {
+        let free = volume::free_space(&self.data, limit, 1)
+            .map_err(|error| headroom::failed(error.into()))?;
+        if largest_staged(free) < job.bytes {
             return Err(JobState::NoCapacity(
                 "the volume has no space for two more copies".to_owned(),
             ));

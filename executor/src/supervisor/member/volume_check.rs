@@ -93,7 +93,7 @@ impl<R: Reporter> Member<'_, R> {
         }
         self.remove_leftovers();
         if self.spec.restore_from.is_none()
-            || !restoring::fits_on_volume(self.spec, &self.data)
+            || !restoring::fits_on_volume(self.spec, &self.data)?
         {
             return Ok(true);
         }
