@@ -66,6 +66,8 @@ const WRONG_DATABASE: &[&str] = &[
     "freepages: failed to get all reachable pages",
     // mvcc: the index names a revision that the database lacks.
     "range failed to find revision pair",
+    // mvcc: the record of a key cannot be decoded.
+    "failed to unmarshal mvccpb.KeyValue",
 ];
 
 const DAMAGED: &[&str] = &[

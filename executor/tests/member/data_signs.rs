@@ -318,6 +318,23 @@ fn a_database_full_of_nonsense() {
     check_damage("signs-10", fill, &expected);
 }
 
+#[test]
+fn a_database_with_a_damaged_record() {
+    let damage = |member: &Path| {
+        let path = member.join("snap/db");
+        let mut bytes = fs::read(&path).unwrap();
+        // Fields 1 and 2 of `mvccpb.KeyValue`: the key, and the tag of its first revision.
+        let record = b"\x0a\x03key\x10";
+        for offset in 0..bytes.len() {
+            if bytes[offset..].starts_with(record) {
+                bytes[offset] = 0x0f;
+            }
+        }
+        fs::write(&path, bytes).unwrap();
+    };
+    check_damage("signs-12", damage, &["failed to unmarshal mvccpb.KeyValue"]);
+}
+
 /// etcd compares itself with its peers before it serves. The database is damaged
 /// so that only this can notice: a value is another one. It knows its peers from
 /// the newest snapshot of its log: before the first it compares nothing.
