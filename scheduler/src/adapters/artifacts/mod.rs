@@ -22,7 +22,7 @@ pub(crate) mod broadcast;
 mod kept;
 mod program;
 mod recipients;
-mod reuse;
+pub(crate) mod reuse;
 pub(crate) mod source;
 
 pub use kept::KeptPrograms;

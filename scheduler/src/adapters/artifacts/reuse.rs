@@ -16,6 +16,13 @@ use super::{EXECUTOR_FILE, Fetch};
 /// An agent that is short of space soon deletes the sandboxes of ended tasks.
 const EXPIRES_AFTER: Duration = Duration::from_secs(10);
 
+/// The launch command's exit code if the binaries to link are gone, and its message.
+pub(crate) const SANDBOX_DELETED: (i32, &str) = (
+    73,
+    "the agent deleted the previous sandbox before its binaries were reused, as it does when its disk is nearly full. \
+     The next launch fetches them",
+);
+
 type Offers = BTreeMap<ReservationId, (Instant, ReusableBinaries)>;
 
 #[derive(Debug, Default)]
@@ -70,9 +77,11 @@ impl Reusable {
             )
         };
         let paths: String = names.iter().map(quote).collect();
+        let (code, message) = SANDBOX_DELETED;
         // XFS quotas and bind mounts allow no links between sandboxes.
         format!(
-            "{export}export {LINKED_VARIABLE}=1; cp -Rl -- {paths}. 2>/dev/null || cp -R -- {paths}.; "
+            "{export}export {LINKED_VARIABLE}=1; cp -Rl -- {paths}. 2>/dev/null || cp -R -- {paths}. || \
+             ls -d -- {paths}>/dev/null || {{ echo '{message}' >&2; exit {code}; }}; "
         )
     }
 }

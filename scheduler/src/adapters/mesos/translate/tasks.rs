@@ -12,6 +12,7 @@ use reqwest::Url;
 
 use super::network;
 use super::reservations::Reserver;
+use crate::adapters::artifacts::reuse::SANDBOX_DELETED;
 use crate::adapters::artifacts::{EXECUTOR_FILE, Fetch, FetchUri};
 
 /// What every launch of this scheduler has in common.
@@ -117,7 +118,7 @@ const NO_SHA256SUM: (i32, &str) = (
 
 /// Why the launch command has ended with this status of `waitpid`, if it was before the executor began.
 pub(crate) fn launch_error(status: i32) -> Option<&'static str> {
-    let mut known = [WRONG_ARCHITECTURE, NO_SHA256SUM].into_iter();
+    let mut known = [WRONG_ARCHITECTURE, NO_SHA256SUM, SANDBOX_DELETED].into_iter();
     known
         .find(|(code, _)| code << 8 == status)
         .map(|(_, message)| message)
@@ -319,5 +320,41 @@ mod tests {
             );
             assert_eq!(launch_error(output.status.into_raw()), named);
         }
+    }
+
+    #[test]
+    fn a_deleted_previous_sandbox_is_named() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let reusable = crate::adapters::artifacts::reuse::Reusable::default();
+        let reservation = etcd_planner::offer::ReservationId("r".into());
+        let now = std::time::Instant::now();
+        let launch = |end: &str| {
+            let mut fetch = Fetch {
+                uris: Vec::new(),
+                checks: Vec::new(),
+            };
+            let mut etcd = EtcdProgram {
+                directory: "v3".into(),
+                checksums: Default::default(),
+            };
+            let prelude = reusable.prepare(&reservation, &mut fetch, &mut etcd, now);
+            std::process::Command::new("/bin/sh")
+                .args(["-c", &format!("{prelude}{end}")])
+                .current_dir(&sandbox)
+                .output()
+                .unwrap()
+        };
+        let id = launch(&format!("printf ${}", etcd_launch::reuse::ID_VARIABLE)).stdout;
+        let mut offer = etcd_launch::reuse::ReusableBinaries::default();
+        offer.id = String::from_utf8(id).unwrap();
+        offer.sandbox = sandbox.path().join("deleted").display().to_string();
+        reusable.offer(reservation.clone(), offer, now);
+
+        let output = launch("true");
+        let error = launch_error(output.status.into_raw());
+        assert!(
+            error.is_some_and(|error| error.contains("deleted the previous sandbox")),
+            "{output:?}"
+        );
     }
 }
