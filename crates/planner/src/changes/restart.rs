@@ -54,6 +54,8 @@ pub(crate) fn validate(
     let costs_nothing = !status.is_serving()
         && (!status.is_fault()
             || stopping::runs_no_etcd(model, &model.record, pod)
+            // The fault is cleared when etcd starts or answers, so this task only checks the volume again.
+            || model.record.volume_fault(pod).is_some()
             || availability::possible_quorum(model, &[]).is_empty());
     match stopping::judge(model, pod) {
         Err(_) if costs_nothing => Ok(()),

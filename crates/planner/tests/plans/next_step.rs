@@ -6,8 +6,9 @@ use etcd_launch::Phase;
 use etcd_launch::health::CertificateError;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::serving::NobodyIsServed;
+use etcd_planner::record::VolumeFault;
 
-use super::ticking::{ONE, Service, Sources, only, refused};
+use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
 use super::*;
 
 fn files(name: &str) -> [String; 2] {
@@ -125,4 +126,32 @@ fn a_failed_launch_stays_the_cause_until_etcd_starts() {
     service.report(ONE, Phase::EtcdStarted);
     service.pass(1, only(ONE, refused));
     assert!(!service.faults().contains(&Code::BackOff));
+}
+
+/// The scheduler keeps launching both pods, in case their disks are mounted again.
+#[test]
+fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
+    let mut service = Service::healthy(3);
+    let survivor = PodIndex(0);
+    for pod in [ONE, PodIndex(2)] {
+        let reservation = service.model.record.reservation_of(pod).unwrap().clone();
+        let faults = &mut service.model.record.volume_faults;
+        faults.insert(reservation, VolumeFault::Missing);
+        let seat = service.seat(pod);
+        seat.failures.in_a_row = 1;
+        seat.generation = seat.generation.next();
+        let launch = seat.launch.as_mut().unwrap();
+        (launch.generation, launch.seen) = (seat.generation, false);
+        service.model.see(pod, |seen| seen.task = None);
+    }
+    service.pass(15, |pod, sources| {
+        if pod == survivor {
+            no_leader(sources);
+        } else {
+            refused(sources);
+            sources.executor = None;
+        }
+    });
+    service.assert_next_step(Code::NoQuorum, "`pod restart etcd-1`");
+    service.assert_next_step(Code::NoQuorum, "`reseed etcd-0`");
 }
