@@ -138,6 +138,7 @@ impl Backups {
                 keys.clone(),
                 snapshots.clone(),
                 full.clone(),
+                retention.clone(),
             )),
             usage: Arc::new(UsageMeter::new(keys.clone())),
             reconfiguring: tokio::sync::Mutex::default(),

@@ -7,7 +7,7 @@
 //! | `recorder` | turns a watch into segments |
 //! | `snapshots` | resolves an ID, and builds the snapshot of a recovery point |
 //! | `verification` | restores backups into a temporary etcd |
-//! | `retention` | deletes |
+//! | `retention` | deletes, except what `restore_sources` keeps |
 //! | `full` | takes and imports full backups, one at a time |
 //! | `schedule` | starts those that are due |
 //! | `restoring`, `newest` | check data before a restore, and find the newest after a quorum loss |
@@ -19,6 +19,7 @@ pub(crate) mod monitor;
 pub(crate) mod newest;
 pub(crate) mod recorder;
 pub(crate) mod repository;
+pub(crate) mod restore_sources;
 pub(crate) mod restoring;
 pub(crate) mod retention;
 pub(crate) mod schedule;

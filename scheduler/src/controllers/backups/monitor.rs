@@ -88,6 +88,9 @@ impl Monitor {
             .zip(next_at_ms)
             .flat_map(|(schedule, next)| schedule.times_after(next));
         let later_at_ms = later.take(2).collect();
+        let sources = self.retention.restore_sources().clone();
+        let now_ms = self.repository.context.clock.now().0;
+        let next_run_ms = next_at_ms.unwrap_or_default().max(now_ms);
         let list = move |catalog: &Catalog| {
             let mut backups = Repository::describe_all(catalog, &store);
             backups.extend(attempt.filter(|attempt| catalog.get(&attempt.id).is_none()));
@@ -102,6 +105,7 @@ impl Monitor {
                 deleted_next: catalog
                     .expiring_next(next_at_ms)
                     .iter()
+                    .filter(|id| !sources.keeps(id, next_run_ms))
                     .map(ToString::to_string)
                     .collect(),
                 backups,

@@ -1,7 +1,7 @@
 //! Deletes what the catalog calls expired, and what an operator names.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::What;
 use etcd_api::backups::Backup;
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::repository::Repository;
+use super::restore_sources::RestoreSources;
 use super::verification::Verifier;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{self, JobKind};
@@ -24,6 +25,7 @@ pub(crate) struct Retention {
     /// Since when each archive has been without a manifest. Held during a run.
     halves_seen: tokio::sync::Mutex<BTreeMap<String, u64>>,
     warning: watch::Sender<Option<Warning>>,
+    restore_sources: Mutex<RestoreSources>,
 }
 
 impl Retention {
@@ -33,7 +35,14 @@ impl Retention {
             verifier,
             halves_seen: tokio::sync::Mutex::default(),
             warning: watch::Sender::default(),
+            restore_sources: Mutex::default(),
         }
+    }
+
+    pub(crate) fn restore_sources(&self) -> MutexGuard<'_, RestoreSources> {
+        self.restore_sources
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What the store refused in the last run.
@@ -79,9 +88,11 @@ impl Retention {
             return Ok(Vec::new());
         }
         let reason = &format!("the retention keeps {}", config.kept);
+        let now_ms = self.repository.context.clock.now().0;
         let expired: Vec<_> = catalog
             .expired_backups()
             .into_iter()
+            .filter(|entry| !self.restore_sources().keeps(&entry.id, now_ms))
             .map(|entry| entry.manifest.clone())
             .collect();
         let deletions = stream::iter(expired).map(|backup| async move {
@@ -109,6 +120,10 @@ impl Retention {
             }
         }
         for (timeline, until) in catalog.expired_segments() {
+            let kept_after = self
+                .restore_sources()
+                .keeps_segments_after(&catalog, timeline, now_ms);
+            let until = kept_after.map_or(until, |revision| revision.min(until));
             if !catalog.are_segments_held(timeline, |id| self.repository.is_held(id)) {
                 results.push(
                     self.repository

@@ -18,6 +18,7 @@ use crate::adapters::members::snapshots::{Donors, NO_FOLLOWER, can_be_taken};
 use crate::adapters::store::Store;
 use crate::controllers::backups::full::FullBackups;
 use crate::controllers::backups::repository::Repository;
+use crate::controllers::backups::retention::Retention;
 use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
@@ -54,6 +55,7 @@ pub(crate) struct PrefixRestore {
     keys: Arc<KeyReader>,
     snapshots: Arc<Snapshots>,
     full: Arc<FullBackups>,
+    retention: Arc<Retention>,
     /// The newest one.
     restore: watch::Sender<Option<PartialRestore>>,
     is_stopped: watch::Sender<bool>,
@@ -68,6 +70,7 @@ impl PrefixRestore {
         keys: Arc<KeyReader>,
         snapshots: Arc<Snapshots>,
         full: Arc<FullBackups>,
+        retention: Arc<Retention>,
     ) -> Self {
         PrefixRestore {
             context: Arc::clone(&repository.context),
@@ -75,6 +78,7 @@ impl PrefixRestore {
             keys,
             snapshots,
             full,
+            retention,
             restore: watch::Sender::default(),
             is_stopped: watch::Sender::default(),
             doing: Doing::default(),
@@ -212,6 +216,8 @@ impl PrefixRestore {
         self.doing.set("");
         self.is_stopped.send_replace(false);
         let hold = self.repository.hold(&restore.order.backup);
+        // A run of the retention that starts now may reach this backup after the hold has ended.
+        self.keep_source(&restore.order);
         self.restore.send_replace(Some(restore));
         let (this, store) = (Arc::clone(self), Arc::clone(store));
         tokio::spawn(async move {
@@ -234,6 +240,9 @@ impl PrefixRestore {
                 why,
                 ..before
             };
+            // Saved before the end is: until then, the next scheduler resumes the restore and holds its source.
+            this.keep_source(&ended.order);
+            this.context.persist().await;
             drop(hold);
             let is_complete = ended.state == PartialState::Complete;
             this.end_partial(&store, ended).await;
@@ -250,6 +259,11 @@ impl PrefixRestore {
                 let _ = this.full.take_and_verify(&backup).await;
             }
         });
+    }
+
+    fn keep_source(&self, order: &PrefixOrder) {
+        let now_ms = self.context.clock.now().0;
+        self.retention.restore_sources().add(&order.backup, now_ms);
     }
 
     async fn try_until_written(

@@ -15,6 +15,7 @@ use super::Backups;
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::controllers::backups::recorder::Progress;
 use crate::controllers::backups::repository::RepositoryState;
+use crate::controllers::backups::restore_sources::RestoreSources;
 use crate::controllers::context::Context;
 
 const KEY: &str = "backup-state";
@@ -40,6 +41,8 @@ pub(crate) struct Persisted {
     history: Vec<TimelineInfo>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_migration_incomplete: bool,
+    #[serde(skip_serializing_if = "RestoreSources::is_empty")]
+    restore_sources: RestoreSources,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -77,6 +80,7 @@ impl Backups {
             not_verified,
             history,
             continuous,
+            restore_sources,
             ..
         } = saved;
         backups.repository.resume(RepositoryState {
@@ -85,6 +89,7 @@ impl Backups {
             not_verified,
             damaged: continuous.damaged,
         });
+        *backups.retention.restore_sources() = restore_sources;
         backups.recorder.reset(continuous.progress);
         backups.verifier.set_comparison(continuous.verified);
         if let Some(attempt) = attempt {
@@ -126,6 +131,7 @@ impl Backups {
                 .findings
                 .borrow()
                 .is_migration_incomplete,
+            restore_sources: self.retention.restore_sources().clone(),
             attempt: self.full.export(),
             store: self.repository.config().url.clone(),
             continuous: Continuous {

@@ -106,6 +106,21 @@ fn format_1_is_read_whole() {
     assert_eq!(site.scheduler("a").warnings(), [""; 0]);
 }
 
+#[test]
+fn restore_sources_of_format_1_are_read() {
+    let site = Site::new();
+    let sample = r#"{"format": 1, "value": {
+        "restore_sources": {"20261229-070000": {"backup_ms": 9, "segments_ms": 0}}}}"#;
+    site.state.put_sample(KEY, sample);
+    let backups = site.scheduler("a");
+    assert!(
+        backups
+            .retention
+            .restore_sources()
+            .keeps("20261229-070000", 8)
+    );
+}
+
 #[tokio::test]
 async fn another_host_lists_the_earlier_store() {
     let site = Site::new();
