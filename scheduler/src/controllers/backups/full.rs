@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use self::taking::WhenFull;
 use super::recorder::Recorder;
 use super::repository::Repository;
 use super::retention::Retention;
@@ -114,12 +115,26 @@ impl FullBackups {
         backup: &Backup,
     ) -> Result<(), NoBackup> {
         let (manifest, _) = self.take_and_tidy(backup).await?;
+        self.begin_verification(&manifest);
+        Ok(())
+    }
+
+    /// Takes and verifies a backup that neither an operator nor an option has asked for. It deletes no other one, not
+    /// even to make space.
+    pub(crate) async fn take_unrequested(&self, backup: &Backup) -> Result<(), NoBackup> {
+        let (manifest, _) = self
+            .take_with(backup, BackupKind::Regular, WhenFull::Fail)
+            .await?;
+        self.begin_verification(&manifest);
+        Ok(())
+    }
+
+    fn begin_verification(&self, manifest: &Manifest) {
         if self.repository.config().verifies
-            && let Err(why) = self.verifier.verify(&manifest)
+            && let Err(why) = self.verifier.verify(manifest)
         {
             info!(id = manifest.id, %why, "the backup is not verified");
         }
-        Ok(())
     }
 
     /// Takes a backup that was entered, and deletes those that are not needed any more.
@@ -140,10 +155,19 @@ impl FullBackups {
         backup: &Backup,
         kind: BackupKind,
     ) -> Result<(Manifest, String), NoBackup> {
+        self.take_with(backup, kind, WhenFull::DeleteOld).await
+    }
+
+    async fn take_with(
+        &self,
+        backup: &Backup,
+        kind: BackupKind,
+        when_full: WhenFull,
+    ) -> Result<(Manifest, String), NoBackup> {
         let mut path = String::new();
         let taken = Box::pin(async {
             let store = self.repository.store().await?;
-            let manifest = taking::take(self, &store, backup, kind).await?;
+            let manifest = taking::take(self, &store, backup, kind, when_full).await?;
             path = store.location(&manifest);
             Ok(manifest)
         });

@@ -244,11 +244,12 @@ impl PrefixRestore {
             this.keep_source(&ended.order);
             this.context.persist().await;
             drop(hold);
-            let is_complete = ended.state == PartialState::Complete;
+            let has_restored_all = ended.state == PartialState::Complete
+                && ended.order.prefixes().any(String::is_empty);
             this.end_partial(&store, ended).await;
-            // Only a newer backup ends the advice to restore.
+            // Only a newer backup ends the advice to restore. After one prefix, other keys may still be missing.
             let warnings = this.repository.catalog().warnings(None, None);
-            if is_complete
+            if has_restored_all
                 && warnings
                     .iter()
                     .any(|warning| matches!(warning, Warning::Worse { .. }))
@@ -256,7 +257,7 @@ impl PrefixRestore {
                     this.full.enter_next("the end of a prefix restore").await
             {
                 // A failure is an event and a warning.
-                let _ = this.full.take_and_verify(&backup).await;
+                let _ = this.full.take_unrequested(&backup).await;
             }
         });
     }

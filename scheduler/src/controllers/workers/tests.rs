@@ -1,5 +1,7 @@
 //! The workers together on paused time, with a real etcd and store. The test stands in for the verifying agent.
 
+mod prefix_restore;
+
 use std::future::pending;
 use std::time::Duration;
 

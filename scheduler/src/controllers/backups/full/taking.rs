@@ -21,12 +21,20 @@ use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs;
 use crate::state::published::Published;
 
+/// What a backup does if the scheduler's own disk has no space for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhenFull {
+    DeleteOld,
+    Fail,
+}
+
 /// Takes a backup.
 pub(crate) async fn take(
     backups: &FullBackups,
     store: &Store,
     backup: &Backup,
     kind: BackupKind,
+    when_full: WhenFull,
 ) -> Result<Manifest, NoBackup> {
     // A store that cannot be read is found out before a member is asked for all its data.
     if backups.repository.listing_age().is_none() {
@@ -49,6 +57,9 @@ pub(crate) async fn take(
             .check_store_space(directory, begun.length)
             .await
     {
+        if when_full == WhenFull::Fail {
+            return Err(full);
+        }
         let keep = backups
             .repository
             .catalog()
