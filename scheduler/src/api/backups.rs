@@ -4,13 +4,14 @@ use std::io::Write;
 
 use axum::body::Body;
 use axum::extract::{Extension, Path, Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Version, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use etcd_api::asks;
 use etcd_api::asks::{CommandId, arg};
 use etcd_api::backups::RestoreCheck;
 use etcd_backup::BackupError;
+use etcd_backup::checked_stream::hold_back_end;
 use etcd_backup::unpacking::Unpacker;
 use etcd_planner::changes::restore::disk_space::Flags;
 use futures_util::stream::BoxStream;
@@ -20,8 +21,8 @@ use tracing::info;
 
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, asking, orders};
-use crate::controllers::workers::Upload;
+use super::{ApiState, answer, asking, download, orders};
+use crate::controllers::workers::{NoBackup, Upload};
 use crate::state::commands::{Actor, Command};
 
 /// Takes as long as the client needs.
@@ -191,20 +192,15 @@ pub(crate) async fn archive(
     State(state): State<ApiState>,
     Path(id): Path<String>,
     Query(form): Query<Form>,
-    headers: HeaderMap,
+    version: Version,
+    request_headers: HeaderMap,
 ) -> Answer {
     let format = form.format.as_deref().unwrap_or(TAR_GZ);
     if ![TAR_GZ, DB, DB_ZST].contains(&format) {
         return Err(Refusal::BadFormat.into());
     }
-    let from = headers
-        .get(header::RANGE)
-        .and_then(|range| range.to_str().ok());
-    // The end of a range is for readers that want the middle, and an archive has none.
-    let from = from.and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-'));
-    let from: u64 = from.and_then(|from| from.parse().ok()).unwrap_or_default();
-    let from = if format == TAR_GZ { from } else { 0 };
-    let (manifest, pieces) = state.backups.read(&id, from).await?;
+    let manifest = state.backups.snapshots.find(&id).await?;
+    let read = |from| state.backups.repository.read(&manifest, from);
     let name = format!("attachment; filename=\"etcd-{}.{format}\"", manifest.id);
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -212,23 +208,51 @@ pub(crate) async fn archive(
         (header::CONTENT_DISPOSITION, name),
     ];
     let sized = |length: u64| [(header::CONTENT_LENGTH, length.to_string())];
+    if format == DB_ZST && version == Version::HTTP_10 {
+        // Without chunks, the response needs a length, and only a first pass can tell it.
+        let length = length_of(compressed(unpacked(read(0).await?))).await?;
+        let pieces = download::at_most(length, compressed(unpacked(read(0).await?)));
+        let body = Body::from_stream(hold_back_end(pieces.err_into().boxed()));
+        return Ok((headers, sized(length), body).into_response());
+    }
     if format == DB_ZST {
-        let body = Body::from_stream(compressed(unpacked(pieces)));
+        let body = Body::from_stream(compressed(unpacked(read(0).await?)));
         return Ok((headers, body).into_response());
     }
     if format == DB {
-        let body = Body::from_stream(unpacked(pieces));
+        let body = Body::from_stream(unpacked(read(0).await?));
         return Ok((headers, sized(manifest.database_bytes), body).into_response());
     }
-    let (length, body) = (manifest.archive_bytes, Body::from_stream(pieces));
-    let etag = (header::ETAG, format!("\"{}\"", manifest.archive_sha256));
-    let headers = (headers, [etag], sized(length.saturating_sub(from)));
+    let length = manifest.archive_bytes;
+    let etag = format!("\"{}\"", manifest.archive_sha256);
+    // `latest` or a time may have meant another archive before, and `curl -C -` sends no `If-Range`.
+    let from = if id == manifest.id {
+        download::resume_offset(&request_headers, &etag)
+    } else {
+        0
+    };
+    if from > 0 && from >= length {
+        let range = [(header::CONTENT_RANGE, format!("bytes */{length}"))];
+        return Ok((range, Refusal::RangeBeyondEnd(length)).into_response());
+    }
+    let body = Body::from_stream(read(from).await?);
+    let headers = (headers, [(header::ETAG, etag)], sized(length - from));
     if from == 0 {
         return Ok((headers, body).into_response());
     }
-    let range = format!("bytes {from}-{}/{length}", length.saturating_sub(1));
+    let range = format!("bytes {from}-{}/{length}", length - 1);
     let range = [(header::CONTENT_RANGE, range)];
     Ok((StatusCode::PARTIAL_CONTENT, headers, range, body).into_response())
+}
+
+async fn length_of(mut snapshot: Snapshot) -> Result<u64, NoBackup> {
+    let mut length = 0;
+    while let Some(piece) = snapshot.try_next().await? {
+        length += piece.len() as u64;
+        // Compression takes CPU time, and the probes share this thread.
+        tokio::task::yield_now().await;
+    }
+    Ok(length)
 }
 
 /// The snapshot out of an archive.
@@ -245,7 +269,7 @@ pub(crate) fn unpacked(
             None => Some((unpacker.finish()?, (archive, None))),
         })
     });
-    etcd_backup::checked_stream::hold_back_end(pieces.boxed())
+    hold_back_end(pieces.boxed())
 }
 
 pub(crate) type Snapshot = BoxStream<'static, Result<Vec<u8>, BackupError>>;

@@ -31,6 +31,7 @@ mod debug;
 mod deploy_plan;
 pub(crate) mod diagnostic;
 pub(crate) mod doctor;
+mod download;
 pub(crate) mod endpoints;
 pub(crate) mod events;
 pub(crate) mod fault_events;

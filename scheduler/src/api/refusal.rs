@@ -169,6 +169,8 @@ pub(crate) enum Refusal {
     Keys(#[from] NoKeys),
     #[error("`format` must be `tar.gz`, `db` or `db.zst`.")]
     BadFormat,
+    #[error("The range starts after the end of the archive, which has {0} bytes.")]
+    RangeBeyondEnd(u64),
 
     #[error("{0}")]
     NotNow(String),
@@ -257,6 +259,7 @@ impl Refusal {
             Self::NoData | Self::NoSnapshot(_) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "no_source")
             }
+            Self::RangeBeyondEnd(_) => (StatusCode::RANGE_NOT_SATISFIABLE, "bad_range"),
             Self::BadFormat | Self::Log(NoLog::BadMark) => {
                 (StatusCode::BAD_REQUEST, "bad_query")
             }

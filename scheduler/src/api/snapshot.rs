@@ -19,7 +19,7 @@ use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEA
 use etcd_launch::PodIndex;
 
 use super::refusal::{Answer, Refusal};
-use super::{ApiState, answer};
+use super::{ApiState, answer, download};
 use crate::adapters::members::reading::Reading;
 use crate::adapters::members::snapshots::{
     Begun, Donors, ENDED_WITHIN, GuardedStream, Source, begin_any, file_name,
@@ -94,6 +94,7 @@ fn answer_with(
     let name = file_name(&published.target.service, source.pod, begun.revision);
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_LENGTH, begun.length.to_string()),
         (header::CACHE_CONTROL, "no-store".to_owned()),
         (
             header::CONTENT_DISPOSITION,
@@ -112,6 +113,7 @@ fn answer_with(
         (HeaderName::from_static(VERSION_HEADER), begun.version),
     ];
     let pieces = pieces(begun.stream, begun.first, source.pod, held);
+    let pieces = download::at_most(begun.length, pieces);
     (headers, Body::from_stream(held_back(pieces, SENT_AT_ONCE))).into_response()
 }
 

@@ -32,6 +32,7 @@ use crate::state::commands::{Actor, Command, CommandRefusal, Order};
 use crate::state::published::Published;
 use crate::told::events::EventLog;
 
+mod archives;
 mod certificates;
 mod changing;
 mod conditions;

@@ -24,6 +24,7 @@ mod deploy;
 mod disks;
 mod dist;
 mod doctor;
+mod downloads;
 mod emptied_volumes;
 mod ext4_disks;
 mod extra_flags;

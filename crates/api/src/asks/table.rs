@@ -249,7 +249,9 @@ pub static ASKS: &[Ask] = {
         .with(&[ID, FILE, OVERWRITE, AT, REVISION, parameter("format", OneOf(&["tar.gz", "db", "db.zst"]),
             "The archive, the snapshot itself, or the snapshot compressed.")])
         .answers(&[answer("200", "A tar file with `etcd_snapshot.db`, compressed with gzip.", BYTES),
-            answer("206", "The rest of it, for the header `Range: bytes=N-`.", BYTES),
+            answer("206", "The rest of it, for the header `Range: bytes=N-`. With `latest`, a time, another format or \
+                an `If-Range` that is not its `ETag`, the whole file is sent instead.", BYTES),
+            refuses("416", "The range starts after the end of the archive."),
             NO_BACKUP, NO_STORE]),
     ask("backup save", "Take a backup, and download it.").with(&[FILE, OVERWRITE]),
     ask("backup import", "Store a snapshot or an archive from elsewhere as a backup.")
