@@ -1,5 +1,7 @@
 //! `etcd-universe`: builds releases of the DC/OS package, and shows what DC/OS makes of it.
 
+mod glibc;
+
 use std::fs;
 use std::path::PathBuf;
 
@@ -52,6 +54,9 @@ fn main() -> Result<()> {
             println!(
                 "All other files need a content type too, such as application/octet-stream"
             );
+            for warning in glibc::warnings(&parts.programs)? {
+                eprintln!("warning: {warning}");
+            }
         }
         Do::Render { release, options } => {
             let read = |path: PathBuf| -> Result<Value> {
