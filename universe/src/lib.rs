@@ -11,6 +11,7 @@ pub mod mustache;
 pub mod release;
 pub mod render;
 pub mod schema;
+mod validation;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -10,7 +10,7 @@ pub use etcd_config::merged;
 
 use crate::Package;
 use crate::mustache::{self, Cosmos, TemplateError};
-use crate::schema;
+use crate::{schema, validation};
 
 /// Why there is no app.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,33 @@ pub fn resolved(package: &Package, given: &Value) -> Result<Value, RenderError> 
     if !refused.is_empty() {
         return Err(RenderError::Schema(refused));
     }
-    Ok(merged(defaults(package.config()), given))
+    Ok(with_defaults(package, given))
+}
+
+/// The package's defaults with the given options, without any check.
+#[must_use]
+pub fn with_defaults(package: &Package, given: &Value) -> Value {
+    merged(defaults(package.config()), given)
+}
+
+/// The Marathon app after the only check that Cosmos makes: that of the package's schema. The
+/// scheduler may refuse its options.
+///
+/// # Errors
+///
+/// When the schema refuses an option, or the template is wrong.
+pub fn app_by_schema(
+    package: &Package,
+    given: &Value,
+    app_id: Option<&str>,
+    source: &str,
+) -> Result<Value, RenderError> {
+    let violations =
+        validation::validate(package.config(), &with_defaults(package, given));
+    if !violations.is_empty() {
+        return Err(RenderError::Schema(violations));
+    }
+    render_app(Cosmos::V0_6, package, given, app_id, source)
 }
 
 /// The Marathon app, as the newest DC/OS makes it. `source` is the address of the package's
@@ -90,7 +116,18 @@ pub fn app_by(
     app_id: Option<&str>,
     source: &str,
 ) -> Result<Value, RenderError> {
-    let mut context = resolved(package, given)?;
+    resolved(package, given)?;
+    render_app(cosmos, package, given, app_id, source)
+}
+
+fn render_app(
+    cosmos: Cosmos,
+    package: &Package,
+    given: &Value,
+    app_id: Option<&str>,
+    source: &str,
+) -> Result<Value, RenderError> {
+    let mut context = with_defaults(package, given);
     context["resource"] = package.resource().clone();
     let text = mustache::render(&package.template(), &context, cosmos)?;
     let app = serde_json::from_str(&text);

@@ -9,6 +9,8 @@ use etcd_config::{
 };
 use serde_json::{Map, Value, json};
 
+use crate::validation::{has_type, is_same};
+
 /// Options without which there is no service. They are those of the original package.
 const REQUIRED: [&str; 9] = [
     "service.name",
@@ -154,29 +156,17 @@ pub fn for_dcos(file: &Value) -> Value {
 }
 
 fn why_not(property: &Value, value: &Value) -> Option<String> {
-    // DC/OS drops it.
+    // Cosmos refuses it, but `make up` may have kept one.
     if value.is_null() {
         return None;
     }
     let wanted = property["type"].as_str().unwrap_or_default();
-    let is_type = match wanted {
-        "string" => value.is_string(),
-        "boolean" => value.is_boolean(),
-        "number" => value.is_number(),
-        // 512.0 is one, too.
-        "integer" => value.as_f64().is_some_and(|number| number.fract() == 0.0),
-        _ => true,
-    };
-    if !is_type {
+    if !has_type(value, wanted) {
         return Some(format!("a value of the type {wanted}"));
     }
     let allowed = property["enum"].as_array()?;
-    let is_same = |other: &Value| match value.as_f64() {
-        Some(number) => other.as_f64() == Some(number),
-        None => other == value,
-    };
     let listed = || allowed.iter().map(Value::to_string).collect::<Vec<_>>();
-    (!allowed.iter().any(is_same)).then(|| listed().join(", "))
+    (!allowed.iter().any(|other| is_same(value, other))).then(|| listed().join(", "))
 }
 
 #[cfg(test)]

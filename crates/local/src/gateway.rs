@@ -3,21 +3,25 @@
 //! | path | played part | file |
 //! |---|---|---|
 //! | `/package`, `/cosmos/service` | Cosmos, which installs packages | `cosmos.rs` |
-//! | `/marathon` | Marathon, which runs schedulers | `services.rs`, `process.rs` |
-//! | `/service/NAME`, `/mesos`, `/agent/ID` | Admin Router: passes on to what is real | `proxy.rs` |
+//! | `/marathon` | Marathon, which runs schedulers | `marathon.rs`, `services.rs`, `process.rs`, `launch.rs` |
+//! | `/service/NAME`, `/mesos`, `/agent/ID` | Admin Router: passes on to what is real | `proxy.rs`, `routes.rs` |
 //! | `/system/v1/logs` | logs of tasks | `logs.rs` |
 //! | port 53, where agents have networks of their own | the DNS | `../names.rs` |
 //!
 //! It listens on a loopback address and requires the token of `make up`. Only files and hosts
-//! that a package names can be reached through it.
+//! that a package names can be reached through it. Tests make it as strict as DC/OS: see `strict.rs`.
 
 mod cosmos;
+mod launch;
 mod limits;
 mod logs;
+mod marathon;
 mod problem;
 mod process;
 mod proxy;
+mod routes;
 pub(crate) mod services;
+pub(crate) mod strict;
 mod versions;
 
 use std::path::PathBuf;
@@ -40,6 +44,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::layout::{FILES_PATH, Layout};
 use crate::names;
 use crate::waiting::on_runtime;
+use routes::Routes;
 use services::Services;
 
 /// Options of a service are some kilobytes.
@@ -72,6 +77,8 @@ struct Gateway {
     /// For `/service/NAME`. Like Admin Router, it leaves redirects to the client.
     service_client: reqwest::Client,
     token: Arc<str>,
+    /// Only a strict gateway uses them.
+    cached_routes: tokio::sync::watch::Sender<Routes>,
     /// Held by each request to Cosmos: an update builds on the options before it.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -98,7 +105,11 @@ pub fn run(arguments: &GatewayArguments) -> Result<()> {
                 .redirect(reqwest::redirect::Policy::none())
                 .build()?,
             turn: Arc::default(),
+            cached_routes: tokio::sync::watch::Sender::default(),
         };
+        if services.strict.is_some() {
+            tokio::spawn(routes::refresh(gateway.clone()));
+        }
         tokio::select! {
             ended = axum::serve(listener, router(gateway)) => ended?,
             _ = terminate.recv() => {}
@@ -125,8 +136,8 @@ fn router(gateway: Gateway) -> Router {
         .route("/package/resource", get(cosmos::resource))
         .route("/package/{*endpoint}", post(cosmos::answer))
         .route("/cosmos/service/{endpoint}", post(cosmos::answer))
-        .route("/marathon/v2/{*what}", get(services::marathon))
-        .route("/service/marathon/v2/{*what}", get(services::marathon))
+        .route("/marathon/v2/{*what}", any(marathon::answer))
+        .route("/service/marathon/v2/{*what}", any(marathon::answer))
         .route("/service/{*path}", any(proxy::to_service))
         .route("/mesos/{*path}", any(proxy::to_master))
         .route("/agent/{id}/{*path}", any(proxy::to_agent))

@@ -26,6 +26,7 @@ use etcd_config::load::OPTIONS_FILE_VARIABLE;
 use crate::daemon::{Daemon, Lifetime};
 use crate::error::OrCannot;
 use crate::gateway::services::{Kept, Service};
+use crate::gateway::strict::Strict;
 use crate::layout::{Layout, Network};
 use crate::mesos::{Agent, Isolation, Launcher, Master};
 use crate::programs::{self, HelperProgram, MesosPrograms};
@@ -63,6 +64,9 @@ pub struct UpArguments {
     /// Network to use. Tests use others.
     #[arg(long, hide = true)]
     network: Option<Network>,
+    /// Make the gateway as strict as DC/OS, with the ZooKeeper at this address. For tests.
+    #[arg(long, hide = true, value_name = "ADDRESS:PORT")]
+    strict: Option<SocketAddr>,
 }
 
 /// Arguments of `down`.
@@ -94,6 +98,9 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
     let layout = Layout::make(&arguments.root, network)?;
     // Held until everything is started: `make down` may run while we wait for members.
     let lock = layout.lock()?;
+    if let Some(zookeeper) = arguments.strict {
+        Strict { zookeeper }.write(&layout)?;
+    }
     let say = |step: &str| eprintln!("{step}");
     let cache = cache_directory()?;
     setup::machine::ensure(&cache, &say)?;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::problem::Problem;
 use super::services::{Repository, Service, app_id};
-use super::{Gateway, proxy, versions};
+use super::{Gateway, marathon, proxy, versions};
 
 const REPOSITORY_WITHIN: Duration = Duration::from_secs(10);
 
@@ -41,6 +41,10 @@ impl Call<'_> {
     fn needed(&self, key: &str) -> Result<&str, Problem> {
         let missing = || Problem::new("JsonDecodingError", format!("{key} is missing"));
         self.text(key).ok_or_else(missing)
+    }
+
+    fn is_strict(&self) -> bool {
+        self.gateway.services.strict.is_some()
     }
 
     fn options(&self) -> Result<Value, Problem> {
@@ -287,17 +291,27 @@ async fn list_versions(call: &Call<'_>) -> Answer {
 
 async fn render_app(call: &Call<'_>) -> Answer {
     let (package, source) = find(call, call.needed("packageName")?).await?;
-    let app = rendered(&package, &call.options()?, call.text("appId"), &source)?;
+    let app = rendered(
+        call,
+        &package,
+        &call.options()?,
+        call.text("appId"),
+        &source,
+    )?;
     Ok(json!({"marathonJson": app}))
 }
 
-/// The app, once the options are checked as the scheduler would check them.
+/// The app. Cosmos checks the options only against the schema, and `make up` also as the scheduler would.
 fn rendered(
+    call: &Call<'_>,
     package: &Package,
     options: &Value,
     app_id: Option<&str>,
     source: &str,
 ) -> Result<Value, Problem> {
+    if call.is_strict() {
+        return render::app_by_schema(package, options, app_id, source).map_err(refused);
+    }
     let app = render::app(package, options, app_id, source).map_err(refused)?;
     let given = render::resolved(package, options).map_err(refused)?;
     let pointer = |option: &str| format!("/{}", option.replace('.', "/"));
@@ -341,9 +355,15 @@ fn refused(error: RenderError) -> Problem {
 async fn install(call: &Call<'_>) -> Answer {
     let (package, source) = find(call, call.needed("packageName")?).await?;
     let options = call.options()?;
-    let app = rendered(&package, &options, call.text("appId"), &source)?;
+    let app = rendered(call, &package, &options, call.text("appId"), &source)?;
     let service = Service::new(package, source, options, app);
     let (id, package) = (service.id().to_owned(), service.package());
+    if let Err(why) = marathon::validate_id(&id) {
+        let details = json!({"errors": [{"path": "/id", "errors": [why]}]});
+        return Err(
+            Problem::new("MarathonBadResponse", "Object is not valid").with(details)
+        );
+    }
     let answer = json!({
         "packageName": package.name(), "packageVersion": package.version(), "appId": id,
     });
@@ -436,16 +456,14 @@ fn being_removed(id: &str) -> Problem {
 
 fn installed(call: &Call<'_>) -> Result<Service, Problem> {
     let id = app_id(call.needed("appId")?);
-    let mut services = call.gateway.services.all().into_iter();
-    let found = services.find(|service| service.id() == id);
-    found.ok_or_else(|| {
+    call.gateway.services.find(&id).ok_or_else(|| {
         let message = format!("Unable to locate service with marathon appId: '{id}'");
         Problem::new("MarathonAppNotFound", message)
     })
 }
 
 fn service_of(service: &Service) -> Value {
-    let resolved = render::resolved(&service.package(), &service.options).ok();
+    let resolved = render::with_defaults(&service.package(), &service.options);
     json!({
         "package": service.package().0,
         "resolvedOptions": resolved, "userProvidedOptions": service.options,
@@ -470,12 +488,19 @@ async fn update(call: &Call<'_>) -> Answer {
         true => given,
         false => render::merged(before.options.clone(), &given),
     };
-    let (package, source) = match call.text("packageVersion") {
+    let version = call.text("packageVersion");
+    if call.is_strict()
+        && version.is_some_and(|version| version != before.package().version())
+    {
+        let message = "Version Upgrades are an Enterprise DC/OS feature only";
+        return Err(Problem::new("VersionUpgradeNotSupportedInOpen", message));
+    }
+    let (package, source) = match version {
         None => (before.package(), before.source.clone()),
         Some(_) => find(call, before.package().name()).await?,
     };
     versions::judge(&before.package(), &package)?;
-    let app = rendered(&package, &options, None, &source)?;
+    let app = rendered(call, &package, &options, None, &source)?;
     let after = Service::new(package, source, options, app);
     if after.id() != before.id() {
         let message = format!(
@@ -486,7 +511,7 @@ async fn update(call: &Call<'_>) -> Answer {
         return Err(Problem::new("AppIdChanged", message));
     }
     let mut answer = service_of(&after);
-    answer["marathonDeploymentId"] = json!(format!("{}-{}", after.id(), after.options));
+    answer["marathonDeploymentId"] = json!(after.deployment_id());
     if !call.gateway.services.change(after) {
         return Err(being_removed(before.id()));
     }

@@ -31,13 +31,17 @@ pub(super) fn cgroup(
 }
 
 /// Returns when the sandbox has outgrown the app's `disk`.
-pub(super) async fn disk_exceeded(layout: &Layout, service: &Service) -> Error {
+pub(super) async fn disk_exceeded(
+    layout: &Layout,
+    service: &Service,
+    sandbox: &Path,
+) -> Error {
     let limit_mb = service.app["disk"].as_f64().unwrap_or_default();
     if limit_mb == 0.0 || !layout.enforces_limits() {
         return std::future::pending().await;
     }
     loop {
-        if let Some(used_mb) = used_mb(&layout.service_directory(service.name())).await
+        if let Some(used_mb) = used_mb(sandbox).await
             && used_mb > limit_mb
         {
             return anyhow!(

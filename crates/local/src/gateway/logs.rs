@@ -44,7 +44,7 @@ pub(super) async fn of_task(
 fn of_scheduler(gateway: &Gateway, task: &str) -> Option<String> {
     let mut services = gateway.services.all().into_iter();
     let service = services.find(|service| service.task_id() == task)?;
-    let log = std::fs::read(gateway.layout.scheduler_log(service.name())).ok()?;
+    let log = std::fs::read(gateway.layout.scheduler_log(service.id())).ok()?;
     Some(String::from_utf8_lossy(&log).into_owned())
 }
 

@@ -43,16 +43,18 @@ impl Problem {
         Self::mismatch(errors.collect())
     }
 
-    /// Pairs of an option and what is wrong with it.
+    /// Pairs of an option and what is wrong with it. As with Cosmos, the message names none of them.
     pub(super) fn mismatch(errors: Vec<(&str, String)>) -> Self {
-        let mut message = "Options JSON failed validation:".to_owned();
         let reports = errors.into_iter().map(|(option, error)| {
-            message.push_str(&format!("\n{error}"));
-            let pointer = format!("/{}", option.replace('.', "/"));
-            json!({"instance": {"pointer": pointer}, "message": error})
+            let pointer = match option {
+                "" => String::new(),
+                option => format!("/{}", option.replace('.', "/")),
+            };
+            json!({"level": "error", "instance": {"pointer": pointer}, "message": error})
         });
         let reports: Vec<Value> = reports.collect();
-        Problem::new("JsonSchemaMismatch", message).with(json!({"errors": reports}))
+        Problem::new("JsonSchemaMismatch", "Options JSON failed validation")
+            .with(json!({"errors": reports}))
     }
 }
 

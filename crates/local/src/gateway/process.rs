@@ -1,28 +1,21 @@
-//! Runs the scheduler of a service as Marathon would: fetches its programs, starts its
-//! command, and starts it again when it ends.
+//! Runs the scheduler of a service as Marathon would: starts it, checks its health, replaces it
+//! when its app changes, and starts it again when it ends.
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write;
-use std::path::Path;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use etcd_universe::release::urls;
+use anyhow::Result;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::watch;
 
-use super::services::{Service, Services};
-use super::{limits, proxy};
+use super::launch::launch;
+use super::limits;
+use super::services::{Service, Services, Task, TaskFailure};
+use super::strict::HEALTH_CHECK_DELAY;
 use crate::commands::last_lines;
-use crate::fetcher;
-use crate::mesos::SchedulerCgroup;
-use crate::programs::HelperProgram;
 
 /// First pause before a restart; it doubles.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
@@ -32,12 +25,21 @@ const STEADY_AFTER: Duration = Duration::from_secs(60);
 /// Marathon's default time between SIGTERM and SIGKILL.
 const STOP_WITHIN: Duration = Duration::from_secs(3);
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// For downloads, which are from this machine.
-const SILENT_AT_MOST: Duration = Duration::from_secs(60);
 
 /// Exit codes after which a restart does not help: wrong options (64), or Mesos refuses the
-/// framework (69).
+/// framework (69). Marathon restarts after these too.
 const NOT_HEALED_BY_A_RESTART: [i32; 2] = [64, 69];
+
+/// How a task has ended.
+enum TaskEnd {
+    /// Its app has changed.
+    Replaced,
+    /// Its app is gone, or the gateway stops.
+    Removed,
+    /// The scheduler has finished its uninstall.
+    Uninstalled,
+    Exited(std::process::ExitStatus),
+}
 
 /// Keeps the scheduler running until its service is removed.
 pub(super) async fn supervise(
@@ -46,45 +48,30 @@ pub(super) async fn supervise(
 ) {
     let mut pause = PAUSE_FIRST;
     loop {
-        let service = wanted.borrow_and_update().clone();
+        let mut service = wanted.borrow_and_update().clone();
+        service.port = services.port_of_next_task(&service);
         let started = Instant::now();
-        let ended = match start(&services, &service).await {
-            Ok((mut scheduler, _cgroup)) => {
-                services.note_failure(&service, None);
-                tokio::select! {
-                    ended = scheduler.wait() => ended.map_err(Into::into),
-                    error = limits::disk_exceeded(&services.layout, &service) => {
-                        let _ = scheduler.kill().await;
-                        Err(error)
-                    }
-                    changed = wanted.changed() => {
-                        stop(&mut scheduler).await;
-                        match changed {
-                            Ok(()) => continue,
-                            Err(_) => return,
-                        }
-                    }
-                    never = watch_health(&services, &service) => match never {},
-                    () = is_gone(&services, &service), if service.is_removed() => {
-                        stop(&mut scheduler).await;
-                        services.forget(&service);
-                        return;
-                    }
-                }
+        let ended = run_task(&services, &service, &mut wanted).await;
+        let log = services.layout.scheduler_log(service.id());
+        let (restarts, message) = match ended {
+            Ok(TaskEnd::Replaced) => {
+                services.update_instance(&service, |instance| instance.task = None);
+                continue;
             }
-            Err(error) => Err(error),
-        };
-        let (helps, why) = match ended {
-            Ok(status) => {
+            Ok(TaskEnd::Removed) => return,
+            Ok(TaskEnd::Uninstalled) => return services.delete(&service),
+            Ok(TaskEnd::Exited(status)) => {
                 let code = status.code().unwrap_or_default();
-                let log = services.layout.scheduler_log(service.name());
-                // The last one says why it ended.
-                let why = format!("{status}\n{}", last_lines(&log, 6));
-                (!NOT_HEALED_BY_A_RESTART.contains(&code), why)
+                if services.strict.is_some() {
+                    (true, format!("Command exited with status {code}"))
+                } else {
+                    // The last one says why it ended.
+                    let message = format!("{status}\n{}", last_lines(&log, 6));
+                    (!NOT_HEALED_BY_A_RESTART.contains(&code), message)
+                }
             }
             Err(error) => {
                 // As with Mesos, `dcos task log` has the reason.
-                let log = services.layout.scheduler_log(service.name());
                 let _ = fs::File::options()
                     .create(true)
                     .append(true)
@@ -93,9 +80,14 @@ pub(super) async fn supervise(
                 (true, format!("{error:#}"))
             }
         };
-        eprintln!("the scheduler of {} ended: {why}", service.name());
-        services.note_failure(&service, Some(why));
-        if started.elapsed() > STEADY_AFTER {
+        eprintln!("the scheduler of {} ended: {message}", service.name());
+        services.update_instance(&service, |instance| {
+            let version = service.version.clone();
+            instance.task = None;
+            instance.last_failure = Some(TaskFailure { message, version });
+        });
+        let is_outdated = wanted.borrow().version != service.version;
+        if is_outdated || started.elapsed() > STEADY_AFTER {
             pause = PAUSE_FIRST;
         }
         tokio::select! {
@@ -103,29 +95,85 @@ pub(super) async fn supervise(
                 Ok(()) => pause = PAUSE_FIRST,
                 Err(_) => return,
             },
-            () = tokio::time::sleep(pause), if helps => {
+            () = tokio::time::sleep(pause), if restarts => {
                 pause = (pause * 2).min(PAUSE_AT_MOST);
             }
         }
     }
 }
 
-/// Waits until the deploy plan is complete. Cosmos then deletes the app, even if the framework is
-/// still registered.
-async fn is_gone(services: &Services, service: &Service) {
-    wait_for_ok(services, service, "v1/plans/deploy").await;
+async fn run_task(
+    services: &Services,
+    service: &Service,
+    wanted: &mut watch::Receiver<Service>,
+) -> Result<TaskEnd> {
+    let mut task = launch(services, service).await?;
+    services.update_instance(service, |instance| {
+        instance.task = Some(Task {
+            version: service.version.clone(),
+            port: service.port,
+            is_healthy: false,
+        });
+    });
+    let end = tokio::select! {
+        status = task.process.wait() => return Ok(TaskEnd::Exited(status?)),
+        error = limits::disk_exceeded(&services.layout, service, &task.sandbox) => {
+            let _ = task.process.kill().await;
+            return Err(error);
+        }
+        end = wait_for_change(services, service, wanted) => end,
+        () = follow_deployment(services, service) => TaskEnd::Uninstalled,
+    };
+    stop(&mut task.process).await;
+    Ok(end)
 }
 
-/// Marathon ends a deployment when the new task passes its health check.
-async fn watch_health(services: &Services, service: &Service) -> Infallible {
-    wait_for_ok(services, service, "v1/livez").await;
+/// Waits for a change of the app that ends the task.
+///
+/// From 1.10 on, a deployment of Marathon kills only tasks that are healthy when it begins
+/// (`TaskReplaceActor`). With `maximumOverCapacity` 0, any other task keeps running with its old app.
+async fn wait_for_change(
+    services: &Services,
+    service: &Service,
+    wanted: &mut watch::Receiver<Service>,
+) -> TaskEnd {
+    while wanted.changed().await.is_ok() {
+        if services.strict.is_none() || services.instance(service).is_healthy() {
+            return TaskEnd::Replaced;
+        }
+    }
+    TaskEnd::Removed
+}
+
+/// Ends the deployment when the task passes its health check. Returns only when Cosmos would delete
+/// the app: during an uninstall, once the deploy plan is complete.
+async fn follow_deployment(services: &Services, service: &Service) {
+    if services.strict.is_some() {
+        tokio::time::sleep(HEALTH_CHECK_DELAY).await;
+    }
+    let path = service.app["healthChecks"][0]["path"]
+        .as_str()
+        .unwrap_or_default();
+    wait_for_ok(
+        services,
+        &format!("{}{path}", services.api_url(service.port)),
+    )
+    .await;
     services.note_healthy(service);
-    std::future::pending().await
+    if !service.is_removed() {
+        return std::future::pending().await;
+    }
+    // Cosmos asks Admin Router, and by the ID of the app.
+    let gateway = services.layout.gateway_address();
+    wait_for_ok(
+        services,
+        &format!("http://{gateway}/service{}/v1/plans/deploy", service.id()),
+    )
+    .await;
 }
 
-async fn wait_for_ok(services: &Services, service: &Service, path: &str) {
+async fn wait_for_ok(services: &Services, url: &str) {
     let ask = async || {
-        let url = proxy::service_url(services, service, path);
         let token = services.layout.token().unwrap_or_default();
         let answer = services.client.get(url).bearer_auth(token).send().await;
         answer.map(|answer| answer.status().as_u16()).ok()
@@ -133,103 +181,6 @@ async fn wait_for_ok(services: &Services, service: &Service, path: &str) {
     while ask().await != Some(200) {
         tokio::time::sleep(LOOK_AGAIN).await;
     }
-}
-
-/// Starts the scheduler so that it dies with this process.
-async fn start(
-    services: &Services,
-    service: &Service,
-) -> Result<(Child, Option<SchedulerCgroup>)> {
-    let directory = services.layout.service_directory(service.name());
-    fs::create_dir_all(&directory)?;
-    let fetches = service.app["fetch"].as_array();
-    for fetch in fetches.into_iter().flatten() {
-        let uri = fetch["uri"].as_str().unwrap_or_default();
-        if !urls(service.package().resource()).contains(&uri) {
-            bail!("the package does not have {uri}");
-        }
-        let name = uri.rsplit('/').next().unwrap_or_default();
-        let target = directory.join(Path::new(name).file_name().unwrap_or_default());
-        let is_program = fetch["executable"] == true;
-        let source = fetcher::Source::Http(uri);
-        let fetched = fetcher::put(source, &target, is_program, SILENT_AT_MOST).await;
-        fetched.with_context(|| format!("cannot fetch {uri}"))?;
-    }
-    let log = services.layout.scheduler_log(service.name());
-    let log = OpenOptions::new().create(true).append(true).open(log)?;
-    let command = service.app["cmd"].as_str().unwrap_or_default();
-    let cgroup = limits::cgroup(&services.layout, service)?;
-    let scheduler = Command::new(HelperProgram::find()?.path())
-        .args(["guard", "--die-with", &std::process::id().to_string()])
-        .arg("--")
-        .args(cgroup.iter().flat_map(SchedulerCgroup::enter))
-        .args(["/bin/sh", "-c", command])
-        .current_dir(&directory)
-        .envs(environment(services, service, &directory)?)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .spawn()
-        .context("cannot start the scheduler")?;
-    Ok((scheduler, cgroup))
-}
-
-/// The app's own variables, those of Marathon, and where one machine differs from DC/OS.
-fn environment(
-    services: &Services,
-    service: &Service,
-    directory: &Path,
-) -> Result<BTreeMap<String, String>> {
-    let layout = &services.layout;
-    let mut variables = BTreeMap::new();
-    for (name, value) in service.app["env"].as_object().into_iter().flatten() {
-        if let Value::String(value) = value {
-            variables.insert(name.clone(), value.clone());
-        }
-    }
-    let host = layout.api_address().ip().to_string();
-    let port = service.port.to_string();
-    let mut set = |name: &str, value: String| variables.insert(name.to_owned(), value);
-    set("MARATHON_APP_ID", service.id().to_owned());
-    set("MESOS_TASK_ID", service.task_id());
-    set("MESOS_SANDBOX", directory.display().to_string());
-    set("HOST", host.clone());
-    set("LIBPROCESS_IP", host.clone());
-    // Nobody else on the network may connect.
-    set("LISTEN_IP", host);
-    set("PORT0", port.clone());
-    set("PORT_API", port);
-    // There is no Mesos-DNS that knows the masters, and no ZooKeeper. The sandbox stays, so
-    // the state can be there.
-    set(
-        "ETCDFW_SCHEDULER__MASTERS",
-        layout.master_address().to_string(),
-    );
-    set("ETCDFW_SCHEDULER__ZOOKEEPER", String::new());
-    let gateway = format!("http://{}", layout.gateway_address());
-    set("ETCDFW_SCHEDULER__DCOS_URL", gateway);
-    if !rustix::process::geteuid().is_root() {
-        // An agent that is not root cannot become another user.
-        set("ETCDFW_SERVICE__USER", present_user()?);
-    }
-    Ok(variables)
-}
-
-/// The name of the user who runs this program.
-fn present_user() -> Result<String> {
-    let id = rustix::process::geteuid().as_raw().to_string();
-    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    users
-        .lines()
-        .map(|line| line.split(':').collect::<Vec<_>>())
-        .find(|fields| fields.get(2) == Some(&id.as_str()))
-        .map(|fields| fields[0].to_owned())
-        .or_else(|| std::env::var("USER").ok())
-        .with_context(|| {
-            format!(
-                "user {id} has no name. Set the variable USER to the user that runs etcd."
-            )
-        })
 }
 
 async fn stop(scheduler: &mut Child) {

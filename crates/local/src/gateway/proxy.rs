@@ -6,11 +6,11 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Response};
 use futures_util::{TryStreamExt, stream};
 use serde_json::Value;
 
-use super::services::{Service, Services};
+use super::routes::Routes;
 use super::{Gateway, text_of};
 
 /// Headers that are about one connection. Others must not get the token of the
@@ -57,8 +57,10 @@ pub(super) async fn forward(
     match sending.send().await {
         Ok(answer) => {
             let (status, headers) = (answer.status(), answer.headers().clone());
-            let body = Body::from_stream(answer.bytes_stream());
-            (status, without_connection(headers), body).into_response()
+            let length = headers.get(header::CONTENT_LENGTH).cloned();
+            let mut headers = without_connection(headers);
+            headers.extend(length.map(|length| (header::CONTENT_LENGTH, length)));
+            (status, headers, Body::from_stream(answer.bytes_stream())).into_response()
         }
         Err(error) => {
             let why = format!("{url} does not answer: {}\n", error.without_url());
@@ -74,12 +76,6 @@ fn without_connection(mut headers: HeaderMap) -> HeaderMap {
     headers
 }
 
-/// The address of a path of a service's API.
-pub(super) fn service_url(services: &Services, service: &Service, path: &str) -> String {
-    let host = services.layout.api_address();
-    format!("http://{}:{}/{path}", host.ip(), service.port)
-}
-
 /// Older clients ask for `state.json`, which Mesos now calls `state`.
 fn with_query(path: &str, request: &Request) -> String {
     let path = path.strip_suffix(".json").unwrap_or(path);
@@ -89,7 +85,7 @@ fn with_query(path: &str, request: &Request) -> String {
     }
 }
 
-/// `/service/NAME/...`: the name may have slashes, so the longest one counts.
+/// `/service/NAME/...`: the name may have slashes.
 pub(super) async fn to_service(
     State(gateway): State<Gateway>,
     request: Request,
@@ -100,37 +96,28 @@ pub(super) async fn to_service(
         .path()
         .trim_start_matches("/service/")
         .to_owned();
-    let services = gateway.services.all().into_iter();
-    let found = services.filter(is_routable).filter_map(|service| {
-        let rest = path
-            .strip_prefix(service.name().trim_matches('/'))?
-            .to_owned();
-        (rest.is_empty() || rest.starts_with('/')).then_some((service, rest))
-    });
-    let Some((service, rest)) = found.min_by_key(|(_, rest)| rest.len()) else {
+    // Admin Router adds the last slash only to a name without a folder.
+    if !path.contains('/') {
+        let location = [(header::LOCATION, format!("/service/{path}/"))];
+        return (StatusCode::MOVED_PERMANENTLY, location).into_response();
+    }
+    let routes = match gateway.services.strict {
+        Some(_) => gateway.cached_routes.borrow().clone(),
+        None => Routes::current(&gateway.services),
+    };
+    let Some(route) = routes.find(&path) else {
         let why = "404 Not Found: service not found.";
         return (StatusCode::NOT_FOUND, why).into_response();
     };
-    let Some(rest) = rest.strip_prefix('/') else {
-        return Redirect::permanent(&format!("/service/{path}/")).into_response();
-    };
     let query = request.uri().query().map(|query| format!("?{query}"));
-    let rest = format!("{rest}{}", query.unwrap_or_default());
-    let url = service_url(&gateway.services, &service, &rest);
+    let url = format!("{}/{}{}", route.url, route.rest, query.unwrap_or_default());
     let client = &gateway.service_client;
     let mut response = forward(client, request, &url, Some(&gateway.token)).await;
     let location = text_of(response.headers(), header::LOCATION);
-    if let Some(location) = rewritten_location(service.name(), location) {
+    if let Some(location) = rewritten_location(route.name, location) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     response.map(|body| with_read_timeout(body, READ_TIMEOUT))
-}
-
-/// Admin Router skips an app that lacks one of these labels.
-fn is_routable(service: &Service) -> bool {
-    let labels = &service.app["labels"];
-    labels["DCOS_SERVICE_SCHEME"].is_string()
-        && labels["DCOS_SERVICE_PORT_INDEX"].is_string()
 }
 
 /// Admin Router prefixes every redirect to an absolute path.
@@ -174,7 +161,7 @@ pub(super) async fn to_agent(
 }
 
 impl Gateway {
-    fn master_url(&self, path: &str) -> String {
+    pub(super) fn master_url(&self, path: &str) -> String {
         format!("http://{}/{path}", self.layout.master_address())
     }
 

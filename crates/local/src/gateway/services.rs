@@ -1,21 +1,20 @@
-//! The installed services: what is kept of them, and what Marathon would tell of them.
+//! The installed services: what is kept of them, and what Marathon knows of their tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result};
-use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use etcd_universe::Package;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::{Gateway, process};
+use super::process;
+use super::strict::Strict;
 use crate::error::OrCannot;
 use crate::layout::Layout;
 
@@ -33,6 +32,45 @@ pub(crate) struct Service {
     pub(crate) app: Value,
     /// The port of its API.
     pub(crate) port: u16,
+    /// When the app was last changed or restarted, which is how Marathon names its versions.
+    #[serde(default = "new_version")]
+    pub(super) version: String,
+}
+
+fn new_version() -> String {
+    humantime::format_rfc3339_millis(SystemTime::now()).to_string()
+}
+
+/// What Marathon knows of an app's single instance.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Instance {
+    pub(super) task: Option<Task>,
+    /// Marathon keeps it when a later task runs.
+    pub(super) last_failure: Option<TaskFailure>,
+    /// Whether no task has passed its health check since the app changed.
+    pub(super) is_deploying: bool,
+}
+
+/// A running scheduler.
+#[derive(Clone, Debug)]
+pub(super) struct Task {
+    /// The version of the app from which it was launched.
+    pub(super) version: String,
+    pub(super) port: u16,
+    pub(super) is_healthy: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct TaskFailure {
+    pub(super) message: String,
+    /// The version of the app from which the task was launched.
+    pub(super) version: String,
+}
+
+impl Instance {
+    pub(super) fn is_healthy(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.is_healthy)
+    }
 }
 
 /// Where packages are.
@@ -68,6 +106,7 @@ impl Service {
             options,
             app,
             port: 0,
+            version: new_version(),
         }
     }
 
@@ -101,6 +140,10 @@ impl Service {
         )
     }
 
+    pub(super) fn deployment_id(&self) -> String {
+        format!("{}-{}", self.task_id(), self.version)
+    }
+
     pub(super) fn remove(&mut self) {
         self.app["env"][UNINSTALL] = json!("true");
     }
@@ -114,12 +157,13 @@ impl Service {
 pub(super) struct Services {
     pub(super) layout: Arc<Layout>,
     pub(super) client: reqwest::Client,
+    pub(super) strict: Option<Strict>,
     kept: Mutex<Kept>,
     running: Mutex<BTreeMap<String, Supervised>>,
-    /// Why a scheduler exited, until it is started again.
-    failures: Mutex<BTreeMap<String, String>>,
-    /// The apps whose scheduler has not passed its health check since they changed.
-    deploying: Mutex<BTreeSet<String>>,
+    /// By the ID of the app.
+    instances: Mutex<BTreeMap<String, Instance>>,
+    /// The ports that tasks of a strict gateway have had.
+    used_ports: Mutex<Vec<u16>>,
 }
 
 /// The task that runs a scheduler, and how it hears of changes.
@@ -156,12 +200,13 @@ impl Services {
             });
         }
         let services = Arc::new(Services {
+            strict: Strict::read(&layout)?,
             layout,
             client,
             kept: Mutex::new(kept),
             running: Mutex::default(),
-            failures: Mutex::default(),
-            deploying: Mutex::default(),
+            instances: Mutex::default(),
+            used_ports: Mutex::default(),
         });
         for service in services.all() {
             services.run(service);
@@ -171,6 +216,10 @@ impl Services {
 
     pub(super) fn all(&self) -> Vec<Service> {
         lock(&self.kept).services.values().cloned().collect()
+    }
+
+    pub(super) fn find(&self, id: &str) -> Option<Service> {
+        lock(&self.kept).services.get(id).cloned()
     }
 
     pub(super) fn repositories(&self) -> Vec<Repository> {
@@ -191,12 +240,16 @@ impl Services {
         }
     }
 
-    /// Starts a new service, unless there is one with its id or name.
+    /// Starts a new service, unless there is one with its id. `make up` also refuses a second one with its name.
     pub(super) fn add(self: &Arc<Self>, mut service: Service) -> bool {
         {
             let mut kept = lock(&self.kept);
             let mut present = kept.services.values();
-            if present.any(|it| it.id() == service.id() || it.name() == service.name()) {
+            let conflicts = |other: &Service| {
+                let has_same_name = other.name() == service.name();
+                other.id() == service.id() || (has_same_name && self.strict.is_none())
+            };
+            if present.any(conflicts) {
                 return false;
             }
             let taken: Vec<u16> = kept.services.values().map(|it| it.port).collect();
@@ -209,45 +262,77 @@ impl Services {
         true
     }
 
-    /// Starts the scheduler of a service again, if its app has changed. A removal is not taken
+    /// Deploys the app of a service again, if it has changed. `make up` does not take a removal
     /// back: then nothing changes, and the answer is `false`.
     pub(super) fn change(self: &Arc<Self>, mut service: Service) -> bool {
-        {
-            let mut kept = lock(&self.kept);
-            let Some(before) = kept.services.get_mut(service.id()) else {
-                return false;
-            };
-            if before.is_removed() {
-                return false;
-            }
-            service.port = before.port;
-            *before = service.clone();
-            self.keep(&kept);
+        let Some(before) = self.find(service.id()) else {
+            return false;
+        };
+        if before.is_removed() && self.strict.is_none() {
+            return false;
         }
-        self.run(service);
+        service.port = before.port;
+        service.version = if before.app == service.app {
+            before.version
+        } else {
+            new_version()
+        };
+        self.replace(service);
         true
     }
 
-    /// Forgets a service and deletes its files.
-    pub(super) fn forget(&self, service: &Service) {
-        let directory = self.layout.service_directory(service.name());
-        if let Err(error) = fs::remove_dir_all(&directory) {
-            eprintln!("cannot delete {}: {error}", directory.display());
+    /// Deploys the app as it is, under a new version.
+    pub(super) fn restart(self: &Arc<Self>, service: &Service) {
+        self.replace(Service {
+            version: new_version(),
+            ..service.clone()
+        });
+    }
+
+    fn replace(self: &Arc<Self>, service: Service) {
+        {
+            let mut kept = lock(&self.kept);
+            kept.services
+                .insert(service.id().to_owned(), service.clone());
+            self.keep(&kept);
         }
+        self.run(service);
+    }
+
+    /// Removes the app, which stops its scheduler. Its files stay.
+    pub(super) fn forget(&self, service: &Service) {
         let mut kept = lock(&self.kept);
         kept.services.remove(service.id());
         self.keep(&kept);
         lock(&self.running).remove(service.id());
+        lock(&self.instances).remove(service.id());
+    }
+
+    /// Ends an uninstall. A strict gateway keeps the sandboxes, as Mesos does for a while.
+    pub(super) fn delete(&self, service: &Service) {
+        let directory = self.layout.service_directory(service.id());
+        if self.strict.is_none()
+            && let Err(error) = fs::remove_dir_all(&directory)
+        {
+            eprintln!("cannot delete {}: {error}", directory.display());
+        }
+        self.forget(service);
     }
 
     fn run(self: &Arc<Self>, service: Service) {
         let mut running = lock(&self.running);
+        let begin_deployment = |service: &Service| {
+            let mut instances = lock(&self.instances);
+            instances
+                .entry(service.id().to_owned())
+                .or_default()
+                .is_deploying = true;
+        };
         if let Some((wanted, _)) = running.get(service.id()) {
             wanted.send_if_modified(|present| {
-                let changes = present.app != service.app;
+                let changes = present.version != service.version;
                 if changes {
-                    self.note_failure(&service, None);
-                    lock(&self.deploying).insert(service.id().to_owned());
+                    begin_deployment(&service);
                 }
                 *present = service;
                 changes
@@ -255,28 +340,57 @@ impl Services {
             return;
         }
         let id = service.id().to_owned();
-        lock(&self.deploying).insert(id.clone());
+        begin_deployment(&service);
         let (sender, wanted) = watch::channel(service);
         let task = tokio::spawn(process::supervise(Arc::clone(self), wanted));
         running.insert(id, (sender, task));
     }
 
-    /// Notes why a scheduler ended. `None` when it starts again.
-    pub(super) fn note_failure(&self, service: &Service, why: Option<String>) {
-        let mut failures = lock(&self.failures);
-        match why {
-            Some(why) => failures.insert(service.id().to_owned(), why),
-            None => failures.remove(service.id()),
-        };
+    /// A strict gateway gives each task a new port, as Mesos does.
+    pub(super) fn port_of_next_task(&self, service: &Service) -> u16 {
+        if self.strict.is_none() {
+            return service.port;
+        }
+        let mut used = lock(&self.used_ports);
+        let port = free_port(self.layout.api_address().into(), &used);
+        used.push(port);
+        port
+    }
+
+    /// The URL of the scheduler with this port.
+    pub(super) fn api_url(&self, port: u16) -> String {
+        format!("http://{}:{port}", self.layout.api_address().ip())
+    }
+
+    pub(super) fn instance(&self, service: &Service) -> Instance {
+        lock(&self.instances)
+            .get(service.id())
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    pub(super) fn update_instance(
+        &self,
+        service: &Service,
+        update: impl FnOnce(&mut Instance),
+    ) {
+        if let Some(instance) = lock(&self.instances).get_mut(service.id()) {
+            update(instance);
+        }
     }
 
     /// Ends the app's deployment, unless the app has changed since `service` was started.
     pub(super) fn note_healthy(&self, service: &Service) {
         let running = lock(&self.running);
         let wanted = running.get(service.id());
-        if wanted.is_some_and(|(wanted, _)| wanted.borrow().app == service.app) {
-            lock(&self.deploying).remove(service.id());
-        }
+        let is_current =
+            wanted.is_some_and(|(wanted, _)| wanted.borrow().version == service.version);
+        self.update_instance(service, |instance| {
+            instance.is_deploying &= !is_current;
+            if let Some(task) = &mut instance.task {
+                task.is_healthy = true;
+            }
+        });
     }
 
     /// Stops all schedulers, and waits until they have ended.
@@ -288,23 +402,6 @@ impl Services {
             let _ = task.await;
         }
     }
-
-    fn marathon_app(&self, service: &Service) -> Value {
-        let mut app = service.app.clone();
-        app["tasks"] = json!([{
-            "id": service.task_id(), "appId": service.id(), "state": "TASK_RUNNING",
-            "host": self.layout.api_address().ip(), "ports": [service.port],
-        }]);
-        app["deployments"] = if lock(&self.deploying).contains(service.id()) {
-            json!([{"id": service.task_id()}])
-        } else {
-            json!([])
-        };
-        if let Some(why) = lock(&self.failures).get(service.id()) {
-            app["lastTaskFailure"] = json!({"appId": service.id(), "message": why});
-        }
-        app
-    }
 }
 
 /// The first port from the usual one on that no program uses.
@@ -314,27 +411,4 @@ fn free_port(usual: SocketAddr, taken: &[u16]) -> u16 {
         !taken.contains(port) && TcpListener::bind((usual.ip(), *port)).is_ok()
     };
     ports.find(is_free).unwrap_or(usual.port())
-}
-
-/// What Marathon would tell of its apps.
-pub(super) async fn marathon(
-    State(gateway): State<Gateway>,
-    Path(what): Path<String>,
-) -> Response {
-    let services = gateway.services.all();
-    let mut apps = services.iter().map(|it| gateway.services.marathon_app(it));
-    let answer = match what.trim_end_matches('/').split_once('/') {
-        None if what == "apps" => json!({"apps": apps.collect::<Vec<Value>>()}),
-        None if what == "deployments" => json!([]),
-        None if what == "info" => json!({"name": "marathon"}),
-        Some(("apps", id)) => {
-            let id = app_id(id);
-            match apps.find(|app| app["id"] == *id) {
-                Some(app) => json!({"app": app}),
-                None => return StatusCode::NOT_FOUND.into_response(),
-            }
-        }
-        _ => return StatusCode::NOT_FOUND.into_response(),
-    };
-    axum::Json(answer).into_response()
 }

@@ -164,7 +164,12 @@ async fn post(layout: &Layout, path: &str, name: &str, body: &Value) -> Result<(
     }
     let text = answer.text().await?;
     let problem: Value = serde_json::from_str(&text).unwrap_or_default();
-    bail!("{}", problem["message"].as_str().unwrap_or(&text))
+    let details = problem["data"]["errors"].as_array().into_iter().flatten();
+    let details: String = details
+        .filter_map(|error| error["message"].as_str())
+        .map(|message| format!("\n{message}"))
+        .collect();
+    bail!("{}{details}", problem["message"].as_str().unwrap_or(&text))
 }
 
 /// Waits until the gateway answers.
@@ -199,6 +204,9 @@ pub(super) async fn is_deploying(layout: &Layout, service: &str) -> bool {
 /// Why the scheduler of a service exited, unless it has been started again.
 pub(super) async fn failure(layout: &Layout, service: &str) -> Option<String> {
     let answer = app(layout, service).await?;
-    let message = answer.pointer("/app/lastTaskFailure/message")?;
-    message.as_str().map(str::to_owned)
+    let (app, failure) = (&answer["app"], &answer["app"]["lastTaskFailure"]);
+    if app["tasksRunning"] != 0 || failure["version"] != app["version"] {
+        return None;
+    }
+    failure["message"].as_str().map(str::to_owned)
 }

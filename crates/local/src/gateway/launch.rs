@@ -1,0 +1,198 @@
+//! Launches one task of a scheduler's app: its sandbox, binaries, user and environment.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::chown;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use etcd_universe::release::urls;
+use serde_json::Value;
+use tokio::process::{Child, Command};
+
+use super::limits;
+use super::services::{Service, Services};
+use crate::fetcher;
+use crate::mesos::SchedulerCgroup;
+use crate::programs::HelperProgram;
+
+/// For downloads, which are from this machine.
+const SILENT_AT_MOST: Duration = Duration::from_secs(60);
+
+/// A scheduler's process. It dies with the gateway.
+pub(super) struct Launched {
+    pub(super) process: Child,
+    pub(super) sandbox: PathBuf,
+    _cgroup: Option<SchedulerCgroup>,
+}
+
+/// An entry of `/etc/passwd`.
+struct User {
+    name: String,
+    uid: u32,
+    gid: u32,
+}
+
+/// Starts the app's command, with its API at `service.port`.
+pub(super) async fn launch(services: &Services, service: &Service) -> Result<Launched> {
+    let layout = &services.layout;
+    let mut sandbox = layout.service_directory(service.id());
+    if services.strict.is_some() {
+        // No two tasks have the same port.
+        sandbox = sandbox.join("runs").join(service.port.to_string());
+    }
+    fs::create_dir_all(&sandbox)?;
+    let user = other_user(services, service)?;
+    fetch(service, &sandbox).await?;
+    let mut as_user = Vec::new();
+    if let Some(User { uid, gid, .. }) = user {
+        chown(&sandbox, Some(uid), Some(gid))?;
+        // A change of the user clears the signal that `guard` has set.
+        as_user = vec![
+            "setpriv".to_owned(),
+            format!("--reuid={uid}"),
+            format!("--regid={gid}"),
+            "--clear-groups".to_owned(),
+            "--pdeathsig=KILL".to_owned(),
+        ];
+    }
+    let log = layout.scheduler_log(service.id());
+    let log = OpenOptions::new().create(true).append(true).open(log)?;
+    let command = service.app["cmd"].as_str().unwrap_or_default();
+    let cgroup = limits::cgroup(layout, service)?;
+    let process = Command::new(HelperProgram::find()?.path())
+        .args(["guard", "--die-with", &std::process::id().to_string()])
+        .arg("--")
+        .args(cgroup.iter().flat_map(SchedulerCgroup::enter))
+        .args(as_user)
+        .args(["/bin/sh", "-c", command])
+        .current_dir(&sandbox)
+        .envs(environment(services, service, &sandbox)?)
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .spawn()
+        .context("cannot start the scheduler")?;
+    Ok(Launched {
+        process,
+        sandbox,
+        _cgroup: cgroup,
+    })
+}
+
+async fn fetch(service: &Service, sandbox: &Path) -> Result<()> {
+    for fetch in service.app["fetch"].as_array().into_iter().flatten() {
+        let uri = fetch["uri"].as_str().unwrap_or_default();
+        if !urls(service.package().resource()).contains(&uri) {
+            bail!("the package does not have {uri}");
+        }
+        let name = uri.rsplit('/').next().unwrap_or_default();
+        let target = sandbox.join(Path::new(name).file_name().unwrap_or_default());
+        let is_program = fetch["executable"] == true;
+        let source = fetcher::Source::Http(uri);
+        let fetched = fetcher::put(source, &target, is_program, SILENT_AT_MOST).await;
+        fetched.with_context(|| format!("cannot fetch {uri}"))?;
+    }
+    Ok(())
+}
+
+/// The app's user, if the gateway is strict and can become that user.
+fn other_user(services: &Services, service: &Service) -> Result<Option<User>> {
+    if services.strict.is_none() {
+        return Ok(None);
+    }
+    let name = service.app["user"].as_str().unwrap_or_default();
+    let Some(user) = users().into_iter().find(|user| user.name == name) else {
+        bail!("Failed to create executor directory: no such user '{name}'");
+    };
+    let can_switch = rustix::process::geteuid().is_root() && user.uid != 0;
+    Ok(can_switch.then_some(user))
+}
+
+/// The app's own variables, those of Marathon, and where one machine differs from DC/OS.
+fn environment(
+    services: &Services,
+    service: &Service,
+    sandbox: &Path,
+) -> Result<BTreeMap<String, String>> {
+    let mut variables = BTreeMap::new();
+    for (name, value) in service.app["env"].as_object().into_iter().flatten() {
+        if let Value::String(value) = value {
+            variables.insert(name.clone(), resolve_master(services, name, value));
+        }
+    }
+    let host = services.layout.api_address().ip().to_string();
+    let port = service.port.to_string();
+    let mut set = |name: &str, value: String| variables.insert(name.to_owned(), value);
+    set("MARATHON_APP_ID", service.id().to_owned());
+    set("MESOS_TASK_ID", service.task_id());
+    set("MESOS_SANDBOX", sandbox.display().to_string());
+    set("HOST", host.clone());
+    set("LIBPROCESS_IP", host.clone());
+    // Nobody else on the network may connect.
+    set("LISTEN_IP", host);
+    set("PORT0", port.clone());
+    set("PORT_API", port);
+    if services.strict.is_none() {
+        set("SANDBOX_SURVIVES_RESTARTS", "true".to_owned());
+    }
+    if !rustix::process::geteuid().is_root() {
+        // An agent that is not root cannot become another user.
+        set("ETCDFW_SERVICE__USER", present_user()?);
+    }
+    Ok(variables)
+}
+
+/// Stands in for Mesos-DNS, which knows the host `master.mesos` of the package's defaults.
+///
+/// `make up` always uses its own Mesos and gateway, whatever the options say. It has no ZooKeeper,
+/// and keeps the state in the sandbox unless the options name a server.
+fn resolve_master(services: &Services, variable: &str, value: &str) -> String {
+    let layout = &services.layout;
+    let names_master = value.contains("://master.mesos");
+    let is_replaced = names_master || services.strict.is_none();
+    match (variable, services.strict) {
+        ("ETCDFW_SCHEDULER__MASTERS", _) if is_replaced => {
+            layout.master_address().to_string()
+        }
+        ("ETCDFW_SCHEDULER__DCOS_URL", _) if is_replaced => {
+            format!("http://{}", layout.gateway_address())
+        }
+        ("ETCDFW_SCHEDULER__ZOOKEEPER", Some(strict)) => {
+            value.replace("master.mesos:2181", &strict.zookeeper.to_string())
+        }
+        ("ETCDFW_SCHEDULER__ZOOKEEPER", None) if names_master => String::new(),
+        _ => value.to_owned(),
+    }
+}
+
+fn users() -> Vec<User> {
+    let text = fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let parse = |line: &str| {
+        let fields: Vec<&str> = line.split(':').collect();
+        let [name, _, uid, gid, ..] = fields[..] else {
+            return None;
+        };
+        Some(User {
+            name: name.to_owned(),
+            uid: uid.parse().ok()?,
+            gid: gid.parse().ok()?,
+        })
+    };
+    text.lines().filter_map(parse).collect()
+}
+
+/// The name of the user who runs this program.
+fn present_user() -> Result<String> {
+    let uid = rustix::process::geteuid().as_raw();
+    if let Some(user) = users().into_iter().find(|user| user.uid == uid) {
+        return Ok(user.name);
+    }
+    std::env::var("USER").with_context(|| {
+        format!(
+            "user {uid} has no name. Set the variable USER to the user that runs etcd."
+        )
+    })
+}

@@ -1,0 +1,130 @@
+//! Marathon's API: the apps with their tasks and deployments, and their removal and restart.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+
+use super::Gateway;
+use super::services::{Service, Services, app_id};
+
+/// `/marathon/v2/...`
+pub(super) async fn answer(
+    State(gateway): State<Gateway>,
+    method: Method,
+    Path(path): Path<String>,
+) -> Response {
+    let services = &gateway.services;
+    let path = path.trim_end_matches('/');
+    if let Some(app) = path.strip_prefix("apps/") {
+        return answer_about_app(&gateway, &method, app);
+    }
+    let all = services.all();
+    let body = match (method, path) {
+        (Method::GET, "apps") => {
+            let apps: Vec<Value> =
+                all.iter().map(|service| app(services, service)).collect();
+            json!({"apps": apps})
+        }
+        (Method::GET, "deployments") => all
+            .iter()
+            .filter_map(|service| deployment(services, service))
+            .collect(),
+        (Method::GET, "info") => json!({"name": "marathon", "version": "1.11.0"}),
+        _ => return StatusCode::NOT_FOUND.into_response(),
+    };
+    Json(body).into_response()
+}
+
+fn answer_about_app(gateway: &Gateway, method: &Method, path: &str) -> Response {
+    let services = &gateway.services;
+    let restarted = path.strip_suffix("/restart");
+    let id = app_id(restarted.unwrap_or(path));
+    let Some(service) = services.find(&id) else {
+        let body = json!({"message": format!("App '{id}' does not exist")});
+        return (StatusCode::NOT_FOUND, Json(body)).into_response();
+    };
+    match (method, restarted) {
+        (&Method::GET, None) => {
+            return Json(json!({"app": app(services, &service)})).into_response();
+        }
+        (&Method::DELETE, None) => services.forget(&service),
+        (&Method::POST, Some(_)) => services.restart(&service),
+        _ => return StatusCode::METHOD_NOT_ALLOWED.into_response(),
+    }
+    Json(json!({"deploymentId": service.deployment_id(), "version": service.version}))
+        .into_response()
+}
+
+fn deployment(services: &Services, service: &Service) -> Option<Value> {
+    let is_deploying = services.instance(service).is_deploying;
+    is_deploying
+        .then(|| json!({"id": service.deployment_id(), "affectedApps": [service.id()]}))
+}
+
+fn app(services: &Services, service: &Service) -> Value {
+    let instance = services.instance(service);
+    let tasks: Vec<Value> = instance
+        .task
+        .iter()
+        .map(|task| {
+            json!({
+                "id": service.task_id(), "appId": service.id(), "state": "TASK_RUNNING",
+                "host": services.layout.api_address().ip(), "ports": [task.port],
+                "version": task.version,
+            })
+        })
+        .collect();
+    let mut app = service.app.clone();
+    app["version"] = json!(service.version);
+    app["versionInfo"] = json!({"lastConfigChangeAt": service.version});
+    app["tasksRunning"] = json!(tasks.len());
+    app["tasksHealthy"] = json!(u8::from(instance.is_healthy()));
+    app["tasks"] = json!(tasks);
+    app["deployments"] = deployment(services, service).into_iter().collect();
+    if let Some(failure) = instance.last_failure {
+        app["lastTaskFailure"] = json!({
+            "appId": service.id(), "state": "TASK_FAILED",
+            "message": failure.message, "version": failure.version,
+        });
+    }
+    app
+}
+
+/// Why Marathon refuses an app with this ID, if it does. The rules are those of its `PathId`.
+pub(super) fn validate_id(id: &str) -> Result<(), &'static str> {
+    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_label = |label: &str| {
+        label.starts_with(is_plain)
+            && label.ends_with(is_plain)
+            && label
+                .chars()
+                .all(|letter| is_plain(letter) || letter == '-')
+    };
+    if !id.trim_start_matches('/').split(['/', '.']).all(is_label) {
+        return Err("must consist of lower-case letters, digits, dots and inner dashes");
+    }
+    if matches!(
+        id.rsplit('/').next(),
+        Some("restart" | "tasks" | "versions")
+    ) {
+        return Err("must not end with a reserved keyword");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn app_ids_are_validated() {
+        for id in ["/etcd", "/team/b", "/a.b/c-1", "/tasks/etcd"] {
+            assert_eq!(validate_id(id), Ok(()), "{id}");
+        }
+        for id in ["/", "/Etcd", "/a_b", "/a-", "/a//b", "/team/restart"] {
+            assert!(validate_id(id).is_err(), "{id}");
+        }
+    }
+}
