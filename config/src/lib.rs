@@ -50,6 +50,7 @@ pub use names::Signer;
 pub use options::{
     BackupOptions, EtcdOptions, NodeOptions, Options, SchedulerOptions, ServiceOptions,
 };
+pub use package::PACKAGE_DCOS_URL;
 pub use placement::PlacementConstraints;
 pub use plugin_labels::PluginLabels;
 pub use protections::PROTECTIONS;

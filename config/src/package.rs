@@ -28,6 +28,9 @@ const SET_BY_THE_APP: [&str; 18] = [
     "scheduler.etcd_dir",
 ];
 
+/// The package's default of `scheduler.dcos_url`: Admin Router, as agents reach it.
+pub const PACKAGE_DCOS_URL: &str = "http://master.mesos";
+
 impl OptionRow {
     /// Whether an operator of the DC/OS package cannot set it.
     #[must_use]

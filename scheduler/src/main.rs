@@ -16,7 +16,7 @@ use etcd_scheduler::start::command_line::{CommandLine, PlanUpdate, Task};
 use etcd_scheduler::start::init::{Init, NewSecret};
 use etcd_scheduler::start::logging;
 use etcd_scheduler::start::plan_update;
-use etcd_scheduler::start::{EXIT_OPTIONS, EXIT_SYSTEM, StartError};
+use etcd_scheduler::start::{EXIT_OPTIONS, EXIT_SYSTEM, StartError, UninstallOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -54,13 +54,14 @@ fn main() -> ExitCode {
     start::note_start_files(command_line.options.as_deref());
     let marathon = Marathon::new(|name| std::env::var(name).ok());
     let loaded = match marathon.removes_service {
-        true => command_line.load_leniently(),
-        false => command_line.load(),
+        true => UninstallOptions::load(&command_line, &marathon)
+            .map(|uninstall| (uninstall.loaded, uninstall.refused_identity)),
+        false => command_line.load().map(|loaded| (loaded, Vec::new())),
     };
-    let loaded = match loaded {
-        Ok(mut loaded) => {
+    let (loaded, refused_identity) = match loaded {
+        Ok((mut loaded, refused_identity)) => {
             marathon.complete(&mut loaded.options);
-            loaded
+            (loaded, refused_identity)
         }
         Err(errors) => {
             eprintln!("{errors}");
@@ -103,7 +104,7 @@ fn main() -> ExitCode {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     // Read now: after a package upgrade, the kernel names the deleted file.
     let binary = std::env::current_exe();
-    match run(Started::with(&loaded, marathon)) {
+    match run(Started::with(&loaded, marathon), &refused_identity) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if options.scheduler.standby && error.is_lock_lost() => {
             tracing::warn!("standing by again: {}", chain(&error));
@@ -164,7 +165,7 @@ fn what_would_change(
 /// Only a disk that hangs takes longer.
 const TASKS_END_WITHIN: Duration = Duration::from_secs(1);
 
-fn run(started: Started) -> Result<(), StartError> {
+fn run(started: Started, refused_identity: &[&str]) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -188,7 +189,9 @@ fn run(started: Started) -> Result<(), StartError> {
                 stop.send_replace(true);
             }
         });
-        match Box::pin(start::run(started, shutdown.clone())).await {
+        let running =
+            start::run_with_refused_identity(started, refused_identity, shutdown.clone());
+        match Box::pin(running).await {
             Err(error) if error.is_lock_lost() && *shutdown.borrow() => Ok(()),
             ended => ended,
         }

@@ -107,7 +107,7 @@ fn default(row: &OptionRow) -> Value {
     match row.name {
         "scheduler.masters" => json!("zk://master.mesos:2181/mesos"),
         "scheduler.zookeeper" => json!("zk://master.mesos:2181"),
-        "scheduler.dcos_url" => json!("http://master.mesos"),
+        "scheduler.dcos_url" => json!(etcd_config::PACKAGE_DCOS_URL),
         _ => match (row.value)(&Options::default()) {
             Plain::Unset => json!(""),
             Plain::List(items) => items.join(",").into(),

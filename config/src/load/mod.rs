@@ -119,6 +119,24 @@ pub fn process_environment() -> Vec<(String, String)> {
 ///
 /// Everything that is wrong, in one [`LoadErrors`].
 pub fn load(sources: &Sources) -> Result<Loaded, LoadErrors> {
+    let (loaded, errors) = load_despite_errors(sources)?;
+    if errors.is_empty() {
+        Ok(loaded)
+    } else {
+        Err(LoadErrors(errors))
+    }
+}
+
+/// Collects the options, and returns them together with everything that is wrong. A value that is
+/// refused by itself is replaced by its default. Options that do not go together stay as they are,
+/// so no member may be launched with the result.
+///
+/// # Errors
+///
+/// If the values cannot even be merged.
+pub fn load_despite_errors(
+    sources: &Sources,
+) -> Result<(Loaded, Vec<LoadError>), LoadErrors> {
     let mut reading = Reading::default();
     if let Some(path) = &sources.file {
         reading.file(path);
@@ -156,15 +174,12 @@ pub fn load(sources: &Sources) -> Result<Loaded, LoadErrors> {
             .collect();
         LoadError::Problem { problem, origins }
     }));
-    if errors.is_empty() {
-        Ok(Loaded {
-            options,
-            provenance,
-            warnings,
-        })
-    } else {
-        Err(LoadErrors(errors))
-    }
+    let loaded = Loaded {
+        options,
+        provenance,
+        warnings,
+    };
+    Ok((loaded, errors))
 }
 
 /// Whoever sets only the number of backups may want no others.

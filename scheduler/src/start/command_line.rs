@@ -74,7 +74,7 @@ impl CommandLine {
     }
 
     /// The same, with the defaults in place of options that are refused. A service that never
-    /// started because of them can be removed so.
+    /// started because of them can be removed so. [`UninstallOptions`](super::UninstallOptions) has superseded it.
     pub fn load_leniently(&self) -> Result<Loaded, LoadErrors> {
         let mut sources = self.sources();
         loop {
@@ -85,7 +85,7 @@ impl CommandLine {
         }
     }
 
-    fn sources(&self) -> Sources {
+    pub(super) fn sources(&self) -> Sources {
         Sources {
             file: self.options.clone(),
             environment: load::process_environment(),

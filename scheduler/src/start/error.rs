@@ -49,8 +49,9 @@ pub enum StartError {
     Unusable(#[from] Unusable),
     /// The Marathon app has another name than the service.
     #[error(
-        "the app is {app}, and the service is {service}. Set service.name to the name of the \
-         app, and do not use --app-id"
+        "the app is {app}, and the service is {service}, so this scheduler manages nothing. Remove it \
+         with `dcos marathon app remove --force {app}`. For another service, set service.name, and do \
+         not use --app-id"
     )]
     OtherApp {
         /// The app.

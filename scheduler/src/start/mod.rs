@@ -1,5 +1,6 @@
 //! Putting the parts together, and taking them apart.
 
+mod app_only;
 pub mod command_line;
 mod credentials;
 mod doors;
@@ -13,6 +14,7 @@ mod standby;
 mod store;
 mod subscribing;
 mod teardown;
+mod uninstall_options;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +65,7 @@ pub use crate::adapters::start_files::note_start_files;
 pub use crate::controllers::options::binaries::sources;
 pub use error::{EXIT_MESOS, EXIT_OPTIONS, EXIT_STORE, EXIT_SYSTEM, StartError};
 pub use store::open_store;
+pub use uninstall_options::UninstallOptions;
 
 /// A disk that hangs keeps no scheduler from ending.
 const PAST_WRITTEN_WITHIN: Duration = Duration::from_secs(3);
@@ -72,7 +75,25 @@ pub async fn run(
     started: Started,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
-    refuse_other_app(&started)?;
+    run_with_refused_identity(started, &[], shutdown).await
+}
+
+/// Runs the scheduler as [`run`] does. With options from [`UninstallOptions::refused_identity`], it
+/// only lets DC/OS remove its app.
+pub async fn run_with_refused_identity(
+    started: Started,
+    refused_identity: &[&str],
+    shutdown: watch::Receiver<bool>,
+) -> Result<(), StartError> {
+    let (options, marathon) = (&started.options, &started.marathon);
+    if marathon.removes_service {
+        if let Some(reason) = app_only::Reason::find(options, marathon, refused_identity)
+        {
+            return app_only::serve(&started, reason, shutdown).await;
+        }
+    } else if let Some(error) = other_app(options, marathon) {
+        return Err(error);
+    }
     credentials::reload_on_hangup();
     let credentials = Credentials::open(&started)?;
     let Some(store) =
@@ -80,6 +101,9 @@ pub async fn run(
     else {
         return Ok(());
     };
+    if marathon.unstripped_prefix().is_some() && store.load()?.is_none() {
+        return refuse_unroutable_name(&started, store, shutdown).await;
+    }
     let store = Arc::new(store);
     let is_standby = started.options.scheduler.standby;
     let ended = tokio::select! {
@@ -300,15 +324,34 @@ async fn stopped(mut shutdown: watch::Receiver<bool>) {
 }
 
 /// The state belongs to the service of that name.
-fn refuse_other_app(started: &Started) -> Result<(), StartError> {
+fn other_app(options: &Options, marathon: &Marathon) -> Option<StartError> {
+    marathon
+        .is_of_other_service(options)
+        .then(|| StartError::OtherApp {
+            app: marathon.app.clone().unwrap_or_default(),
+            service: marathon.service_name(options).to_owned(),
+        })
+}
+
+/// Refuses a new service that Admin Router cannot route to. One that has a state keeps running.
+async fn refuse_unroutable_name(
+    started: &Started,
+    empty_store: Store,
+    shutdown: watch::Receiver<bool>,
+) -> Result<(), StartError> {
+    empty_store.delete()?;
     let (options, marathon) = (&started.options, &started.marathon);
-    if marathon.removes_service || !marathon.is_of_other_service(options) {
-        return Ok(());
+    if marathon.removes_service
+        && let Some(reason) = app_only::Reason::find(options, marathon, &["service.name"])
+    {
+        return app_only::serve(started, reason, shutdown).await;
     }
-    Err(StartError::OtherApp {
-        app: marathon.app.clone().unwrap_or_default(),
-        service: options.service.name.to_string(),
-    })
+    let why = format!(
+        "DC/OS' Admin Router cannot route to a name whose last part has one character. Remove the \
+         app with `dcos marathon app remove --force {}`, and install it with a longer name",
+        marathon.app.as_deref().unwrap_or_default()
+    );
+    Err(secrets::Unusable::new("service.name", &options.service.name, why).into())
 }
 
 /// Decides what the scheduler begins with: options, programs, and the stored record.

@@ -1,6 +1,6 @@
 //! What Marathon and DC/OS tell the scheduler by variables of the environment.
 
-use etcd_config::{GivenOptions, Options};
+use etcd_config::{GivenOptions, Options, ServiceName};
 
 /// The variables that matter here. Without Marathon, none is set.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +17,8 @@ pub struct Marathon {
     pub statsd: Option<String>,
     /// The etcd that the package gives a service without `etcd.uri`.
     pub(crate) package_etcd: Option<Box<GivenOptions>>,
+    /// `service.name` as the app has it, even if the scheduler refuses it.
+    given_name: Option<String>,
 }
 
 impl Marathon {
@@ -37,6 +39,7 @@ impl Marathon {
         });
         Marathon {
             package_etcd,
+            given_name: variable("ETCDFW_SERVICE__NAME"),
             app: variable("MARATHON_APP_ID"),
             // As in the SDK, any value will do.
             removes_service: variable("SDK_UNINSTALL").is_some(),
@@ -60,9 +63,24 @@ impl Marathon {
     /// `--app-id` beside the options. The state belongs to the service of that name.
     #[must_use]
     pub fn is_of_other_service(&self, options: &Options) -> bool {
-        let name = options.service.name.as_str().trim_matches('/');
+        let name = self.service_name(options).trim_matches('/');
         let app = self.app.as_deref();
         app.is_some_and(|app| app.trim_matches('/') != name)
+    }
+
+    /// The name by which Admin Router routes to the app. `options` have a default in place of a refused one.
+    pub(crate) fn service_name<'a>(&'a self, options: &'a Options) -> &'a str {
+        match &self.given_name {
+            Some(name) if !ServiceName::accepts(name) => name,
+            _ => options.service.name.as_str(),
+        }
+    }
+
+    /// What Admin Router wrongly leaves before each path, such as `/b` for the app `/team/b`. It
+    /// overlooks a last segment of one character (`extract_service_path_component` in `util.lua`).
+    pub(crate) fn unstripped_prefix(&self) -> Option<String> {
+        let last = self.app.as_deref()?.rsplit('/').next()?;
+        (last.len() == 1).then(|| format!("/{last}"))
     }
 }
 

@@ -1,0 +1,145 @@
+//! An uninstall that removes only the Marathon app. This scheduler opens no state store and never
+//! calls Mesos, so it destroys nothing.
+
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use etcd_api::{PlanInfo, Problem};
+use etcd_config::Options;
+use tokio::sync::watch;
+
+use super::doors::Doors;
+use super::{StartError, stopped};
+use crate::controllers::options::marathon::Marathon;
+use crate::controllers::options::options_in_use::Started;
+
+/// Why an uninstall leaves the service alone.
+#[derive(Clone, Debug)]
+pub(super) enum Reason {
+    /// The app is not that of the service which its options name.
+    OtherApp { message: String },
+    /// Options that identify the service are refused.
+    RefusedIdentity { message: String },
+}
+
+impl Reason {
+    /// `None` if the app is the service's own, and no option in `refused_identity` is in doubt.
+    pub(super) fn find(
+        options: &Options,
+        marathon: &Marathon,
+        refused_identity: &[&str],
+    ) -> Option<Self> {
+        if let Some(error) = super::other_app(options, marathon) {
+            return Some(Reason::OtherApp {
+                message: error.to_string(),
+            });
+        }
+        if refused_identity.is_empty() {
+            return None;
+        }
+        let message = format!(
+            "The uninstall destroys nothing, because it cannot identify the service without {}. If the service \
+             has ever run, its members, volumes and state remain: install it again with its earlier \
+             options, and uninstall that",
+            refused_identity.join(", ")
+        );
+        Some(Reason::RefusedIdentity { message })
+    }
+
+    fn message(&self) -> &str {
+        match self {
+            Reason::OtherApp { message } | Reason::RefusedIdentity { message } => message,
+        }
+    }
+}
+
+/// Answers Marathon and Cosmos until the scheduler is stopped.
+pub(super) async fn serve(
+    started: &Started,
+    reason: Reason,
+    shutdown: watch::Receiver<bool>,
+) -> Result<(), StartError> {
+    tracing::warn!("{}", reason.message());
+    let prefix = started.marathon.unstripped_prefix().unwrap_or_default();
+    let router = Router::new().fallback(async move |uri: Uri| {
+        let path = uri.path();
+        respond(
+            &reason,
+            path.strip_prefix(&prefix)
+                .filter(|rest| rest.starts_with('/'))
+                .unwrap_or(path),
+        )
+    });
+    let doors = Doors::open(&started.options, None).await?;
+    tokio::select! {
+        () = doors.serve_router(router) => {}
+        () = stopped(shutdown) => {}
+    }
+    Ok(())
+}
+
+/// Admin Router routes by the service's name, so another app gets the requests for a service that may
+/// be healthy. It must never report a complete plan: if that service is being uninstalled, Cosmos
+/// would delete its scheduler before the volumes are released.
+fn respond(reason: &Reason, path: &str) -> Response {
+    let message = reason.message().to_owned();
+    let code = match (path, reason) {
+        ("/v1/livez", _) => return "ok".into_response(),
+        ("/v1/plans/deploy", Reason::RefusedIdentity { .. }) => {
+            let plan = PlanInfo {
+                phases: Vec::new(),
+                errors: Vec::new(),
+                left_undone: vec![message],
+                strategy: "serial".to_owned(),
+                status: "COMPLETE".to_owned(),
+                waiting: None,
+            };
+            return Json(plan).into_response();
+        }
+        (_, Reason::RefusedIdentity { .. }) => "not_now",
+        (_, Reason::OtherApp { .. }) => "other_app",
+    };
+    let code = code.to_owned();
+    (StatusCode::CONFLICT, Json(Problem { code, message })).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reason(app: &str, name: &str, refused_identity: &[&str]) -> Option<Reason> {
+        let marathon = Marathon::new(|variable| match variable {
+            "MARATHON_APP_ID" => Some(app.to_owned()),
+            "ETCDFW_SERVICE__NAME" => Some(name.to_owned()),
+            _ => None,
+        });
+        let mut options = Options::default();
+        options.service.name = name.parse().unwrap_or(options.service.name);
+        Reason::find(&options, &marathon, refused_identity)
+    }
+
+    #[test]
+    fn only_the_services_own_app_reports_a_complete_uninstall() {
+        assert!(reason("/etcd", "etcd", &[]).is_none());
+        let long = "e".repeat(64);
+        for (app, name, refused, expected) in [
+            ("/etcd", "etcd", &["service.role"][..], StatusCode::OK),
+            (&long, &long, &["service.name"], StatusCode::OK),
+            ("/etcd2", "etcd", &[], StatusCode::CONFLICT),
+            ("/etcd2", "etcd", &["service.role"], StatusCode::CONFLICT),
+            ("/etcd", "no_name", &["service.name"], StatusCode::CONFLICT),
+        ] {
+            let reason = reason(app, name, refused).unwrap();
+            assert_eq!(
+                respond(&reason, "/v1/plans/deploy").status(),
+                expected,
+                "{app} {name}"
+            );
+            assert_eq!(respond(&reason, "/v1/livez").status(), StatusCode::OK);
+            assert_eq!(
+                respond(&reason, "/v1/status").status(),
+                StatusCode::CONFLICT
+            );
+        }
+    }
+}

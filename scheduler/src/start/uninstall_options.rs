@@ -1,0 +1,167 @@
+//! The options with which DC/OS starts the scheduler for an uninstall.
+//!
+//! Cosmos checks only the schema, so it installs options with which the scheduler never starts. It
+//! deletes the app only after the scheduler has reported its uninstall. So that start must not fail
+//! on options, or the package could be neither used nor removed.
+
+use etcd_config::load::{self, LoadError, LoadErrors, Loaded, Sources};
+use etcd_config::{OptionRow, Options, PACKAGE_DCOS_URL, Warning};
+
+use super::command_line::CommandLine;
+use super::masters;
+use crate::controllers::options::marathon::Marathon;
+
+/// The options that say which state and which reservations belong to the service. A default in
+/// place of one of them could name those of another service, so nothing is destroyed then.
+const IDENTITY: [&str; 7] = [
+    "service.name",
+    "service.role",
+    "service.pre_reserved_role",
+    "service.principal",
+    "service.service_account",
+    "scheduler.masters",
+    "scheduler.zookeeper",
+];
+
+/// What an uninstall starts with.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct UninstallOptions {
+    /// The options, with a warning for each that is refused. An uninstall launches no member, so
+    /// they need not go together.
+    pub loaded: Loaded,
+    /// The refused options that identify the service. If there are any, only the app is removed.
+    pub refused_identity: Vec<&'static str>,
+}
+
+impl UninstallOptions {
+    /// Loads the options from all sources.
+    ///
+    /// # Errors
+    ///
+    /// If the values cannot be merged, which no options of the package cause.
+    pub fn load(
+        command_line: &CommandLine,
+        marathon: &Marathon,
+    ) -> Result<Self, LoadErrors> {
+        Self::from_sources(&command_line.sources(), marathon)
+    }
+
+    fn from_sources(sources: &Sources, marathon: &Marathon) -> Result<Self, LoadErrors> {
+        let (mut loaded, errors) = load::load_despite_errors(sources)?;
+        let refused: Vec<&str> = errors.iter().filter_map(LoadError::about).collect();
+        let refused_identity = IDENTITY
+            .into_iter()
+            .filter(|option| refused.contains(option))
+            .collect();
+        let mut ignored: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        use_package_etcd(&mut loaded.options, marathon);
+        require_tokens(&mut loaded.options);
+        if let Err(error) = masters::authorities(&loaded.options) {
+            ignored.push(error.to_string());
+            loaded.options.scheduler.mesos_ca = None;
+        }
+        loaded
+            .warnings
+            .extend(ignored.into_iter().map(|message| Warning {
+                option: "uninstall",
+                message,
+            }));
+        Ok(UninstallOptions {
+            loaded,
+            refused_identity,
+        })
+    }
+}
+
+/// Every start needs a complete description of some etcd, even if it launches none.
+fn use_package_etcd(options: &mut Options, marathon: &Marathon) {
+    let etcd = &options.etcd;
+    let is_complete =
+        etcd.uri.is_some() && etcd.sha256.is_some() && etcd.version.is_some();
+    if !is_complete && let Some(package) = &marathon.package_etcd {
+        let package = package.applied_to(&Options::default());
+        *options = options.with(&package, OptionRow::is_etcd_source);
+    }
+}
+
+/// The API never listens beyond loopback without authentication, unless the operator has said so.
+fn require_tokens(options: &mut Options) {
+    let scheduler = &mut options.scheduler;
+    let is_exposed = !scheduler.listen.ip().is_loopback();
+    if is_exposed && !scheduler.insecure_api && scheduler.dcos_url.is_none() {
+        scheduler.dcos_url = Some(PACKAGE_DCOS_URL.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_config::load::variable_of;
+
+    use super::*;
+
+    const PACKAGE_ETCD: &str = "http://127.0.0.1/etcd.tar.gz";
+
+    fn load(option: &str, value: &str) -> UninstallOptions {
+        let sum = "a".repeat(64);
+        let marathon = Marathon::new(|name| match name {
+            "PACKAGE_ETCD_URI" => Some(PACKAGE_ETCD.to_owned()),
+            "PACKAGE_ETCD_SHA256" => Some(sum.clone()),
+            "PACKAGE_ETCD_VERSION" => Some("3.6.17".to_owned()),
+            _ => None,
+        });
+        let options = [
+            ("scheduler.masters", "127.0.0.1:5050"),
+            ("scheduler.zookeeper", "zk://127.0.0.1:2181"),
+            ("scheduler.listen", "0.0.0.0:8080"),
+            (option, value),
+        ];
+        let environment =
+            options.map(|(option, value)| (variable_of(option), value.to_owned()));
+        let sources = Sources {
+            environment: environment.into(),
+            ..Sources::default()
+        };
+        UninstallOptions::from_sources(&sources, &marathon).unwrap()
+    }
+
+    #[test]
+    fn only_a_refused_identity_keeps_the_service() {
+        for (option, value, keeps_service) in [
+            ("etcd.tls_enabled", "true", false),
+            ("etcd.quota", "8192", false),
+            ("etcd.uri", "http://127.0.0.1/other.tar.gz", false),
+            ("backup.store", "nowhere", false),
+            ("scheduler.mesos_ca", "/no/such/file", false),
+            ("service.name", "no_name", true),
+            ("service.role", "*", true),
+            ("scheduler.masters", "", true),
+            ("scheduler.zookeeper", "127.0.0.1:2181/etcd", true),
+        ] {
+            let UninstallOptions {
+                loaded,
+                refused_identity,
+            } = load(option, value);
+            assert_eq!(
+                refused_identity,
+                Vec::from_iter(keeps_service.then_some(option))
+            );
+            assert!(loaded.options.scheduler.zookeeper.is_some(), "{option}");
+            assert_eq!(
+                loaded.options.etcd.uri.as_deref(),
+                Some(PACKAGE_ETCD),
+                "{option}"
+            );
+            assert_eq!(loaded.options.scheduler.mesos_ca, None);
+        }
+    }
+
+    #[test]
+    fn a_refused_address_of_dcos_does_not_open_the_api() {
+        let scheduler = load("scheduler.dcos_url", "no url")
+            .loaded
+            .options
+            .scheduler;
+        assert_eq!(scheduler.dcos_url.as_deref(), Some(PACKAGE_DCOS_URL));
+    }
+}
