@@ -6,10 +6,12 @@
 //! refused without a question.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use etcd_config::hide_url_passwords;
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use reqwest::{Response, Url};
 use serde::Deserialize;
@@ -26,11 +28,18 @@ const COUNTS_FOR: Duration = Duration::from_secs(60);
 const REMEMBERED: usize = 1000;
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
+/// Admin Router renews its routes every 25 s.
+const ROUTED_WITHIN: Duration = Duration::from_secs(30);
+
 const NO_LOGINS: &str = "DC/OS demands no login. So anyone who can connect to the API can read \
     and destroy all data. Switch on logins in DC/OS.";
 
 /// While the service is removed, DC/OS asks these without a token.
 const OPEN_WHILE_REMOVED: [&str; 2] = ["/v1/plans/deploy", "/v1/state/frameworkId"];
+
+/// Marks the requests by which this scheduler checks a token. If Admin Router strips too little of
+/// the path, such a request arrives at a path that needs a token, and checking that one would never end.
+pub(crate) const PROBE_HEADER: &str = "etcd-token-check";
 
 /// Asks Admin Router about tokens.
 #[derive(Debug)]
@@ -112,7 +121,7 @@ impl AdminRouter {
             200 => true,
             401 | 403 => false,
             // It learns of a scheduler that has just started after some seconds.
-            _ => return Err(Refusal::TokenNotChecked),
+            status => return Err(self.not_checked(&format!("it answered with {status}"))),
         };
         if token.is_none() {
             let was_open = self.is_open.swap(is_good, Ordering::Relaxed);
@@ -124,17 +133,34 @@ impl AdminRouter {
     }
 
     async fn send(&self, url: &str, token: Option<&str>) -> Result<Response, Refusal> {
-        let mut request = self.client.get(url);
+        let mut request = self.client.get(url).header(PROBE_HEADER, "1");
         if let Some(token) = token {
             request = request.header("Authorization", format!("token={token}"));
         }
         let answer = request.send().await;
-        answer.map_err(|_| Refusal::TokenNotChecked)
+        answer.map_err(|error| {
+            let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+            let cause = causes
+                .last()
+                .map_or("no answer".to_owned(), ToString::to_string);
+            self.not_checked(&cause)
+        })
+    }
+
+    fn not_checked(&self, cause: &str) -> Refusal {
+        Refusal::TokenNotChecked(format!("{}: {cause}", hide_url_passwords(&self.probe)))
     }
 
     /// Finds out whether DC/OS lets in everyone.
     pub(crate) async fn look_for_logins(&self) {
-        while matches!(self.judge("", None).await, Err(Refusal::TokenNotChecked)) {
+        let (started, mut logged) = (Instant::now(), String::new());
+        while let Err(Refusal::TokenNotChecked(why)) = self.judge("", None).await {
+            if started.elapsed() > ROUTED_WITHIN && why != logged {
+                tracing::warn!(
+                    "cannot check tokens with DC/OS. Is scheduler.dcos_url right? {why}"
+                );
+                logged = why;
+            }
             tokio::time::sleep(ASK_AGAIN_AFTER).await;
         }
     }
@@ -268,7 +294,10 @@ mod tests {
             };
         check(false, "/v1/plans/deploy", Some("good"), "dcos-user").await;
         check(false, "/v1/plans/deploy", Some("bad"), "WrongToken").await;
-        check(false, "/v1/plans/deploy", Some("late"), "TokenNotChecked").await;
+        let late = format!(
+            "TokenNotChecked(\"{url}service/team/etcd/v1/livez: it answered with 404\")"
+        );
+        check(false, "/v1/plans/deploy", Some("late"), &late).await;
         check(false, "/v1/plans/deploy", None, "NoToken").await;
         check(true, "/v1/plans/deploy", None, "anonymous").await;
         check(true, "/v1/pod", None, "NoToken").await;

@@ -92,9 +92,9 @@ pub(crate) enum Refusal {
     WrongToken,
     #[error(
         "DC/OS cannot check this token yet. It learns of a scheduler about half a minute after \
-         its start. Try again."
+         its start. If this lasts, correct scheduler.dcos_url. The scheduler has asked {0}"
     )]
-    TokenNotChecked,
+    TokenNotChecked(String),
     #[error("This token may only read. Use a token that may write.")]
     ReadOnlyToken,
     #[error(
@@ -216,7 +216,7 @@ impl Refusal {
             Self::NoToken | Self::WrongToken => {
                 (StatusCode::UNAUTHORIZED, "unauthorized")
             }
-            Self::TokenNotChecked => (StatusCode::SERVICE_UNAVAILABLE, "not_checked"),
+            Self::TokenNotChecked(_) => (StatusCode::SERVICE_UNAVAILABLE, "not_checked"),
             Self::ReadOnlyToken | Self::NotForData | Self::WebPage | Self::OtherSite => {
                 (StatusCode::FORBIDDEN, "forbidden")
             }

@@ -15,6 +15,7 @@ use crate::adapters::credential_file;
 use crate::api::access::{
     Access, given_token, judge_scope, needed_scope, scope_of_certificate,
 };
+use crate::api::admin_router::PROBE_HEADER;
 use crate::api::answer;
 use crate::api::refusal::Refusal;
 use crate::web_ui;
@@ -43,6 +44,9 @@ pub(crate) async fn check(
         .clone()
         .filter(|_| shown.is_none() && access.token_file().is_some());
     let judged = match shown {
+        _ if needed != Who::Anyone && headers.contains_key(PROBE_HEADER) => {
+            Err(Refusal::NoSuchPath(path.clone()))
+        }
         // Admin Router adds the token of whoever has logged in, also for other sites.
         _ if is_change && is_of_other_site(&headers) => Err(Refusal::OtherSite),
         _ if !is_page && is_of_web_page(needed, &headers) => Err(Refusal::WebPage),
@@ -209,6 +213,43 @@ mod tests {
                 .unwrap()
                 .is_none()
         );
+    }
+
+    /// The server stands in for an Admin Router that strips too little, and is also the scheduler behind it.
+    #[tokio::test]
+    async fn a_token_check_causes_no_other() {
+        use std::sync::atomic::{AtomicUsize, Ordering};
+
+        use crate::api::admin_router::AdminRouter;
+
+        static PROBES: AtomicUsize = AtomicUsize::new(0);
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let access = Access::Dcos(AdminRouter::new(&url, "team/b", None, false).unwrap());
+        let count = async |request: Request, next: Next| {
+            let is_probe = request.uri().path().ends_with("/livez");
+            if is_probe && PROBES.fetch_add(1, Ordering::Relaxed) > 3 {
+                return axum::http::StatusCode::BAD_GATEWAY.into_response();
+            }
+            next.run(request).await
+        };
+        let router = axum::Router::new()
+            .fallback(async || "ok")
+            .layer(axum::middleware::from_fn_with_state(
+                Arc::new(access),
+                check,
+            ))
+            .layer(axum::middleware::from_fn(count));
+        tokio::spawn(async move { axum::serve(listener, router).await });
+        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        let response = client
+            .get(format!("{url}/b/v1/status"))
+            .send()
+            .await
+            .unwrap();
+        assert_eq!(response.status(), 503);
+        assert_eq!(PROBES.load(Ordering::Relaxed), 1);
     }
 
     #[test]
