@@ -38,6 +38,8 @@ mod session;
 mod timeline;
 mod usage;
 
+use crate::api::ApiState;
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 
@@ -74,6 +76,11 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// Mesos and DC/OS link to the address of the scheduler without a path.
-async fn lead() -> impl IntoResponse {
-    (StatusCode::SEE_OTHER, [(header::LOCATION, "page/")])
+///
+/// Admin Router adds no last slash to a name in a folder, so a relative path would lose that name.
+/// It does put the service's prefix before an absolute path, which other proxies may not.
+async fn lead(State(state): State<ApiState>) -> impl IntoResponse {
+    let is_on_dcos = state.started.marathon.app.is_some();
+    let location = if is_on_dcos { "/page/" } else { "page/" };
+    (StatusCode::SEE_OTHER, [(header::LOCATION, location)])
 }
