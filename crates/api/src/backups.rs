@@ -106,7 +106,7 @@ pub struct Backup {
     /// The recovery points that deleting it would cost. Not set in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_cost: Option<String>,
-    /// For `latest`, a time or a revision: what was skipped, is newer, or is unknown.
+    /// For `latest`, a time or a revision: what was skipped, is newer, or is unknown. For a new backup: that the next update leaves it behind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// Whether `latest` has skipped newer data that may be recoverable. A restore then needs the ID.

@@ -51,7 +51,10 @@ async fn create(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let backup = state.backups.begin(&by.to_string())?;
+    let mut backup = state.backups.begin(&by.to_string())?;
+    backup
+        .notes
+        .extend(state.backups.repository.sandbox_note(&backup.id));
     state.backups.persist().await;
     Ok(answer::json(StatusCode::ACCEPTED, &backup))
 }
@@ -173,7 +176,10 @@ async fn import(
         length: known.bytes,
     };
     let by = by.to_string();
-    let backup = state.backups.import(upload, &by, known.plain_copy).await?;
+    let mut backup = state.backups.import(upload, &by, known.plain_copy).await?;
+    backup
+        .notes
+        .extend(state.backups.repository.sandbox_note(&backup.id));
     Ok(answer::ok(&backup))
 }
 

@@ -39,6 +39,8 @@ struct Facts<'a> {
 #[derive(Default)]
 struct SchedulerFacts {
     is_on_dcos: bool,
+    /// Whether the next scheduler starts without the files of this one.
+    has_temporary_sandbox: bool,
     is_api_open: bool,
     /// By the ACLs in ZooKeeper.
     is_state_world_writable: bool,
@@ -121,6 +123,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         samples: &state.history.up_to(published),
         scheduler: SchedulerFacts {
             is_on_dcos: state.started.marathon.app.is_some(),
+            has_temporary_sandbox: backups.context.has_temporary_sandbox(),
             is_api_open: matches!(*state.access, Access::Open),
             is_state_world_writable: state
                 .store

@@ -21,6 +21,7 @@ use crate::adapters::mesos::role::RoleFacts;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Jobs;
+use crate::controllers::options::marathon::Sandbox;
 use crate::state::clock::Clock;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::{EventLog, NewEvent};
@@ -57,6 +58,8 @@ pub(crate) struct Context {
     pub(crate) findings: watch::Sender<Findings>,
     /// In the state directory.
     pub(crate) scratch: Scratch,
+    /// The Mesos sandbox that has the state directory, if Marathon runs the scheduler.
+    pub(crate) sandbox: Option<Sandbox>,
     /// `scheduler.disk` in bytes.
     disk_limit: Option<u64>,
     /// Unset without a state store.
@@ -86,12 +89,20 @@ impl Context {
             jobs: Arc::default(),
             findings: watch::Sender::default(),
             save_requests: OnceLock::new(),
+            sandbox: None,
             scratch: Scratch {
                 directory,
                 stays_free: STAYS_FREE_BYTES,
             },
             disk_limit: Some(options.scheduler.disk.0 << 20).filter(|bytes| *bytes > 0),
         }
+    }
+
+    /// Whether the next scheduler starts without this one's state directory.
+    pub(crate) fn has_temporary_sandbox(&self) -> bool {
+        self.sandbox
+            .as_ref()
+            .is_some_and(|sandbox| sandbox.is_temporary)
     }
 
     pub(crate) fn members(&self) -> &Client {

@@ -277,7 +277,7 @@ async fn prepare(
         store.fence(),
         breaker,
     ));
-    let context = Context::new(
+    let mut context = Context::new(
         options,
         published.clone(),
         readers.clone(),
@@ -285,6 +285,7 @@ async fn prepare(
         Arc::clone(&events),
         Arc::clone(&metrics),
     );
+    context.sandbox = marathon.sandbox_with_state(options);
     let backups = Backups::open(options, context, &store)?;
     let api = ApiState {
         published,

@@ -50,7 +50,12 @@ pub(crate) async fn run(
         }
         Some(CommandId::BackupVerify) => verify(client, given).await?,
         _ if given.is_set(arg::VERIFY) => {
-            verify_once(client, &create(client).await?).await?
+            let created = create(client).await?;
+            let verified = verify_once(client, &created).await?;
+            Backup {
+                notes: created.notes,
+                ..verified
+            }
         }
         _ => create(client).await?,
     };
@@ -193,7 +198,13 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
 /// Begins a backup, and waits for its end.
 async fn create(client: &Client) -> Result<Backup, Failure> {
     let request = Request::post(&["v1", "backups"]);
-    follow(client, start_when_free(client, &request).await?).await
+    let started = start_when_free(client, &request).await?;
+    // Only this answer says whether the next update leaves the backup behind.
+    let notes = started.notes.clone();
+    Ok(Backup {
+        notes,
+        ..follow(client, started).await?
+    })
 }
 
 async fn follow(client: &Client, mut backup: Backup) -> Result<Backup, Failure> {

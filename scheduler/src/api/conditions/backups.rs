@@ -18,7 +18,11 @@ pub(super) fn setup(facts: &Facts<'_>) -> Vec<Condition> {
     let mut conditions = Vec::new();
     match &backup.store {
         None => {
-            let cause = "Backups are on the scheduler's disk, and are lost with it";
+            let cause = if facts.scheduler.has_temporary_sandbox {
+                "Backups are in the scheduler's sandbox, and each update leaves them behind. Keep those that you need with `backup download` first"
+            } else {
+                "Backups are on the scheduler's disk, and are lost with it"
+            };
             conditions.push(
                 risk(Code::LocalBackups, cause, off_host)
                     .with_severity(Severity::Serious),

@@ -149,6 +149,7 @@ async fn backup_warnings(
             .change_cost(&options.backup, target.program.version)
             .await,
     );
+    warnings.extend(repository.restart_cost());
     let store = &options.backup.store;
     if state.started.marathon.app.is_none()
         && *store != repository.config().options.store

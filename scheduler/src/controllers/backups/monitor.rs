@@ -91,6 +91,8 @@ impl Monitor {
         let sources = self.retention.restore_sources().clone();
         let now_ms = self.repository.context.clock.now().0;
         let next_run_ms = next_at_ms.unwrap_or_default().max(now_ms);
+        let mut sandbox_notes = self.repository.left_behind_notes("");
+        sandbox_notes.extend(self.repository.restart_cost());
         let list = move |catalog: &Catalog| {
             let mut backups = Repository::describe_all(catalog, &store);
             backups.extend(attempt.filter(|attempt| catalog.get(&attempt.id).is_none()));
@@ -101,7 +103,7 @@ impl Monitor {
                 later_at_ms,
                 kept: Some(config.kept.clone()),
                 recoverable: catalog.ranges(),
-                notes: catalog.caveats(),
+                notes: [catalog.caveats(), sandbox_notes].concat(),
                 deleted_next: catalog
                     .expiring_next(next_at_ms)
                     .iter()

@@ -2,6 +2,7 @@
 
 mod archives;
 mod forwarding;
+mod sandbox;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,7 @@ use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::JobKind;
 use crate::state::published::Published;
 pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
+pub(crate) use sandbox::SandboxBackup;
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
 const FILE: &str = "backup-manifests.json";
@@ -81,11 +83,13 @@ struct State {
     /// The former stores in which this scheduler has left a note.
     forwarded: BTreeSet<String>,
     moved: Option<Moved>,
+    left_behind: sandbox::LeftBehind,
 }
 
 /// What a scheduler on another host cannot find out from the stores.
 pub(crate) struct RepositoryState {
     pub(crate) stores: BTreeMap<String, u64>,
+    pub(crate) sandbox_backups: Vec<SandboxBackup>,
     pub(crate) history: Vec<TimelineInfo>,
     pub(crate) not_verified: Option<(String, String)>,
     pub(crate) damaged: BTreeSet<String>,
@@ -551,7 +555,7 @@ impl Repository {
                 .clone());
         }
         let found = self.catalog().get(id).map(|entry| entry.manifest.clone());
-        found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))
+        found.ok_or_else(|| self.explain_unknown(NoBackup::Unknown(id.to_owned())))
     }
 
     /// Records a backup that has just been written.
@@ -593,9 +597,11 @@ impl Repository {
         let mut stores = self.stores().known.clone();
         // No other host has this disk.
         stores.remove(&own_url(&self.context.scratch.directory));
+        let sandbox_backups = self.export_sandbox_backups();
         let state = self.state();
         RepositoryState {
             stores,
+            sandbox_backups,
             history: state.history.clone(),
             not_verified: state.not_verified.clone(),
             damaged: state.segments.damaged.clone(),
@@ -605,6 +611,10 @@ impl Repository {
     pub(crate) fn resume(&self, saved: RepositoryState) {
         self.stores().known.extend(saved.stores);
         let mut state = self.state();
+        state.left_behind = sandbox::LeftBehind::resume(
+            saved.sandbox_backups,
+            self.context.clock.now().0,
+        );
         state.history = saved.history;
         state.not_verified = saved.not_verified;
         state.segments.damaged = saved.damaged;
@@ -614,6 +624,10 @@ impl Repository {
 impl State {
     fn set_backups(&mut self, mut manifests: Vec<Manifest>, now_ms: u64) {
         order::sort(&mut manifests, now_ms);
+        self.left_behind.prune(
+            |id| manifests.iter().any(|manifest| manifest.id == id),
+            now_ms,
+        );
         manifests
             .iter_mut()
             .for_each(|manifest| self.add_unsaved_result(manifest));

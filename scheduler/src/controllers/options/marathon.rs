@@ -1,5 +1,7 @@
 //! What Marathon and DC/OS tell the scheduler by variables of the environment.
 
+use std::path::PathBuf;
+
 use etcd_config::{GivenOptions, Options, ServiceName};
 
 /// The variables that matter here. Without Marathon, none is set.
@@ -19,6 +21,17 @@ pub struct Marathon {
     pub(crate) package_etcd: Option<Box<GivenOptions>>,
     /// `service.name` as the app has it, even if the scheduler refuses it.
     given_name: Option<String>,
+    sandbox: Option<Sandbox>,
+}
+
+/// The Mesos sandbox of the scheduler's task.
+#[derive(Clone, Debug)]
+pub(crate) struct Sandbox {
+    directory: PathBuf,
+    /// The agent's host name.
+    pub(crate) host: String,
+    /// Whether the next scheduler gets another sandbox. Only the gateway of `make up` reuses one.
+    pub(crate) is_temporary: bool,
 }
 
 impl Marathon {
@@ -37,7 +50,13 @@ impl Marathon {
             options.etcd.version = variable("PACKAGE_ETCD_VERSION");
             Box::new(GivenOptions::beside_defaults(&options))
         });
+        let sandbox = variable("MESOS_SANDBOX").map(|directory| Sandbox {
+            directory: directory.into(),
+            host: variable("HOST").unwrap_or_default(),
+            is_temporary: variable("SANDBOX_SURVIVES_RESTARTS").is_none(),
+        });
         Marathon {
+            sandbox,
             package_etcd,
             given_name: variable("ETCDFW_SERVICE__NAME"),
             app: variable("MARATHON_APP_ID"),
@@ -66,6 +85,13 @@ impl Marathon {
         let name = self.service_name(options).trim_matches('/');
         let app = self.app.as_deref();
         app.is_some_and(|app| app.trim_matches('/') != name)
+    }
+
+    /// The task's sandbox, if the state directory is in it.
+    pub(crate) fn sandbox_with_state(&self, options: &Options) -> Option<Sandbox> {
+        let sandbox = self.sandbox.as_ref()?;
+        let has_state = options.scheduler.state_dir.starts_with(&sandbox.directory);
+        has_state.then(|| sandbox.clone())
     }
 
     /// The name by which Admin Router routes to the app. `options` have a default in place of a refused one.

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::Backups;
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::controllers::backups::recorder::Progress;
-use crate::controllers::backups::repository::RepositoryState;
+use crate::controllers::backups::repository::{RepositoryState, SandboxBackup};
 use crate::controllers::backups::restore_sources::RestoreSources;
 use crate::controllers::context::Context;
 
@@ -30,6 +30,9 @@ const PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
 pub(crate) struct Persisted {
     /// The URLs of all stores with backups, and when one was last seen there.
     stores: BTreeMap<String, u64>,
+    /// The backups in this scheduler's Mesos sandbox, and in those of earlier ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sandbox_backups: Vec<SandboxBackup>,
     /// The backup in progress, or the last one if it failed.
     attempt: Option<Backup>,
     /// The backup whose verification failed last, and why.
@@ -76,6 +79,7 @@ impl Backups {
         }
         let Persisted {
             stores,
+            sandbox_backups,
             attempt,
             not_verified,
             history,
@@ -85,6 +89,7 @@ impl Backups {
         } = saved;
         backups.repository.resume(RepositoryState {
             stores,
+            sandbox_backups,
             history,
             not_verified,
             damaged: continuous.damaged,
@@ -118,12 +123,14 @@ impl Backups {
     fn to_persisted(&self) -> Persisted {
         let RepositoryState {
             stores,
+            sandbox_backups,
             history,
             not_verified,
             damaged,
         } = self.repository.export();
         Persisted {
             stores,
+            sandbox_backups,
             history,
             not_verified,
             is_migration_incomplete: self

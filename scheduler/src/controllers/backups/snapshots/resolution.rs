@@ -33,7 +33,10 @@ impl Snapshots {
         loop {
             match Box::pin(self.try_resolve(&target)).await {
                 Err(NoBackup::DamagedSegment { .. }) if attempts.next().is_some() => {}
-                resolved => return resolved,
+                resolved => {
+                    return resolved
+                        .map_err(|error| self.repository.explain_unknown(error));
+                }
             }
         }
     }
@@ -133,6 +136,11 @@ impl Snapshots {
         chosen
             .notes
             .extend(self.repository.query(Catalog::caveats).await?);
+        if target.point.is_none() {
+            chosen
+                .notes
+                .extend(self.repository.left_behind_notes(&chosen.point.base.id));
+        }
         Ok(chosen)
     }
 
