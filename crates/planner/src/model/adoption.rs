@@ -215,6 +215,7 @@ impl NotAdopted {
                     "its members use TLS, and the lost state store had the CAs"
                         .to_owned(),
                     vec![
+                        restore_state_location(),
                         Remedy::command(
                             "If the backup store has a copy, start with the kept ca.key and backup options, and run",
                             Action::RestoreState,
@@ -228,6 +229,7 @@ impl NotAdopted {
                  options of an earlier installation"
                     .to_owned(),
                 vec![
+                    restore_state_location(),
                     Remedy::command(
                         "To review and restore them, run",
                         Action::RestoreState,
@@ -254,6 +256,11 @@ impl NotAdopted {
             ),
         }
     }
+}
+
+/// A state that seems lost may only be at another path, and setting that back costs nothing.
+fn restore_state_location() -> Remedy {
+    Remedy::manual("If scheduler.zookeeper has changed, set it back")
 }
 
 /// The command that ends a framework with its tasks.

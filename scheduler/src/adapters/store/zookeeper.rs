@@ -79,17 +79,7 @@ impl ZooKeeperPlace {
         credentials: Option<&Path>,
         service: &str,
     ) -> Result<Self, StoreError> {
-        let place = url
-            .strip_prefix("zk://")
-            .unwrap_or(url)
-            .trim_end_matches('/');
-        let (servers, path) = match place.split_once('/') {
-            Some((servers, path)) => (servers, format!("/{path}")),
-            None => {
-                let name = service.trim_start_matches('/').replace('/', "__");
-                (place, format!("/dcos-service-{name}"))
-            }
-        };
+        let (servers, path) = Self::split(url, service);
         let credentials = credentials
             .map(Credentials::open)
             .transpose()?
@@ -100,6 +90,21 @@ impl ZooKeeperPlace {
             credentials,
             is_standby: false,
         })
+    }
+
+    /// The servers and the path that a URL means for this service.
+    pub(crate) fn split<'u>(url: &'u str, service: &str) -> (&'u str, String) {
+        let place = url
+            .strip_prefix("zk://")
+            .unwrap_or(url)
+            .trim_end_matches('/');
+        match place.split_once('/') {
+            Some((servers, path)) => (servers, format!("/{path}")),
+            None => {
+                let name = service.trim_start_matches('/').replace('/', "__");
+                (place, format!("/dcos-service-{name}"))
+            }
+        }
     }
 
     /// For messages.

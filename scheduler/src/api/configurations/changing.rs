@@ -19,7 +19,9 @@ use super::preview;
 use crate::adapters::store::{Store, StoredTarget};
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, answer, asking, from_store};
-use crate::controllers::options::options_in_use::{self, NotProposed, Proposal, Started};
+use crate::controllers::options::options_in_use::{
+    self, NotProposed, Proposal, Started, state_location,
+};
 use crate::controllers::options::{binaries, brought};
 use crate::state::clock;
 use crate::state::commands::{Actor, Command, CommandRefusal};
@@ -216,7 +218,17 @@ async fn propose(
             (before.as_bytes(), true)
         }
     };
-    let proposal = options_in_use::propose(&started, &present, sent, replace)?;
+    let mut proposal = options_in_use::propose(&started, &present, sent, replace)?;
+    if started.marathon.app.is_some() {
+        let current = state_location::CurrentState {
+            options: &started.options,
+            has_service: published.record.has_begun(),
+            has_temporary_sandbox: state.backups.context.has_temporary_sandbox(),
+        };
+        let warning = state_location::validate(&current, &proposal.changes)
+            .map_err(|refusal| NotProposed::Refused(vec![*refusal]))?;
+        proposal.warnings.extend(warning);
+    }
     options_in_use::validate_signer(&present, sent, &published.record)?;
     options_in_use::judge_quota(&proposal, largest_database(published))?;
     if brought::is_touched(&proposal.changes)

@@ -12,7 +12,7 @@
 //! | what does a start write into the store? | this one |
 //! | do the options of a start hold, or the stored ones? | `found.rs`, `signer.rs` |
 //! | what would a start change? | `preview.rs` |
-//! | what does a request change, and may it? | `proposal.rs`, `etcd_source.rs` |
+//! | what does a request change, and may it? | `proposal.rs`, `etcd_source.rs`, `state_location.rs` |
 //! | how are options stored, also by earlier releases? | `stored.rs` |
 
 use etcd_config::load::Loaded;
@@ -32,6 +32,7 @@ mod preview;
 mod proposal;
 mod restored;
 mod signer;
+pub(crate) mod state_location;
 mod stored;
 
 pub(crate) use found::effective;

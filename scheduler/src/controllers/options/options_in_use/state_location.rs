@@ -1,0 +1,116 @@
+//! Whether the scheduler that DC/OS starts after an update will find the service's state.
+//!
+//! On plain Mesos, an operator edits `scheduler.zookeeper` on the host that has the state. On DC/OS it
+//! is an option like any other, but nothing moves the state: the next scheduler would begin without
+//! one, and with TLS without the CAs.
+
+use etcd_config::{Change, Options, Refusal, Warning};
+
+use crate::adapters::store::ZooKeeperPlace;
+
+const OPTION: &str = "scheduler.zookeeper";
+
+/// The scheduler that is asked for the preview.
+pub(crate) struct CurrentState<'a> {
+    pub(crate) options: &'a Options,
+    /// False while it waits for an adoption. Setting a changed path back is then the repair.
+    pub(crate) has_service: bool,
+    /// Whether the next scheduler starts without this one's state directory.
+    pub(crate) has_temporary_sandbox: bool,
+}
+
+/// Refuses a change that is certain to abandon the state, and warns of one that may.
+pub(crate) fn validate(
+    current: &CurrentState<'_>,
+    changes: &[Change],
+) -> Result<Option<Warning>, Box<Refusal>> {
+    let warn = |message: &str| {
+        Ok(Some(Warning {
+            option: OPTION,
+            message: message.to_owned(),
+        }))
+    };
+    if !current.has_service {
+        return Ok(None);
+    }
+    let Some(url) = &current.options.scheduler.zookeeper else {
+        if !current.has_temporary_sandbox {
+            return Ok(None);
+        }
+        return warn(
+            "the state is in the scheduler's sandbox, which a restart leaves behind. The next scheduler adopts the \
+             members, which with TLS needs a copy of the CAs in backup.store",
+        );
+    };
+    let Some(change) = changes.iter().find(|change| change.option == OPTION) else {
+        return Ok(None);
+    };
+    let service = current.options.service.name.as_str();
+    let (servers, path) = ZooKeeperPlace::split(url, service);
+    let wanted = change.to.to_json();
+    match wanted
+        .as_str()
+        .map(|url| ZooKeeperPlace::split(url, service))
+    {
+        Some((new_servers, new_path)) if new_path == path && new_servers == servers => {
+            Ok(None)
+        }
+        Some((_, new_path)) if new_path == path => warn(&format!(
+            "the new servers must have the state at {path}, as members of the same ensemble do. Nothing copies it"
+        )),
+        _ => Err(Box::new(Refusal {
+            option: OPTION,
+            from: Some(change.from.clone()),
+            to: change.to.clone(),
+            reason: format!(
+                "the service's state is in ZooKeeper at {path}, and the next scheduler would start without it. Keep that path"
+            ),
+        })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_never_abandons_the_state_silently() {
+        let with = |url: &str| {
+            let mut options = Options::default();
+            options.scheduler.zookeeper = (!url.is_empty()).then(|| url.to_owned());
+            options
+        };
+        for (from, to, has_service, has_temporary_sandbox, expected) in [
+            ("zk://a:1", "zk://a:1", true, true, "accepted"),
+            (
+                "zk://a:1",
+                "zk://a:1/dcos-service-etcd/",
+                true,
+                true,
+                "accepted",
+            ),
+            ("zk://a:1", "zk://a:1,b:1", true, true, "warned"),
+            ("zk://a:1", "zk://a:1/moved", true, true, "refused"),
+            ("zk://a:1/own", "zk://b:1", true, true, "refused"),
+            ("zk://a:1", "", true, false, "refused"),
+            ("zk://a:1/moved", "zk://a:1", false, true, "accepted"),
+            ("", "zk://a:1", true, false, "accepted"),
+            ("", "zk://a:1", true, true, "warned"),
+            ("", "", true, true, "warned"),
+        ] {
+            let options = &with(from);
+            let current = CurrentState {
+                options,
+                has_service,
+                has_temporary_sandbox,
+            };
+            let result =
+                match validate(&current, &etcd_config::changes(options, &with(to))) {
+                    Ok(None) => "accepted",
+                    Ok(Some(_)) => "warned",
+                    Err(_) => "refused",
+                };
+            assert_eq!(result, expected, "{from} => {to}");
+        }
+    }
+}
