@@ -283,6 +283,9 @@ pub struct ChangePreview {
     /// What the change will wait for. Absent before 1.5.0.
     #[serde(default)]
     pub waits_for: Vec<String>,
+    /// Whether DC/OS restarts the scheduler for the change. Absent otherwise, and before 1.6.0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restarts_scheduler: bool,
 }
 
 impl From<TargetChange> for ChangePreview {
@@ -292,11 +295,20 @@ impl From<TargetChange> for ChangePreview {
             replaced: Vec::new(),
             restart_rounds: 0,
             waits_for: Vec::new(),
+            restarts_scheduler: false,
         }
     }
 }
 
 impl ChangePreview {
+    /// Whether the scheduler restarts, and then [`Self::member_changes`].
+    #[must_use]
+    pub fn restarts(&self) -> Vec<String> {
+        let scheduler = "DC/OS restarts the scheduler, while the members keep running";
+        let scheduler = self.restarts_scheduler.then(|| scheduler.to_owned());
+        scheduler.into_iter().chain(self.member_changes()).collect()
+    }
+
     /// Which members are replaced and which restart, a sentence for each.
     #[must_use]
     pub fn member_changes(&self) -> Vec<String> {

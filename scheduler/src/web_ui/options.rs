@@ -223,7 +223,7 @@ fn preview(preview: &ChangePreview, again: (&str, &str)) -> Markup {
                 p { "Meaning: " (option.meaning) "." }
             }
         }
-        @for sentence in preview.member_changes() { p { (sentence) "." } }
+        @for sentence in preview.restarts() { p { (sentence) "." } }
         @for wait in &preview.waits_for { p { "The change waits for " (super::quantities::with_code(wait)) "." } }
         @for impact in &change.client_impact { p.panel { (super::quantities::with_code(impact)) } }
         @for warning in &change.warnings { p.trouble { (warning) } }

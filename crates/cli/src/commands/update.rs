@@ -153,7 +153,7 @@ pub(crate) fn told(preview: &ChangePreview, started: &str, paint: Paint) -> Stri
     } else {
         text.push_str(&changes(&change.changes, paint));
     }
-    for restarts in preview.member_changes() {
+    for restarts in preview.restarts() {
         text.push_str(&format!("\n\n{restarts}"));
     }
     for (title, lines) in [

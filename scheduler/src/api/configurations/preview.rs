@@ -20,7 +20,8 @@ pub(super) async fn build(
     dry_run: bool,
 ) -> ChangePreview {
     let (changes, target) = (&proposal.changes, &proposal.wanted.target);
-    let rollout = predict(published, proposal, state.started.marathon.app.is_some());
+    let is_on_dcos = state.started.marathon.app.is_some();
+    let rollout = predict(published, proposal, is_on_dcos);
     let pods = |is_listed: fn(&MemberChange) -> bool| {
         let members = rollout.members.iter().filter(|member| is_listed(member));
         members.map(|member| member.pod.to_string()).collect()
@@ -49,6 +50,7 @@ pub(super) async fn build(
         .await,
         warnings,
     });
+    preview.restarts_scheduler = is_on_dcos && !changes.is_empty();
     preview.replaced = pods(|member| member.is_replaced);
     preview.restart_rounds = rollout
         .members

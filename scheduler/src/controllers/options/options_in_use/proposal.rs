@@ -79,7 +79,8 @@ pub fn propose(
     let defaults = Options::default().in_process_of(&old);
     let new = given.applied_to(&defaults);
     // What a start alone can change may be sent, if it is what holds already.
-    let asked = sent.only(|row| !is_about_the_service(row)).applied_to(&new);
+    let mut asked = sent.only(|row| !is_about_the_service(row)).applied_to(&new);
+    started.marathon.complete(&mut asked);
     let how = match started.marathon.app {
         // DC/OS starts the scheduler again with the new options.
         Some(_) => Asked::AtStart,
