@@ -23,6 +23,7 @@ use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::mesos;
 use crate::adapters::start_files;
 use crate::adapters::store::{StandbyReport, ZooKeeper};
+use crate::controllers::certificates::KEY_FILE;
 use crate::state::published::Published;
 use crate::told::history::Sample;
 
@@ -237,6 +238,36 @@ fn risk(code: Code, cause: impl Into<String>, fix: Action) -> Condition {
 }
 
 impl Facts<'_> {
+    /// The option that names the CA encryption key, with a placeholder. The package has no option for a file.
+    fn new_ca_key(&self) -> (&'static str, &'static str) {
+        if self.scheduler.is_on_dcos {
+            ("etcd.tls_ca_key_uri", "KEY_URL")
+        } else {
+            ("scheduler.ca_key_file", "KEY_FILE")
+        }
+    }
+
+    /// The option and value that keep the key with which the CAs are encrypted now, and a sentence
+    /// that says so. With any other key, no member could start again.
+    fn current_ca_key(&self) -> ((&'static str, String), String) {
+        let file = self
+            .options
+            .scheduler
+            .state_dir
+            .join(KEY_FILE)
+            .display()
+            .to_string();
+        let (option, placeholder) = self.new_ca_key();
+        if self.scheduler.is_on_dcos {
+            let step = format!(
+                "Keep the current key: serve the scheduler's file {file} at {placeholder} first"
+            );
+            ((option, placeholder.to_owned()), step)
+        } else {
+            ((option, file), "Keep the current key".to_owned())
+        }
+    }
+
     /// The command for options that only a start of the scheduler changes.
     fn set_at_start(&self, options: &[(&str, &str)]) -> Action {
         match Action::set(options) {

@@ -74,25 +74,28 @@ fn missing_copy(facts: &Facts<'_>) -> Option<Condition> {
     {
         return None;
     }
-    let (cause, key) = if has_cas {
-        (
-            "The CAs and options are in no backup, so a loss of the scheduler's state locks out all clients",
-            "STATE_DIR/certificate-authorities.key",
-        )
+    let cause = if has_cas {
+        "The CAs and options are in no backup, so a loss of the scheduler's state locks out all clients"
     } else {
-        (
-            "The options are in no backup, so a loss of the scheduler's state undoes each `update start`",
-            "KEY_FILE",
-        )
+        "The options are in no backup, so a loss of the scheduler's state undoes each `update start`"
     };
     Some(if has_store {
         let cause =
             format!("{cause}. Their copies need a key that you keep off this host");
-        risk(
-            Code::NoStateCopy,
-            cause,
-            facts.set_at_start(&[("scheduler.ca_key_file", key)]),
-        )
+        if has_cas {
+            let ((option, key), keep_key) = facts.current_ca_key();
+            risk(
+                Code::NoStateCopy,
+                format!("{cause}. {keep_key}"),
+                facts.set_at_start(&[(option, &key)]),
+            )
+        } else {
+            risk(
+                Code::NoStateCopy,
+                cause,
+                facts.set_at_start(&[facts.new_ca_key()]),
+            )
+        }
     } else {
         risk(
             Code::NoStateCopy,

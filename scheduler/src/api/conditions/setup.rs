@@ -116,14 +116,9 @@ fn encryption(facts: &Facts<'_>) -> Option<Condition> {
             .0
             .iter()
             .any(|problem| problem.option == "scheduler.ca_key_file");
-        let key = if facts.scheduler.is_on_dcos {
-            ("etcd.tls_ca_key_uri", "KEY_URL")
-        } else {
-            ("scheduler.ca_key_file", "KEY_FILE")
-        };
         let enable = ("etcd.tls_enabled", "true");
         let fix = if lacks_ca_key {
-            facts.set_at_start(&[enable, key])
+            facts.set_at_start(&[enable, facts.new_ca_key()])
         } else {
             Action::set(&[enable])
         };
@@ -205,24 +200,31 @@ pub(super) fn availability(facts: &Facts<'_>) -> Vec<Condition> {
             fix,
         ));
     }
-    let scheduler = &facts.options.scheduler;
-    if scheduler.zookeeper.is_none() {
-        let mut options = vec![("scheduler.zookeeper", "ZK_URL")];
-        if target.tls.has_certificates()
-            && !facts.scheduler.is_on_dcos
-            && scheduler.ca_key_file.is_none()
-        {
-            options.push((
-                "scheduler.ca_key_file",
-                "STATE_DIR/certificate-authorities.key",
-            ));
-        }
-        let cause = "The scheduler's state, including the CAs, is on one disk. A restart with this option moves it to ZooKeeper";
-        conditions.push(risk(
-            Code::StateOnOneDisk,
-            cause,
-            facts.set_at_start(&options),
-        ));
-    }
+    conditions.extend(state_on_one_disk(facts));
     conditions
+}
+
+fn state_on_one_disk(facts: &Facts<'_>) -> Option<Condition> {
+    if facts.options.scheduler.zookeeper.is_some() {
+        return None;
+    }
+    let mut cause = if facts.scheduler.has_temporary_sandbox {
+        "The scheduler's state, including the CAs, is in its sandbox, and is lost with each restart. Also after this update, the next scheduler has to adopt the members"
+    } else {
+        "The scheduler's state, including the CAs, is on one disk. A restart with this option moves it to ZooKeeper"
+    }
+    .to_owned();
+    let mut options = vec![("scheduler.zookeeper", "ZK_URL")];
+    let ((key_option, key), keep_key) = facts.current_ca_key();
+    let has_cas = facts.published.target.tls.has_certificates()
+        && facts.options.signer() == Signer::Scheduler;
+    if has_cas && !facts.scheduler.rebuild.has_key {
+        options.insert(0, (key_option, &key));
+        cause = format!("{cause}. {keep_key}");
+    }
+    Some(risk(
+        Code::StateOnOneDisk,
+        cause,
+        facts.set_at_start(&options),
+    ))
 }

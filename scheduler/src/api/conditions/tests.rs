@@ -140,6 +140,36 @@ fn each_command_is_accepted_and_removes_its_finding() {
 }
 
 #[test]
+fn commands_for_the_package_use_only_its_options() {
+    let store = json!({"backup": {"store": "s3://b/f"}});
+    let tls = json!({"etcd": {"tls_enabled": true}});
+    for file in [
+        json!({}),
+        store.clone(),
+        tls.clone(),
+        etcd_config::merged(store, &tls),
+    ] {
+        let mut options = with(&samples::options(), &file.to_string());
+        options.scheduler.dcos_url = Some("http://127.0.0.1".to_owned());
+        for finding in findings(&options, &[]) {
+            let mut changed = options.clone();
+            for setting in finding.command.split(" --set ").skip(1) {
+                let (option, _) = setting.split_once('=').unwrap();
+                let row = etcd_config::find_option(option).unwrap();
+                assert!(!row.is_set_by_package(), "{file}: {finding:?}");
+                if option == "etcd.tls_ca_key_uri" {
+                    assert!(finding.text.contains("Keep the current key"), "{finding:?}");
+                    changed.etcd.tls_ca_key_uri = Some("http://127.0.0.1/key".to_owned());
+                } else if option == "scheduler.zookeeper" {
+                    changed.scheduler.zookeeper = Some("zk://127.0.0.1:2181".to_owned());
+                }
+            }
+            assert_eq!(changed.check().0, [], "{file}: {finding:?}");
+        }
+    }
+}
+
+#[test]
 fn the_production_examples_leave_only_what_depends_on_the_site() {
     for file in [
         include_str!("../../../../config/examples/production-mesos.json"),

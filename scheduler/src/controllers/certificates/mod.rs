@@ -71,6 +71,7 @@ use sealing::Sealing;
 pub use given::judge_given;
 pub(crate) use key_file::Key;
 pub use requests::{NoCertificates, Refusals, Wanted};
+pub(crate) use sealing::KEY_FILE;
 pub(crate) use sealing::validate_key;
 pub(crate) use transfer::provided_keys;
 pub use watching::watch;

@@ -15,7 +15,7 @@ use crate::adapters::credential_file::Fingerprint;
 use crate::adapters::secrets;
 
 /// The key file beside the state store, if an operator gives no key.
-const KEY_FILE: &str = "certificate-authorities.key";
+pub(crate) const KEY_FILE: &str = "certificate-authorities.key";
 
 /// Where the DC/OS package has the secret of `etcd.tls_ca_key_secret` put.
 const SECRET_FILE: &str = "secrets/authorities.key";
