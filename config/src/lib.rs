@@ -51,6 +51,8 @@ pub use options::{
     BackupOptions, EtcdOptions, NodeOptions, Options, SchedulerOptions, ServiceOptions,
 };
 pub use package::PACKAGE_DCOS_URL;
+#[cfg(feature = "load")]
+pub use package::for_package;
 pub use placement::PlacementConstraints;
 pub use plugin_labels::PluginLabels;
 pub use protections::PROTECTIONS;

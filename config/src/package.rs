@@ -38,3 +38,59 @@ impl OptionRow {
         SET_BY_THE_APP.contains(&self.name)
     }
 }
+
+/// An options file as the package's schema takes it: lists, constraints and unset values as strings,
+/// and words in the schema's spelling. An option that is wrong stays as it is.
+#[cfg(feature = "load")]
+#[must_use]
+pub fn for_package(file: &serde_json::Value) -> serde_json::Value {
+    use serde_json::{Value, json};
+
+    use crate::GivenOptions;
+    use crate::load::Origin;
+
+    let mut file = file.clone();
+    for (section, options) in file.as_object_mut().into_iter().flatten() {
+        for (key, value) in options.as_object_mut().into_iter().flatten() {
+            let alone = json!({section: {key: value}}).to_string();
+            let Ok(given) = GivenOptions::parse(alone.as_bytes(), &Origin::Request)
+            else {
+                continue;
+            };
+            *value = match given.to_json()[section][key].take() {
+                Value::Null => json!(""),
+                Value::Array(items) => {
+                    let items: Vec<&str> =
+                        items.iter().filter_map(Value::as_str).collect();
+                    json!(items.join(","))
+                }
+                canonical => canonical,
+            };
+        }
+    }
+    file
+}
+
+#[cfg(all(test, feature = "load"))]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn options_get_the_types_and_spellings_of_the_schema() {
+        let file = json!({
+            "backup": {"schedule": 86400, "store": null},
+            "node": {"count": 5, "placement_constraint": [["hostname", "UNIQUE"]], "new": 1},
+            "scheduler": {"masters": ["a:1", "b:1"], "zookeeper": null},
+            "service": {"log_level": "debug"},
+        });
+        let expected = json!({
+            "backup": {"schedule": "86400", "store": ""},
+            "node": {"count": 5, "placement_constraint": "[[\"hostname\", \"UNIQUE\"]]", "new": 1},
+            "scheduler": {"masters": "a:1,b:1", "zookeeper": ""},
+            "service": {"log_level": "DEBUG"},
+        });
+        assert_eq!(for_package(&file), expected);
+    }
+}

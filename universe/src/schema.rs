@@ -3,9 +3,8 @@
 //!
 //! DC/OS checks options with it, and makes its web form from it.
 
-use etcd_config::load::Origin;
 use etcd_config::{
-    GivenOptions, Kind, OptionRow, Options, Value as Plain, option_table, section_title,
+    Kind, OptionRow, Options, Value as Plain, option_table, section_title,
 };
 use serde_json::{Map, Value, json};
 
@@ -139,20 +138,7 @@ pub fn refused(config: &Value, given: &Value) -> Vec<(String, String)> {
 /// schema spells them. Wrong options stay as they are.
 #[must_use]
 pub fn for_dcos(file: &Value) -> Value {
-    let text = file.to_string();
-    let Ok(given) = GivenOptions::parse(text.as_bytes(), &Origin::Request) else {
-        return file.clone();
-    };
-    let mut options = given.to_json();
-    let sections = options.as_object_mut().into_iter().flatten();
-    let sections = sections.filter_map(|(_, section)| section.as_object_mut());
-    for (_, value) in sections.flatten() {
-        if let Value::Array(items) = value {
-            let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
-            *value = items.join(",").into();
-        }
-    }
-    options
+    etcd_config::for_package(file)
 }
 
 fn why_not(property: &Value, value: &Value) -> Option<String> {

@@ -4,6 +4,7 @@
 use etcd_api::configurations::ChangeRefused;
 use etcd_api::{PlanInfo, Problem};
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::client::address::Through;
 use crate::client::request::Request;
@@ -56,6 +57,53 @@ pub(crate) const WRONG_ADDRESS: &str =
 struct CosmosProblem {
     r#type: String,
     message: String,
+    #[serde(default)]
+    data: Value,
+}
+
+/// What Cosmos of open DC/OS answers to another package version.
+const NO_UPGRADES: &str = "VersionUpgradeNotSupportedInOpen";
+
+impl CosmosProblem {
+    /// The message names no option: those of the schema, and Marathon's fields, are in `data.errors`.
+    fn text(&self) -> String {
+        let mut lines: Vec<String> = self.message.lines().map(one_line).collect();
+        for error in self.data["errors"].as_array().into_iter().flatten() {
+            let pointer = error["instance"]["pointer"]
+                .as_str()
+                .or(error["path"].as_str());
+            let name = pointer
+                .unwrap_or_default()
+                .trim_start_matches('/')
+                .replace('/', ".");
+            let of_marathon = error["errors"].as_array().into_iter().flatten();
+            for reason in of_marathon
+                .chain([&error["message"]])
+                .filter_map(Value::as_str)
+            {
+                let line = if name.is_empty() {
+                    reason.to_owned()
+                } else {
+                    format!("{name}: {reason}")
+                };
+                lines.push(format!(
+                    "- {}",
+                    one_line(&etcd_config::hide_url_passwords(&line))
+                ));
+            }
+        }
+        if self.r#type == NO_UPGRADES {
+            lines.extend(
+                [
+                    "- On open DC/OS, change the Marathon app instead. Run `dcos etcd describe > options.json`,",
+                    "- then `dcos package describe etcd --package-version=VERSION --app --render --options=options.json > app.json`,",
+                    "- then `dcos marathon app update APP_ID < app.json`.",
+                ]
+                .map(str::to_owned),
+            );
+        }
+        lines.join("\n")
+    }
 }
 
 /// Code and message of an error answer.
@@ -80,9 +128,9 @@ fn said(body: &str) -> Said {
     if let Ok(Problem { code, message }) = serde_json::from_str(body) {
         return known(code, one_line(&message));
     }
-    if let Ok(CosmosProblem { r#type, message }) = serde_json::from_str(body) {
-        let lines: Vec<String> = message.lines().map(one_line).collect();
-        return known(r#type, lines.join("\n"));
+    if let Ok(problem) = serde_json::from_str::<CosmosProblem>(body) {
+        let text = problem.text();
+        return known(problem.r#type, text);
     }
     let text = body.trim();
     let is_sentence =
@@ -270,6 +318,29 @@ mod tests {
             "<html>",
         );
         assert!(refusal.text.contains("--url"), "{}", refusal.text);
+    }
+
+    #[test]
+    fn a_refusal_of_cosmos_names_its_reasons() {
+        for (body, expected) in [
+            (
+                r#"{"type": "JsonSchemaMismatch", "message": "Options JSON failed validation", "data": {"errors": [
+                    {"instance": {"pointer": "/service/log_level"}, "message": "not found in enum"}]}}"#,
+                "Options JSON failed validation\n- service.log_level: not found in enum",
+            ),
+            (
+                r#"{"type": "MarathonBadResponse", "message": "Object is not valid", "data": {"errors": [
+                    {"path": "/id", "errors": ["must match"]}]}}"#,
+                "Object is not valid\n- id: must match",
+            ),
+            (
+                r#"{"type": "VersionUpgradeNotSupportedInOpen", "message": "Enterprise only"}"#,
+                "`dcos marathon app update APP_ID < app.json`.",
+            ),
+        ] {
+            let text = said(body).text.unwrap();
+            assert!(text.ends_with(expected), "{text}");
+        }
     }
 
     #[test]

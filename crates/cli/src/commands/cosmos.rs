@@ -98,10 +98,7 @@ pub(crate) async fn update(
     let (mut restarts, mut changed) = (true, Vec::new());
     if let Some(options) = &mut options {
         let present = describe(client, service).await?;
-        present
-            .resolved_options
-            .iter()
-            .for_each(|it| take_types(options, it));
+        *options = etcd_config::for_package(options);
         let whole = match given.is_set(arg::REPLACE) {
             true => None,
             // DC/OS may keep options that the scheduler refused. They come again with
@@ -211,30 +208,6 @@ fn end_permission(kept: &Value, options: &mut Value) {
     }
 }
 
-/// Writes options as texts where DC/OS takes only texts: numbers, and lists as in files for the
-/// scheduler.
-fn take_types(options: &mut Value, present: &Value) {
-    let text = match (&mut *options, present) {
-        (Value::Object(options), Value::Object(present)) => {
-            for (name, value) in options {
-                present
-                    .get(name)
-                    .into_iter()
-                    .for_each(|it| take_types(value, it));
-            }
-            return;
-        }
-        (Value::Number(number), Value::String(_)) => number.to_string(),
-        (Value::Null, Value::String(_)) => String::new(),
-        (Value::Array(items), Value::String(_)) => {
-            let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-            texts.map_or_else(|| json!(items).to_string(), |texts| texts.join(","))
-        }
-        _ => return,
-    };
-    *options = text.into();
-}
-
 /// Hides users and passwords of ZooKeeper. The scheduler refuses them, but DC/OS keeps what was
 /// typed.
 pub(crate) fn hide_passwords(options: &mut Value) {
@@ -323,28 +296,6 @@ mod tests {
         );
         assert_eq!(missing(json!({"etcd": {"tls_enabled": false}})), None);
         assert_eq!(missing(current.clone()), None);
-    }
-
-    #[test]
-    fn options_get_the_types_of_dcos() {
-        let present = json!({
-            "backup": {"schedule": ""}, "node": {"count": 3, "placement_constraint": "[]"},
-            "scheduler": {"masters": "zk://a:1", "zookeeper": "zk://a:1"},
-        });
-        let mut options = json!({
-            "backup": {"schedule": 86400},
-            "node": {"count": 5, "placement_constraint": [["hostname", "UNIQUE"]], "new": 1},
-            "scheduler": {"masters": ["a:1", "b:1"], "zookeeper": null},
-        });
-        take_types(&mut options, &present);
-        let expected = json!({
-            "backup": {"schedule": "86400"},
-            "node": {
-                "count": 5, "placement_constraint": "[[\"hostname\",\"UNIQUE\"]]", "new": 1,
-            },
-            "scheduler": {"masters": "a:1,b:1", "zookeeper": ""},
-        });
-        assert_eq!(options, expected);
     }
 
     #[test]
