@@ -3,6 +3,7 @@
 pub(crate) mod address;
 pub(crate) mod dcos_config;
 pub(crate) mod event_stream;
+pub(crate) mod marathon;
 mod proxy;
 pub(crate) mod refusal;
 pub(crate) mod request;
@@ -19,6 +20,7 @@ use serde::de::DeserializeOwned;
 
 use crate::arguments::Common;
 use crate::client::address::{Address, Secret, Through, Trust};
+use crate::client::marathon::{Deployment, RELAUNCHED_WITHIN};
 use crate::client::refusal::Answered;
 use crate::client::request::Request;
 use crate::failure::Failure;
@@ -35,6 +37,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// The same behind Admin Router, which refreshes its routes every 25 s.
 const ROUTED_WITHIN: Duration = Duration::from_secs(30);
+/// If Marathon has the app: its scheduler may have to be launched and get the lock before that refresh.
+const DEPLOYED_WITHIN: Duration = Duration::from_secs(90);
 /// A standby answers by then.
 pub(crate) const TAKEOVER_WITHIN: Duration = Duration::from_secs(30);
 /// The same after a clean stop, with a margin.
@@ -60,6 +64,8 @@ pub(crate) struct Client {
     through: Through,
     proxy: Option<Proxy>,
     answer_within: Duration,
+    /// For how long a request is repeated at most.
+    retry_within: Duration,
     verbose: bool,
     /// Whether only errors are told.
     is_silent: bool,
@@ -156,6 +162,7 @@ impl Client {
             authorization: address.authorization,
             through: address.through,
             answer_within: common.timeout.unwrap_or(ANSWER_WITHIN),
+            retry_within: common.timeout.unwrap_or(Duration::MAX),
             verbose: common.verbose,
             is_silent: common.json,
         })
@@ -174,6 +181,15 @@ impl Client {
         let mut client = self.clone();
         if let Through::AdminRouter { cluster, .. } = &self.through {
             client.base = cluster.clone();
+        }
+        client
+    }
+
+    /// For a command that waits for the scheduler by itself, and shows why. On DC/OS, it sends each request only once.
+    pub(crate) fn for_polling(&self) -> Self {
+        let mut client = self.clone();
+        if self.dcos_service().is_some() {
+            client.retry_within = Duration::ZERO;
         }
         client
     }
@@ -199,26 +215,29 @@ impl Client {
         } else {
             TAKEOVER_WITHIN
         };
-        let within = self
-            .dcos_service()
-            .map_or(direct, |_| ROUTED_WITHIN)
-            .min(self.answer_within);
+        let usual = self.dcos_service().map_or(direct, |_| ROUTED_WITHIN);
         let (started, mut is_silent) = (Instant::now(), self.is_silent);
         // Queries pass over a restart on DC/OS, and over a clean handover, without a word.
         let explain_after = match (request.changes_nothing(), self.dcos_service()) {
             (false, _) => Duration::ZERO,
             (true, None) => HANDOVER_WITHIN,
-            (true, Some(_)) => within,
+            (true, Some(_)) => ROUTED_WITHIN,
         };
         loop {
-            let failure = match attempt().await {
-                Err(why)
-                    if self.may_repeat(request, &why) && started.elapsed() < within =>
-                {
-                    why.to_string()
-                }
+            let mut failure = match attempt().await {
+                Err(failure) => failure,
                 answered => return answered,
             };
+            let within = match self.ask_marathon_about(&mut failure).await {
+                None => usual,
+                Some(Deployment::Down { .. }) => RELAUNCHED_WITHIN,
+                Some(_) => DEPLOYED_WITHIN,
+            };
+            let within = within.min(self.retry_within);
+            if !self.may_repeat(request, &failure) || started.elapsed() >= within {
+                return Err(failure);
+            }
+            let failure = failure.to_string();
             if !is_silent && started.elapsed() >= explain_after {
                 let why = failure.lines().next().unwrap_or_default();
                 let (why, seconds) =
@@ -230,6 +249,24 @@ impl Client {
         }
     }
 
+    /// If Admin Router has found no scheduler and Marathon has the app, puts Marathon's reason into the failure.
+    async fn ask_marathon_about(&self, failure: &mut Failure) -> Option<Deployment> {
+        let (Through::AdminRouter { service, cluster }, Failure::Refused(refusal)) =
+            (&self.through, failure)
+        else {
+            return None;
+        };
+        let is_unreached =
+            refusal.has_no_route || (refusal.status == 502 && refusal.code.is_none());
+        if !is_unreached || self.base == *cluster {
+            return None;
+        }
+        let deployment = self.deployment().await?;
+        refusal.text = deployment.explain(service);
+        refusal.is_wrong_address = false;
+        Some(deployment)
+    }
+
     fn may_repeat(&self, request: &Request, failure: &Failure) -> bool {
         // A dry run is the first step of a change.
         if request.method != reqwest::Method::GET {
@@ -238,8 +275,7 @@ impl Client {
         if !self.standbys.is_empty() {
             return failure.has_not_arrived(false);
         }
-        let is_away =
-            matches!(failure, Failure::Refused(refusal) if refusal.status == 502);
+        let is_away = matches!(failure, Failure::Refused(refusal) if refusal.status == 502 || refusal.awaits_route());
         is_away && self.dcos_service().is_some()
     }
 
@@ -300,7 +336,7 @@ impl Client {
     ///
     /// If no answer begins in time, or the answer is an error.
     pub(crate) async fn begin(&self, request: &Request) -> Result<Response, Failure> {
-        if self.standbys.is_empty() {
+        if self.standbys.is_empty() && self.dcos_service().is_none() {
             return self.begin_once(request).await;
         }
         self.retry(request, || self.begin_once(request)).await

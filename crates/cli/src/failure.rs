@@ -105,13 +105,24 @@ pub(crate) struct Refusal {
     pub(crate) text: String,
     /// Another server has answered, or DC/OS has no such service.
     pub(crate) is_wrong_address: bool,
+    /// Admin Router has no route for the service.
+    pub(crate) has_no_route: bool,
 }
 
 impl Refusal {
     /// Whether the scheduler did not handle the request: it is starting, stopping or
     /// busy, or a proxy answered instead.
     pub(crate) fn is_no_answer(&self) -> bool {
-        matches!(self.status, 502..=504) || (self.status == 500 && self.code.is_none())
+        matches!(self.status, 502..=504)
+            || (self.status == 500 && self.code.is_none())
+            || self.awaits_route()
+    }
+
+    /// Whether the service exists, and Admin Router has yet to learn of its scheduler: for this
+    /// request, or for the scheduler's check of its token. The request has had no effect.
+    pub(crate) fn awaits_route(&self) -> bool {
+        (self.has_no_route && !self.is_wrong_address)
+            || self.code.as_deref() == Some("not_checked")
     }
 }
 
@@ -173,6 +184,7 @@ impl Failure {
     pub(crate) fn has_not_arrived(&self, surely: bool) -> bool {
         match self {
             Failure::NotReached { is_refused, .. } => *is_refused,
+            Failure::Refused(refusal) if refusal.awaits_route() => true,
             Failure::Refused(refusal) => {
                 !surely && matches!(refusal.status, 502 | 503) && refusal.code.is_none()
             }

@@ -152,9 +152,19 @@ pub(crate) fn of(answered: &Answered<'_>, through: &Through) -> Refusal {
     Refusal {
         status: answered.status,
         text,
+        has_no_route: has_no_route(answered, &said),
         is_wrong_address: is_of_another || said.code.as_deref() == Some(NO_APP),
         code: said.code,
     }
+}
+
+fn has_no_route(answered: &Answered<'_>, said: &Said) -> bool {
+    answered.status == 404
+        && said.code.is_none()
+        && said
+            .text
+            .as_ref()
+            .is_some_and(|text| text.contains(NO_SERVICE))
 }
 
 /// The scheduler does not redirect, says what it has not found, and always has a status.
@@ -176,8 +186,7 @@ fn text(answered: &Answered<'_>, said: &Said, through: &Through) -> String {
     };
     let Answered { url, status, .. } = *answered;
     if let Through::AdminRouter { service, .. } = through
-        && (said.code.as_deref() == Some(NO_APP)
-            || (status == 404 && words.is_some_and(|words| words.contains(NO_SERVICE))))
+        && (said.code.as_deref() == Some(NO_APP) || has_no_route(answered, said))
     {
         return no_service(service);
     }
@@ -268,7 +277,7 @@ fn unreached(answered: &Answered<'_>, words: Option<&str>, through: &Through) ->
             "Could not reach the service scheduler with name '{service}':\n\
              - Was the service recently installed or updated? It may still be \
              initializing, wait a bit and try again.\n\
-             - Does the scheduler keep exiting? Read its log with `dcos task log --all {}. stderr`.\n\
+             - Does the scheduler keep exiting? Read its log with `dcos task log --all --lines=50 {}.`\n\
              - Did you provide the correct service name? Specify a different name with \
              '--name=<name>'.",
             service.trim_start_matches('/').replace('/', "_")
@@ -486,7 +495,7 @@ mod tests {
         let page = of_router(&plan, 404, "<html>");
         assert!(page.contains("unable to find a service named"), "{page}");
         check(401, "Bad auth token? Run 'dcos auth login' to log in");
-        check(502, "`dcos task log --all etcd-dev. stderr`");
+        check(502, "`dcos task log --all --lines=50 etcd-dev.`");
         check(404, "unable to find a service named \"etcd-dev\"");
         check(
             502,

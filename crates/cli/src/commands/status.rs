@@ -29,6 +29,7 @@ fn page(status: &ServiceStatus, output: &Output) -> String {
 
 /// Redraws a terminal. Anything else gets the status again after each change.
 pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failure> {
+    let client = &client.for_polling();
     let redraws = output.redraws && !output.json;
     let (mut printed, mut is_waiting) = (Value::Null, false);
     while !output.is_closed() {

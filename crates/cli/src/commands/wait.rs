@@ -93,6 +93,7 @@ pub(crate) async fn until_so(
     waiting: &Waiting,
     wish: Option<&Wish>,
 ) -> Result<(), Failure> {
+    let client = &client.for_polling();
     let Waiting { plan, json, .. } = waiting;
     let started = Instant::now();
     let (mut complete, mut idle) = (0, 0);

@@ -26,6 +26,7 @@ pub(crate) async fn plan(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
+    let client = &client.for_polling();
     let name = given.required(arg::PLAN);
     let request = Request::of(given);
     let at_most = given.optional(arg::FOR).and_then(|it| seconds(it).ok());
@@ -77,9 +78,13 @@ pub(crate) async fn plan(
                 // It may be restarting.
                 None if failure.may_pass() && started.elapsed() < AWAY_FOR => {
                     if !has_told {
-                        eprintln!(
-                            "{failure}. Waiting up to {AWAY_FOR:?} for the scheduler"
-                        );
+                        let failure = failure.to_string();
+                        let why = failure
+                            .lines()
+                            .next()
+                            .unwrap_or_default()
+                            .trim_end_matches([':', '.']);
+                        eprintln!("{why}. Waiting up to {AWAY_FOR:?} for the scheduler");
                         has_told = true;
                     }
                 }

@@ -1,0 +1,237 @@
+//! What Marathon knows about the scheduler's task.
+//!
+//! Admin Router answers alike for a service that does not exist, one that is starting and one whose
+//! scheduler cannot start. And a scheduler cannot know that DC/OS has newer options for it. Marathon
+//! can tell all of these apart. The field names are those of its `GET /v2/apps/ID`.
+
+use std::time::{Duration, SystemTime};
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::Client;
+use super::request::Request;
+use crate::output::one_line;
+
+/// Marathon only adds to what the scheduler says, so no command waits long for it.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+
+/// After a single crash, Marathon launches the next task within seconds. A scheduler that is still
+/// down after this time keeps failing.
+pub(crate) const RELAUNCHED_WITHIN: Duration = Duration::from_secs(10);
+
+/// How far Marathon is with the app's current options and package version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Deployment {
+    /// A task of an earlier configuration is still there.
+    Outdated { is_healthy: bool },
+    /// There is no task yet.
+    Pending,
+    /// The task has not passed its health check yet. An earlier one may have failed.
+    Starting { failure: Option<String> },
+    /// The task has passed its health check.
+    Healthy,
+    /// There is no task, for this reason.
+    Down { reason: String },
+}
+
+#[derive(Deserialize)]
+struct AppResponse {
+    app: App,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct App {
+    instances: u32,
+    version_info: VersionInfo,
+    #[serde(default)]
+    tasks: Vec<Task>,
+    #[serde(default)]
+    tasks_healthy: u32,
+    #[serde(default)]
+    health_checks: Vec<IgnoredAny>,
+    last_task_failure: Option<TaskFailure>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct VersionInfo {
+    last_config_change_at: Version,
+}
+
+#[derive(Deserialize)]
+struct Task {
+    state: String,
+    version: Version,
+}
+
+#[derive(Deserialize)]
+struct TaskFailure {
+    message: String,
+    version: Version,
+}
+
+/// Marathon names each version of an app by its time.
+#[derive(Clone, Copy, PartialEq, PartialOrd, Deserialize)]
+#[serde(try_from = "String")]
+struct Version(SystemTime);
+
+impl TryFrom<String> for Version {
+    type Error = humantime::TimestampError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        humantime::parse_rfc3339(&text).map(Version)
+    }
+}
+
+impl App {
+    fn deployment(self) -> Deployment {
+        let current = self.version_info.last_config_change_at;
+        // An unreachable task stays in the list beside its successor.
+        let is_active = |task: &&Task| {
+            matches!(
+                task.state.as_str(),
+                "TASK_STAGING" | "TASK_STARTING" | "TASK_RUNNING" | "TASK_KILLING"
+            )
+        };
+        let active: Vec<&Task> = self.tasks.iter().filter(is_active).collect();
+        let is_healthy = self.tasks_healthy > 0 || self.health_checks.is_empty();
+        let failure = self
+            .last_task_failure
+            .filter(|failure| failure.version >= current);
+        let failure = failure.map(|failure| one_line(&failure.message));
+        if active.iter().any(|task| task.version < current) {
+            return Deployment::Outdated { is_healthy };
+        }
+        match (active.is_empty(), failure) {
+            (false, _) if is_healthy => Deployment::Healthy,
+            (false, failure) => Deployment::Starting { failure },
+            (true, _) if self.instances == 0 => Deployment::Down {
+                reason: "the app is suspended".to_owned(),
+            },
+            (true, Some(reason)) => Deployment::Down { reason },
+            (true, None) => Deployment::Pending,
+        }
+    }
+}
+
+impl Deployment {
+    /// Whether a scheduler that answers from now on has the options that DC/OS keeps.
+    pub(crate) fn is_received(&self) -> bool {
+        matches!(self, Deployment::Starting { .. } | Deployment::Healthy)
+    }
+
+    /// Why the scheduler does not answer, or not with the current options, and what to do.
+    pub(crate) fn explain(&self, service: &str) -> String {
+        let read_log = format!(
+            "- Read why with `dcos task log --all --lines=50 {}.`",
+            service.replace('/', "_")
+        );
+        match self {
+            Deployment::Outdated { .. } => format!(
+                "DC/OS has options that the scheduler has not received, since Marathon has not restarted it yet.\n\
+                 - If that takes more than a minute, run `dcos marathon app restart --force /{service}`"
+            ),
+            Deployment::Pending => format!(
+                "Marathon has not launched the scheduler of '{service}' yet.\n\
+                 - If that takes more than a minute, check that an agent has room for it, and that its secrets exist"
+            ),
+            Deployment::Starting {
+                failure: Some(failure),
+            } => format!(
+                "The scheduler of '{service}' is starting again, after Marathon reported: {failure}\n{read_log}"
+            ),
+            Deployment::Starting { failure: None } | Deployment::Healthy => format!(
+                "Admin Router does not reach the scheduler of '{service}' yet.\n\
+                 - It finds a new scheduler within half a minute. If the scheduler's agent has died, Marathon \
+                 starts another one after five minutes"
+            ),
+            Deployment::Down { reason } => format!(
+                "The scheduler of '{service}' does not start. Marathon reports: {reason}\n{read_log}\n\
+                 - Correct its options with `update start`. Members that run are not affected"
+            ),
+        }
+    }
+}
+
+impl Client {
+    /// Asks Marathon once. `None` if the service is not on DC/OS, or Marathon does not show its app.
+    pub(crate) async fn deployment(&self) -> Option<Deployment> {
+        let mut path = vec!["service", "marathon", "v2", "apps"];
+        path.extend(self.dcos_service()?.split('/'));
+        let mut cluster = self.at_cluster();
+        cluster.answer_within = cluster.answer_within.min(ANSWER_WITHIN);
+        let answer = cluster.ask_once(&Request::get(&path)).await.ok()?;
+        Some(answer.parse::<AppResponse>().ok()?.app.deployment())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_apps_tasks_say_how_far_it_is() {
+        const OLD: &str = "2027-01-02T10:00:00Z";
+        const NEW: &str = "2027-01-02T10:00:00.500Z";
+        let failed = || Some("exit 64".to_owned());
+        let running = |version| json!({"state": "TASK_RUNNING", "version": version});
+        let unreachable = json!({"state": "TASK_UNREACHABLE", "version": OLD});
+        for (tasks, healthy, failure, expected) in [
+            (json!([]), 0, None, Deployment::Pending),
+            (json!([]), 0, Some(OLD), Deployment::Pending),
+            (
+                json!([]),
+                0,
+                Some(NEW),
+                Deployment::Down {
+                    reason: "exit 64".to_owned(),
+                },
+            ),
+            (
+                json!([running(OLD)]),
+                0,
+                None,
+                Deployment::Outdated { is_healthy: false },
+            ),
+            (
+                json!([running(OLD)]),
+                1,
+                None,
+                Deployment::Outdated { is_healthy: true },
+            ),
+            (
+                json!([running(NEW)]),
+                0,
+                Some(OLD),
+                Deployment::Starting { failure: None },
+            ),
+            (
+                json!([running(NEW)]),
+                0,
+                Some(NEW),
+                Deployment::Starting { failure: failed() },
+            ),
+            (json!([running(NEW)]), 1, Some(NEW), Deployment::Healthy),
+            (
+                json!([unreachable, running(NEW)]),
+                1,
+                None,
+                Deployment::Healthy,
+            ),
+        ] {
+            let app = json!({
+                "instances": 1, "versionInfo": {"lastConfigChangeAt": NEW}, "healthChecks": [{}],
+                "tasks": tasks, "tasksHealthy": healthy,
+                "lastTaskFailure": failure.map(|version| json!({"message": "exit 64", "version": version})),
+            });
+            let found = serde_json::from_value::<App>(app.clone())
+                .unwrap()
+                .deployment();
+            assert_eq!(found, expected, "{app}");
+        }
+    }
+}
