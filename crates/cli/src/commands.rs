@@ -3,6 +3,7 @@
 mod agents;
 mod backup;
 mod cosmos;
+mod deployment;
 mod diagnostic;
 mod doctor;
 mod endpoints;
@@ -71,7 +72,7 @@ pub(crate) async fn carry_out(
         at_most: common.timeout,
         json: output.json,
         verbose: output.verbose,
-        ends: None,
+        awaits_restart: false,
         operation: None,
     };
     let id = match (given.ask.id(), given.required(arg::NAME)) {
@@ -233,12 +234,9 @@ async fn change_options(
 ) -> Result<(), Failure> {
     if let Some(service) = client.dcos_service() {
         let typed = call.typed() + &named.unwrap_or_default();
-        if given.is_set(arg::WAIT) {
-            waiting.ends = wait::connected_since(client).await;
-        }
         waiting.operation =
             cosmos::update(client, service, given, &typed, output).await?;
-        waiting.ends = waiting.ends.filter(|_| waiting.operation.is_some());
+        waiting.awaits_restart = waiting.operation.is_some();
     } else {
         let answer = client.ask(&update::request(given)?).await?;
         waiting.operation =

@@ -5,6 +5,8 @@
 
 #[path = "against_a_stand_in/commands.rs"]
 mod commands;
+#[path = "against_a_stand_in/dcos.rs"]
+mod dcos;
 #[path = "against_a_stand_in/events.rs"]
 mod events;
 #[path = "against_a_stand_in/logs.rs"]

@@ -1,41 +1,29 @@
 //! Options and versions of a service that DC/OS keeps: they change through Cosmos.
 
+mod description;
+
+use etcd_api::ServiceStatus;
 use etcd_api::asks::{Given, arg};
 use etcd_api::configurations::{ChangePreview, TargetChange};
+use etcd_conditions::Code;
 use etcd_config::{merged, option_table};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
+use self::description::Description;
 use crate::client::Client;
-use crate::client::request::{DRY_RUN, Request};
+use crate::client::marathon::Deployment;
+use crate::client::request::{DRY_RUN, Request, status_request};
 use crate::commands::operation::Operation;
-use crate::commands::update;
+use crate::commands::{deployment, update};
 use crate::failure::Failure;
 use crate::output::tree;
-use crate::output::{Output, laid_out};
-
-/// What Cosmos tells of a service.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Description {
-    package: Package,
-    #[serde(default)]
-    upgrades_to: Vec<String>,
-    #[serde(default)]
-    downgrades_to: Vec<String>,
-    /// All options. Old versions of Cosmos do not keep them.
-    pub(crate) resolved_options: Option<Value>,
-    /// Those that were set.
-    pub(crate) user_provided_options: Option<Value>,
-}
-
-#[derive(Deserialize)]
-struct Package {
-    version: String,
-}
+use crate::output::{Output, laid_out, pretty};
 
 const UNCHECKED: &str = "The scheduler does not answer, so the options are not checked yet. \
                          `status` shows whether the scheduler accepts them.";
+
+const UNCHECKED_ZOOKEEPER: &str = "scheduler.zookeeper changes, and nothing moves the service's state. \
+                                   If `status` then reports a lost state, set it back.";
 
 /// The running scheduler cannot know what another package contains.
 const OTHER_PACKAGE: &str = "Another package version brings its own executor, and its own etcd unless etcd.uri is set. \
@@ -50,11 +38,11 @@ pub(crate) async fn describe(
     client: &Client,
     service: &str,
 ) -> Result<Description, Failure> {
-    let body = json!({"appId": service}).to_string();
-    client
-        .at_cluster()
-        .read(&Request::cosmos("describe", body))
-        .await
+    client.at_cluster().read(&describe_request(service)).await
+}
+
+fn describe_request(service: &str) -> Request {
+    Request::cosmos("describe", json!({"appId": service}).to_string())
 }
 
 /// `update package-versions`, as the SDK has it.
@@ -71,6 +59,16 @@ pub(crate) fn versions(description: &Description) -> String {
     )
 }
 
+/// What an update would do, as far as the scheduler can say.
+struct Plan {
+    /// For people.
+    text: String,
+    /// The scheduler's answer, if it gave one.
+    preview: Option<ChangePreview>,
+    /// Whether DC/OS and the scheduler have all of it already, so that Cosmos need not be called.
+    is_in_force: bool,
+}
+
 /// `update start` and `update cancel`. The scheduler first tells what would change, and refuses
 /// what it could not carry out. Then Cosmos starts it again with the new options. Returns the update if it
 /// does.
@@ -85,90 +83,248 @@ pub(crate) async fn update(
     typed: &str,
     output: &Output,
 ) -> Result<Option<Operation>, Failure> {
-    let mut options = match given.is_set(arg::PREVIOUS) {
-        true => Some(update::previous(client, given).await?),
+    let (is_cancel, is_dry_run) =
+        (given.is_set(arg::PREVIOUS), given.is_set(arg::DRY_RUN));
+    let version = given.optional(arg::PACKAGE_VERSION);
+    let mut options = match is_cancel {
+        true => None,
         false => update::options(given)?.map(|(_, options)| options),
     };
     if options.is_none()
-        && (given.optional(arg::PACKAGE_VERSION).is_none() || given.is_set(arg::REPLACE))
+        && !is_cancel
+        && (version.is_none() || given.is_set(arg::REPLACE))
     {
         return Err(Failure::Usage(update::NOTHING_GIVEN.to_owned()));
     }
-    let mut told = update::started(given, typed);
-    let (mut restarts, mut changed) = (true, Vec::new());
-    if let Some(options) = &mut options {
-        let present = describe(client, service).await?;
+    let deployment = match is_dry_run {
+        true => client.deployment().await,
+        false => deployment::wait_until_replaceable(client, output.json).await,
+    };
+    let update = Update {
+        client,
+        service,
+        given,
+        typed,
+        output,
+        deployment,
+    };
+    if is_cancel {
+        // The scheduler would take back the change before the one that it has not received.
+        update.refuse_if_undelivered()?;
+        options = Some(update::previous(client, given).await?);
+    }
+    let Plan {
+        mut text,
+        preview,
+        is_in_force,
+    } = match &mut options {
+        Some(options) => update.plan_options(options).await?,
+        None => update.plan_version().await?,
+    };
+    if is_dry_run
+        && output.json
+        && let Some(preview) = &preview
+    {
+        return output.print(&pretty(preview)?).map(|()| None);
+    }
+    if version.is_some() && !is_in_force {
+        text = format!("{text}\n\n{OTHER_PACKAGE}");
+    }
+    if is_dry_run || (is_in_force && !output.json) {
+        return output.prose(&text).map(|()| None);
+    }
+    let request = if is_in_force {
+        // Its answer has the package and the options, as that of an update does.
+        describe_request(service)
+    } else {
+        let body = json!({
+            "appId": service, "options": options, "replace": given.is_set(arg::REPLACE),
+            "packageVersion": version,
+        });
+        Request::cosmos("update", body.to_string())
+    };
+    let answer = client.at_cluster().ask(&request).await?;
+    output.prose(&if output.json { laid_out(&answer) } else { text })?;
+    let changed = preview.map(|preview| update::changed_options(&preview.change));
+    Ok((!is_in_force).then(|| Operation::Update {
+        target_id: None,
+        options: changed.unwrap_or_default(),
+    }))
+}
+
+/// One run of `update start` or `update cancel`.
+struct Update<'a> {
+    client: &'a Client,
+    service: &'a str,
+    given: &'a Given,
+    /// How this CLI was called.
+    typed: &'a str,
+    output: &'a Output,
+    /// `None` if Marathon does not show the app.
+    deployment: Option<Deployment>,
+}
+
+impl Update<'_> {
+    fn refuse_if_undelivered(&self) -> Result<(), Failure> {
+        match &self.deployment {
+            Some(outdated @ Deployment::Outdated { .. }) => {
+                Err(Failure::NotDone(outdated.explain(self.service)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn keeps_version(&self, present: &Description) -> bool {
+        let version = self.given.optional(arg::PACKAGE_VERSION);
+        version.is_none_or(|version| version == present.package.version)
+    }
+
+    /// Asks the scheduler, and completes `options` to what Cosmos has to get.
+    async fn plan_options(&self, options: &mut Value) -> Result<Plan, Failure> {
+        let present = describe(self.client, self.service).await?;
         *options = etcd_config::for_package(options);
-        let whole = match given.is_set(arg::REPLACE) {
+        let kept = match self.given.is_set(arg::REPLACE) {
             true => None,
             // DC/OS may keep options that the scheduler refused. They come again with
             // this change.
-            false => present.user_provided_options,
+            false => present.user_provided_options.clone(),
         };
-        let whole = whole.unwrap_or_default();
-        end_permission(&whole, options);
-        let whole = merged(whole, options);
+        let kept = kept.unwrap_or_default();
+        end_permission(&kept, options);
+        let whole = merged(kept, options);
         validate_for_package(&whole)?;
-        if !given.is_set(arg::REPLACE)
-            && let Ok(current) = client
-                .read::<Value>(&Request::get(&[
-                    "v1",
-                    "configurations",
-                    "target",
-                    "options",
-                ]))
-                .await
-            && let Some(option) = missing_protection(&whole, &current["options"])
-        {
-            return Err(Failure::NotDone(format!(
-                "DC/OS has lost this service's options: the scheduler runs with {option}, and would refuse this change. \
-                 Give the complete options with --options"
-            )));
+        let keeps_version = self.keeps_version(&present);
+        let keeps_app =
+            keeps_version && present.user_provided_options.as_ref() == Some(&whole);
+        if keeps_app {
+            // Marathon would see no change, and leave the old scheduler running.
+            self.refuse_if_undelivered()?;
         }
-        let tried =
-            update::request_with(given, whole.to_string()).with(DRY_RUN, Some(true));
-        match client.ask(&tried).await {
-            Ok(answer) if given.is_set(arg::DRY_RUN) && output.json => {
-                return output.print(&laid_out(&answer)).map(|()| None);
-            }
-            Ok(answer) => {
-                let mut preview: ChangePreview = answer.parse()?;
-                let change = &mut preview.change;
-                restarts = !change.changes.is_empty()
-                    || given.optional(arg::PACKAGE_VERSION).is_some();
-                changed = update::changed_options(change);
-                confirm_protections(change, options);
-                change.dry_run = given.is_set(arg::DRY_RUN);
-                told = update::told(&preview, &told, output.paint);
-            }
+        let started = update::started(self.given, self.typed);
+        let differences = present.differences(&whole);
+        let mut preview = match self
+            .preview(&present.with_restored_defaults(&whole))
+            .await
+        {
+            Ok(preview) => preview,
             // New options may be what a scheduler needs that does not start.
-            Err(failure) if failure.may_pass() && !given.is_set(arg::DRY_RUN) => {
-                told = format!("{UNCHECKED}\n\n{told}");
+            Err(failure) if failure.may_pass() && !self.given.is_set(arg::DRY_RUN) => {
+                let mut paragraphs = vec![UNCHECKED];
+                if differences
+                    .iter()
+                    .flatten()
+                    .any(|option| option == "scheduler.zookeeper")
+                {
+                    paragraphs.push(UNCHECKED_ZOOKEEPER);
+                }
+                paragraphs.push(&started);
+                return Ok(Plan {
+                    text: paragraphs.join("\n\n"),
+                    preview: None,
+                    is_in_force: false,
+                });
             }
             Err(failure) => return Err(failure),
+        };
+        confirm_protections(&preview.change, options);
+        let is_in_force = keeps_version
+            && preview.change.changes.is_empty()
+            && differences.is_some_and(|differences| differences.is_empty())
+            && self.runs_stored_options().await;
+        preview.restarts_scheduler = !is_in_force && !keeps_app;
+        preview.change.dry_run = self.given.is_set(arg::DRY_RUN);
+        let text = update::told(&preview, &started, self.output.paint);
+        Ok(Plan {
+            text,
+            preview: Some(preview),
+            is_in_force,
+        })
+    }
+
+    /// For `--package-version` alone. The scheduler cannot judge that, but knows what its restart costs.
+    async fn plan_version(&self) -> Result<Plan, Failure> {
+        let mut text = if self.given.is_set(arg::DRY_RUN) {
+            "Dry run: nothing was changed. `update package-versions` lists the versions that DC/OS allows.".to_owned()
+        } else if self.keeps_version(&describe(self.client, self.service).await?) {
+            self.refuse_if_undelivered()?;
+            if self.runs_stored_options().await {
+                let text =
+                    "Nothing changes: the service already has this package version."
+                        .to_owned();
+                return Ok(Plan {
+                    text,
+                    preview: None,
+                    is_in_force: true,
+                });
+            }
+            update::started(self.given, self.typed)
+        } else {
+            update::started(self.given, self.typed)
+        };
+        text.push_str("\n\nDC/OS restarts the scheduler for another version, while the members keep running.\n");
+        let unchanged = self
+            .client
+            .for_polling()
+            .read::<ChangePreview>(&self.dry_run(&json!({})))
+            .await;
+        if let Ok(preview) = unchanged {
+            text.push_str(&tree::listed("Warnings", &preview.change.warnings));
         }
+        Ok(Plan {
+            text: text.trim_end().to_owned(),
+            preview: None,
+            is_in_force: false,
+        })
     }
-    if given.is_set(arg::DRY_RUN) && options.is_none() {
-        told = "Dry run: nothing was changed. `update package-versions` lists the versions that DC/OS allows.".to_owned();
+
+    fn dry_run(&self, options: &Value) -> Request {
+        update::request_with(self.given, options.to_string()).with(DRY_RUN, Some(true))
     }
-    if given.optional(arg::PACKAGE_VERSION).is_some() {
-        told = format!("{told}\n\n{OTHER_PACKAGE}");
+
+    /// What the scheduler says about a start with all these options.
+    async fn preview(&self, whole: &Value) -> Result<ChangePreview, Failure> {
+        let client = match self.deployment {
+            // The wait for it is over already.
+            Some(Deployment::Down { .. }) if !self.given.is_set(arg::DRY_RUN) => {
+                &self.client.for_polling()
+            }
+            _ => self.client,
+        };
+        if !self.given.is_set(arg::REPLACE) {
+            let request = Request::get(&["v1", "configurations", "target", "options"]);
+            match client.read::<Value>(&request).await {
+                Ok(current) => {
+                    if let Some(option) = missing_protection(whole, &current["options"]) {
+                        return Err(Failure::NotDone(format!(
+                            "DC/OS has lost this service's options: the scheduler runs with {option}, and would refuse this change. \
+                             Give the complete options with --options"
+                        )));
+                    }
+                }
+                Err(failure) if failure.may_pass() => return Err(failure),
+                Err(_) => {}
+            }
+        }
+        client.read(&self.dry_run(whole)).await
     }
-    if given.is_set(arg::DRY_RUN) {
-        return output.prose(&told).map(|()| None);
+
+    /// Whether the scheduler answers, has received what DC/OS keeps, and has refused none of it.
+    async fn runs_stored_options(&self) -> bool {
+        if self
+            .deployment
+            .as_ref()
+            .is_some_and(|deployment| !deployment.is_received())
+        {
+            return false;
+        }
+        let status = self.client.read::<ServiceStatus>(&status_request()).await;
+        let conditions = status.ok().and_then(|status| status.conditions);
+        conditions.is_some_and(|conditions| {
+            conditions
+                .iter()
+                .all(|condition| condition.code != Code::OptionsRefused)
+        })
     }
-    let body = json!({
-        "appId": service, "options": options, "replace": given.is_set(arg::REPLACE),
-        "packageVersion": given.optional(arg::PACKAGE_VERSION),
-    });
-    let request = Request::cosmos("update", body.to_string());
-    let answer = client.at_cluster().ask(&request).await?;
-    let told = if output.json { laid_out(&answer) } else { told };
-    output.prose(&told)?;
-    Ok(restarts.then_some(Operation::Update {
-        target_id: None,
-        options: changed,
-    }))
 }
 
 /// The first protection that is on, and that a start with these options would neither keep nor end by name.

@@ -11,6 +11,7 @@ use crate::client::request::Request;
 use crate::client::{Answer, Client, NOTHING_TO_DO};
 use crate::commands::agents;
 use crate::commands::backup;
+use crate::commands::deployment;
 use crate::commands::tls;
 use crate::commands::update;
 use crate::commands::wait::{self, Waiting};
@@ -28,7 +29,13 @@ pub(crate) async fn run(
     output: &Output,
 ) -> Result<(), Failure> {
     let wish = Wish::note(client, given).await?;
-    let answer = ask(client, &Request::of(given)).await?;
+    let request = Request::of(given);
+    let answer = match given.ask.id() {
+        Some(CommandId::PlanStatus | CommandId::UpdateStatus) => {
+            deployment::read_plan(client, given.required(arg::PLAN), &request).await?
+        }
+        _ => ask(client, &request).await?,
+    };
     output.prose(&drawn(given, &answer, output)?)?;
     match given.is_set(arg::WAIT) {
         true => wait::until_so(client, waiting, wish.as_ref()).await,

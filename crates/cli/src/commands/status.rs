@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::client::request::{Request, status_request};
+use crate::commands::deployment;
 use crate::failure::Failure;
 use crate::output::{Output, one_line, overview, tree, utc, wrap};
 
@@ -19,7 +20,16 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 pub(crate) async fn show(client: &Client, output: &Output) -> Result<(), Failure> {
     let answer = client.ask(&status_request()).await?;
-    output.answer(&answer, |status| page(&status, output))
+    let Some(undelivered) = deployment::undelivered_update(client).await else {
+        return output.answer(&answer, |status| page(&status, output));
+    };
+    let (status, mut json): (ServiceStatus, Value) = (answer.parse()?, answer.parse()?);
+    if let Some(warnings) = json["warnings"].as_array_mut() {
+        warnings.push(deployment::in_one_line(&undelivered).into());
+    }
+    output.data(&json, |_| {
+        format!("{}\n\n{undelivered}", page(&status, output).trim_end())
+    })
 }
 
 fn page(status: &ServiceStatus, output: &Output) -> String {

@@ -9,6 +9,7 @@ use etcd_conditions::{Code, Pod};
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::client::request::status_request;
+use crate::commands::deployment::in_one_line;
 use crate::commands::operation::Operation;
 use crate::commands::wish::Wish;
 use crate::failure::Failure;
@@ -46,17 +47,10 @@ pub(crate) struct Waiting {
     pub(crate) json: bool,
     /// All reasons are shown.
     pub(crate) verbose: bool,
-    /// Since when a scheduler that is about to end has been connected to Mesos. Its answers
-    /// do not count.
-    pub(crate) ends: Option<u64>,
+    /// Whether DC/OS has yet to restart the scheduler. The answers of the old one do not count.
+    pub(crate) awaits_restart: bool,
     /// The request, if a later one can replace it.
     pub(crate) operation: Option<Operation>,
-}
-
-/// Since when the present scheduler has been connected, if it answers.
-pub(crate) async fn connected_since(client: &Client) -> Option<u64> {
-    let status = client.read::<ServiceStatus>(&status_request()).await;
-    status.ok()?.mesos.since_ms
 }
 
 /// Whether a plan runs only on request, and has none.
@@ -98,19 +92,21 @@ pub(crate) async fn until_so(
     let started = Instant::now();
     let (mut complete, mut idle) = (0, 0);
     let mut operation = waiting.operation.clone();
+    let mut awaits_restart = waiting.awaits_restart;
     let late = format!(
         "plan {plan} is not complete, and continues. See the progress with `plan watch {plan}`"
     );
     let how_it_is = until(waiting, &late, async || {
-        let status = client.read::<ServiceStatus>(&status_request()).await?;
-        if is_old(&status, waiting) {
-            if started.elapsed() > AWAY_FOR {
-                let why = "DC/OS has not started the scheduler again".to_owned();
-                return Ok(Look::Failed(Failure::GaveUp(why)));
+        if awaits_restart {
+            if let Some(why) = why_not_restarted(client).await {
+                if started.elapsed() > AWAY_FOR {
+                    return Ok(Look::Failed(Failure::GaveUp(why)));
+                }
+                return Ok(Look::Waits(vec![Row::scheduler_away(&in_one_line(&why))]));
             }
-            let line = "waiting for DC/OS to start the scheduler again";
-            return Ok(Look::Waits(vec![Row::scheduler_away(line)]));
+            awaits_restart = false;
         }
+        let status = client.read::<ServiceStatus>(&status_request()).await?;
         // The first answer may be from before the request.
         if let Some(operation) = operation
             .as_mut()
@@ -226,7 +222,7 @@ pub(crate) async fn until<Done>(
     let mut progress = Progress::new(waiting.json, waiting.verbose);
     let looking = async {
         tokio::select! {
-            ended = look_again(waiting, &mut progress, look) => ended,
+            ended = look_again(&mut progress, look) => ended,
             _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(format!("interrupted; {late}"))),
         }
     };
@@ -255,7 +251,6 @@ pub(crate) async fn until<Done>(
 }
 
 async fn look_again<Done>(
-    waiting: &Waiting,
     progress: &mut Progress,
     mut look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
 ) -> Result<Done, Failure> {
@@ -268,12 +263,8 @@ async fn look_again<Done>(
                 heard = Instant::now();
                 rows
             }
-            // While DC/OS starts the scheduler, it may not know the service.
-            Err(why)
-                if (why.may_pass() || waiting.ends.is_some())
-                    && heard.elapsed() < AWAY_FOR =>
-            {
-                vec![Row::scheduler_away(&why.to_string())]
+            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => {
+                vec![Row::scheduler_away(&in_one_line(&why.to_string()))]
             }
             Err(why) => return Err(why),
         };
@@ -282,11 +273,17 @@ async fn look_again<Done>(
     }
 }
 
-/// Whether this is the scheduler that is about to end.
-fn is_old(status: &ServiceStatus, waiting: &Waiting) -> bool {
-    let since = status.mesos.since_ms;
-    let ends = waiting.ends;
-    ends.is_some() && (since.is_none() || since == ends)
+/// `None` once Marathon has launched a scheduler with the options that DC/OS keeps.
+async fn why_not_restarted(client: &Client) -> Option<String> {
+    match client.deployment().await {
+        Some(deployment) if deployment.is_received() => None,
+        Some(deployment) => {
+            Some(deployment.explain(client.dcos_service().unwrap_or_default()))
+        }
+        None => Some(
+            "Marathon does not say whether it has restarted the scheduler".to_owned(),
+        ),
+    }
 }
 
 /// Whether the plan does nothing until an operator starts it.
@@ -392,25 +389,5 @@ mod tests {
         check(0, Some("clients_switch"), Err("use https"));
         check(3, None, Ok(true));
         check(0, Some("not_started"), Ok(true));
-    }
-
-    #[test]
-    fn a_scheduler_that_is_about_to_end_does_not_count() {
-        let mut status = samples::status();
-        let mut waiting = Waiting {
-            verbose: false,
-            plan: "update",
-            at_most: None,
-            json: false,
-            ends: None,
-            operation: None,
-        };
-        assert!(!is_old(&status, &waiting));
-        waiting.ends = status.mesos.since_ms;
-        assert!(is_old(&status, &waiting));
-        status.mesos.since_ms = None;
-        assert!(is_old(&status, &waiting), "it is not connected yet");
-        status.mesos.since_ms = Some(1);
-        assert!(!is_old(&status, &waiting));
     }
 }

@@ -9,6 +9,7 @@ use crate::arguments::seconds;
 use crate::client::Client;
 use crate::client::refusal::COMPLETE;
 use crate::client::request::{Request, status_request};
+use crate::commands::deployment;
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS, is_all_done};
 use crate::failure::Failure;
 use crate::output::news::{News, without_routine_reasons};
@@ -43,7 +44,8 @@ pub(crate) async fn plan(
     let mut heard: Option<Instant> = None;
     let (mut complete, mut idle, mut has_told) = (0, 0, false);
     loop {
-        let answer = client.read::<PlanInfo>(&request).await;
+        let answer = deployment::read_plan(client, name, &request).await;
+        let answer = answer.and_then(|answer| answer.parse::<PlanInfo>());
         let exceeded = at_most.filter(|limit| started.elapsed() >= *limit);
         match answer {
             Ok(plan) => {

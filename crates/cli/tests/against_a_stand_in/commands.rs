@@ -76,7 +76,7 @@ fn a_command_waits_for_a_scheduler_that_starts() {
 }
 
 /// A status in which this plan has one step. The scheduler has been connected since then.
-fn status(plan: &str, complete: u32, since_ms: u32) -> String {
+pub(crate) fn status(plan: &str, complete: u32, since_ms: u32) -> String {
     status_with("a0", plan, complete, since_ms)
 }
 
@@ -94,7 +94,7 @@ fn status_with(member: &str, plan: &str, complete: u32, since_ms: u32) -> String
 }
 
 /// A change of options that was taken, and a file with the options.
-fn change() -> (String, tempfile::NamedTempFile) {
+pub(crate) fn change() -> (String, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"etcd": {"heartbeat_interval": 200}}"#).unwrap();
     let changed = r#"{"target_id": "b", "previous_id": "a", "dry_run": false, "changes": [
@@ -103,7 +103,7 @@ fn change() -> (String, tempfile::NamedTempFile) {
     (response("200 OK", JSON, changed), file)
 }
 
-fn plan(errors: &str) -> String {
+pub(crate) fn plan(errors: &str) -> String {
     let plan = PLAN.replace("STATUS", "COMPLETE");
     let plan = plan.replace(r#""errors": []"#, &format!(r#""errors": [{errors}]"#));
     response("200 OK", JSON, &plan)
@@ -273,68 +273,6 @@ fn a_host_may_be_deleted_if_the_scheduler_says_so() {
         let ended = run(&format!("agent may-delete h --url {}", stand_in.url()), &[]);
         assert_eq!(ended.code, code, "{answer}");
     }
-}
-
-/// DC/OS starts the scheduler again. Before that, the old one calls its update complete.
-#[test]
-fn an_update_through_dcos_is_complete_when_the_new_scheduler_says_so() {
-    let (changed, file) = change();
-    let known = response("200 OK", JSON, r#"{"package": {"version": "1"}}"#);
-    let current = response("200 OK", JSON, r#"{"options": {}}"#);
-    let taken = response("200 OK", JSON, "{}");
-    let [old, busy, new] = [(1, 5), (0, 9), (1, 9)]
-        .map(|(complete, since_ms)| status("update", complete, since_ms));
-    let away = response("404 Not Found", TEXT, "404 Not Found: service not found.");
-    let stand_in = StandIn::answering(&[
-        &old,
-        &known,
-        &current,
-        &changed,
-        &taken,
-        &old,
-        &old,
-        &old,
-        &away,
-        &busy,
-        &new,
-        &new,
-        &plan(""),
-    ]);
-    let url = stand_in.url();
-    let variables = [("DCOS_URL", url.as_str()), ("DCOS_ACS_TOKEN", "jwt")];
-    let options = file.path().display();
-    let words = format!("update start --options {options} --wait");
-    let ended = run(&words, &variables);
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    let waits = "scheduler: reconnecting";
-    assert_eq!(ended.error.matches(waits).count(), 1, "{}", ended.error);
-    assert_eq!(stand_in.asked().len(), 13);
-}
-
-/// Where DC/OS keeps the options, the previous ones have to come from there.
-#[test]
-fn a_step_back_through_dcos() {
-    let (changed, _) = change();
-    let known = response(
-        "200 OK",
-        JSON,
-        r#"{"package": {"version": "1"}, "userProvidedOptions": {"node": {"count": 5}}}"#,
-    );
-    let current = response("200 OK", JSON, r#"{"options": {}}"#);
-    let taken = response("200 OK", JSON, "{}");
-    let stand_in = StandIn::answering(&[&changed, &known, &current, &changed, &taken]);
-    let url = stand_in.url();
-    let variables = [("DCOS_URL", url.as_str()), ("DCOS_ACS_TOKEN", "jwt")];
-    let ended = run("update cancel", &variables);
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    assert!(ended.out.contains("Update started"), "{}", ended.out);
-    let asked = stand_in.asked();
-    let before = "target?previous=true&dry_run=true ";
-    assert!(asked[0].contains(before), "{}", asked[0]);
-    let whole = r#"{"etcd":{"heartbeat_interval":200},"node":{"count":5}}"#;
-    assert!(asked[3].ends_with(whole), "{}", asked[3]);
-    let sent = r#""options":{"etcd":{"heartbeat_interval":200}}"#;
-    assert!(asked[4].contains(sent), "{}", asked[4]);
 }
 
 /// Schedulers of the SDK had a cache. Scripts may still ask for it.

@@ -1,0 +1,133 @@
+//! The package and options that DC/OS keeps for a service, and how new options differ from them.
+
+use etcd_config::{find_option, merged};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// What Cosmos tells of a service.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Description {
+    pub(super) package: Package,
+    #[serde(default)]
+    pub(super) upgrades_to: Vec<String>,
+    #[serde(default)]
+    pub(super) downgrades_to: Vec<String>,
+    /// All options. Old versions of Cosmos do not keep them.
+    pub(crate) resolved_options: Option<Value>,
+    /// Those that were set.
+    pub(crate) user_provided_options: Option<Value>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Package {
+    pub(super) version: String,
+    /// The JSON schema of its options.
+    #[serde(default)]
+    config: Value,
+}
+
+/// An option's value in an options file.
+fn value_in<'a>(options: &'a Value, option: &str) -> Option<&'a Value> {
+    options.pointer(&format!("/{}", option.replace('.', "/")))
+}
+
+/// The dotted names in an options file.
+fn names_in(options: &Value) -> Vec<String> {
+    let mut names = Vec::new();
+    for (section, keys) in options.as_object().into_iter().flatten() {
+        let keys = keys.as_object().into_iter().flatten();
+        names.extend(keys.map(|(key, _)| format!("{section}.{key}")));
+    }
+    names
+}
+
+impl Description {
+    /// The value that a scheduler gets if these are the options that DC/OS keeps.
+    fn effective(&self, options: &Value, option: &str) -> Option<Value> {
+        let default = format!(
+            "/properties/{}/default",
+            option.replace('.', "/properties/")
+        );
+        match value_in(options, option).or(self.package.config.pointer(&default)) {
+            // 3.0 is 3.
+            Some(Value::Number(number)) => Some(json!(number.as_f64())),
+            Some(value) => Some(value.clone()),
+            None => etcd_config::PROTECTIONS
+                .contains(&option)
+                .then_some(json!(false)),
+        }
+    }
+
+    /// The options that would have another value if DC/OS kept `new`. `None` if it does not show its own.
+    pub(super) fn differences(&self, new: &Value) -> Option<Vec<String>> {
+        let stored = self.user_provided_options.as_ref()?;
+        let mut names = [names_in(stored), names_in(new)].concat();
+        names.retain(|option| {
+            self.effective(stored, option) != self.effective(new, option)
+        });
+        Some(names)
+    }
+
+    /// `new` with the package's defaults for those of the scheduler's own options that it omits. The
+    /// scheduler does not know these defaults, and would preview no change.
+    pub(super) fn with_restored_defaults(&self, new: &Value) -> Value {
+        let mut spelled_out = new.clone();
+        for option in self.differences(new).unwrap_or_default() {
+            let is_own = find_option(&option)
+                .is_some_and(|row| row.change.only_at_start && !row.names_a_binary());
+            if is_own
+                && value_in(new, &option).is_none()
+                && let Some((section, key)) = option.split_once('.')
+            {
+                spelled_out = merged(
+                    json!({section: {key: self.effective(new, &option)}}),
+                    &spelled_out,
+                );
+            }
+        }
+        spelled_out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn description(stored: &Value) -> Description {
+        let config = json!({"properties": {
+            "node": {"properties": {"count": {"default": 3}}},
+            "scheduler": {"properties": {"zookeeper": {"default": "zk://a:1"}}},
+        }});
+        let description = json!({"package": {"version": "1", "config": config}, "userProvidedOptions": stored});
+        serde_json::from_value(description).unwrap()
+    }
+
+    #[test]
+    fn a_spelled_out_default_is_no_difference() {
+        let count = |count: Value| json!({"node": {"count": count}});
+        let tls = |is_on: bool| json!({"etcd": {"tls_enabled": is_on}});
+        for (stored, new, differs) in [
+            (json!({}), count(json!(3)), false),
+            (count(json!(3.0)), json!({}), false),
+            (json!({}), tls(false), false),
+            (json!({}), count(json!(5)), true),
+            (tls(true), json!({}), true),
+            (json!({}), json!({"node": {"of_a_later_package": 1}}), true),
+        ] {
+            let differences = description(&stored).differences(&new).unwrap();
+            assert_eq!(!differences.is_empty(), differs, "{stored} => {new}");
+        }
+        assert_eq!(description(&Value::Null).differences(&json!({})), None);
+    }
+
+    #[test]
+    fn the_preview_of_a_replacement_gets_an_omitted_zookeeper() {
+        let stored =
+            json!({"node": {"count": 5}, "scheduler": {"zookeeper": "zk://a:1/own"}});
+        assert_eq!(
+            description(&stored).with_restored_defaults(&json!({})),
+            json!({"scheduler": {"zookeeper": "zk://a:1"}})
+        );
+    }
+}

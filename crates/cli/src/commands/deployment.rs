@@ -1,0 +1,95 @@
+//! Keeps the CLI in step with Marathon, which restarts the scheduler for each update on DC/OS.
+//!
+//! From 1.10 on, a deployment of Marathon kills only a task that has passed its health check, and
+//! our app allows no second task. So an update that comes too soon after a scheduler's start is stored
+//! but never applied, and the old scheduler keeps calling its own update complete.
+
+use std::time::{Duration, Instant};
+
+use etcd_api::PlanInfo;
+
+use crate::client::marathon::{Deployment, RELAUNCHED_WITHIN};
+use crate::client::refusal::COMPLETE;
+use crate::client::request::Request;
+use crate::client::{Answer, Client};
+use crate::commands::wait::AWAY_FOR;
+use crate::failure::Failure;
+use crate::output::{one_line, pretty};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The plans that new options go through. The SDK's tools know the update as `deploy`.
+const ROLLOUTS: [&str; 2] = ["update", "deploy"];
+
+/// Waits until Marathon would act on an update, and returns what it has reported last. The wait ends
+/// in any case, since the update may be what the scheduler needs to become healthy.
+pub(super) async fn wait_until_replaceable(
+    client: &Client,
+    is_silent: bool,
+) -> Option<Deployment> {
+    let (started, mut has_told) = (Instant::now(), is_silent);
+    loop {
+        let deployment = client.deployment().await?;
+        let limit = match deployment {
+            Deployment::Healthy => Duration::ZERO,
+            // Marathon may be just about to launch or kill a task. If it has not by then, it is stuck.
+            Deployment::Down { .. } | Deployment::Outdated { is_healthy: true } => {
+                RELAUNCHED_WITHIN
+            }
+            Deployment::Pending
+            | Deployment::Starting { .. }
+            | Deployment::Outdated { .. } => AWAY_FOR,
+        };
+        if started.elapsed() >= limit {
+            return Some(deployment);
+        }
+        if !std::mem::replace(&mut has_told, true) {
+            eprintln!(
+                "Waiting up to {} s for the scheduler to pass Marathon's health check, since Marathon would not replace it before",
+                limit.as_secs()
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Why the scheduler that answers does not have the options that DC/OS keeps, if Marathon says so.
+pub(super) async fn undelivered_update(client: &Client) -> Option<String> {
+    let deployment = client.deployment().await?;
+    let is_outdated = matches!(deployment, Deployment::Outdated { .. });
+    is_outdated.then(|| deployment.explain(client.dcos_service().unwrap_or_default()))
+}
+
+/// Reads a plan. A rollout is not complete while DC/OS has options that the scheduler has not received.
+pub(super) async fn read_plan(
+    client: &Client,
+    name: &str,
+    request: &Request,
+) -> Result<Answer, Failure> {
+    let answer = client.ask(request).await?;
+    let Some(service) = client.dcos_service().filter(|_| ROLLOUTS.contains(&name)) else {
+        return Ok(answer);
+    };
+    let mut plan: PlanInfo = answer.parse()?;
+    if plan.status != COMPLETE {
+        return Ok(answer);
+    }
+    match client.deployment().await {
+        None => Ok(answer),
+        // The first answer may have been the last one of the old scheduler.
+        Some(deployment) if deployment.is_received() => client.ask(request).await,
+        Some(deployment) => {
+            plan.status = "PENDING".to_owned();
+            plan.waiting = Some(in_one_line(&deployment.explain(service)));
+            Ok(Answer {
+                body: pretty(&plan)?,
+                ..answer
+            })
+        }
+    }
+}
+
+/// An explanation with its list of steps, for a place that has only one line.
+pub(super) fn in_one_line(explanation: &str) -> String {
+    one_line(&explanation.replace(".\n- ", ". ").replace("\n- ", ". "))
+}

@@ -1,0 +1,191 @@
+//! Commands through DC/OS. One stand-in answers for Admin Router, Cosmos, Marathon and the scheduler.
+
+use serde_json::json;
+
+use crate::commands::{change, plan, status};
+use crate::stand_in::{Ended, StandIn, response, run};
+use crate::{JSON, TEXT};
+
+const OLD: &str = "2027-01-02T10:00:00.000Z";
+const CURRENT: &str = "2027-01-02T11:00:00.000Z";
+
+/// Marathon's app, with a task of this version.
+fn app(version: &str, is_healthy: bool) -> String {
+    let app = json!({"app": {
+        "instances": 1, "versionInfo": {"lastConfigChangeAt": CURRENT}, "healthChecks": [{}],
+        "tasks": [{"state": "TASK_RUNNING", "version": version}], "tasksHealthy": u8::from(is_healthy),
+    }});
+    ok(&app.to_string())
+}
+
+fn ok(body: &str) -> String {
+    response("200 OK", JSON, body)
+}
+
+fn no_route() -> String {
+    response("404 Not Found", TEXT, "404 Not Found: service not found.")
+}
+
+fn described() -> String {
+    ok(r#"{"package": {"version": "1"}, "userProvidedOptions": {"node": {"count": 5}}}"#)
+}
+
+/// Runs the CLI, which has to ask for each of the answers.
+fn through_dcos(words: &str, answers: &[&String]) -> (Ended, Vec<String>) {
+    let stand_in = StandIn::answering(answers);
+    let url = stand_in.url();
+    let ended = run(
+        words,
+        &[("DCOS_URL", url.as_str()), ("DCOS_ACS_TOKEN", "jwt")],
+    );
+    let asked = stand_in.asked();
+    assert_eq!(asked.len(), answers.len(), "{asked:#?} {}", ended.error);
+    (ended, asked)
+}
+
+#[test]
+fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
+    let (changed, file) = change();
+    let (starting, healthy, outdated) =
+        (app(CURRENT, false), app(CURRENT, true), app(OLD, true));
+    let [busy, done] = [0, 1].map(|complete| status("update", complete, 9));
+    let (options, taken) = (ok(r#"{"options": {}}"#), ok("{}"));
+    let words = format!("update start --options {} --wait", file.path().display());
+    let (ended, asked) = through_dcos(
+        &words,
+        &[
+            &starting,
+            &healthy,
+            &described(),
+            &options,
+            &changed,
+            &taken,
+            &outdated,
+            &starting,
+            &no_route(),
+            &starting,
+            &busy,
+            &done,
+            &done,
+            &plan(""),
+        ],
+    );
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(
+        asked[5].starts_with("POST /cosmos/service/update"),
+        "{asked:#?}"
+    );
+    assert!(
+        ended.out.contains("DC/OS restarts the scheduler"),
+        "{}",
+        ended.out
+    );
+    let waits = "scheduler: reconnecting";
+    assert_eq!(ended.error.matches(waits).count(), 1, "{}", ended.error);
+}
+
+/// Where DC/OS keeps the options, the previous ones have to come from there.
+#[test]
+fn a_step_back_through_dcos() {
+    let (changed, _) = change();
+    let (options, taken) = (ok(r#"{"options": {}}"#), ok("{}"));
+    let (ended, asked) = through_dcos(
+        "update cancel",
+        &[
+            &app(CURRENT, true),
+            &changed,
+            &described(),
+            &options,
+            &changed,
+            &taken,
+        ],
+    );
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(ended.out.contains("Update started"), "{}", ended.out);
+    let before = "target?previous=true&dry_run=true ";
+    assert!(asked[1].contains(before), "{}", asked[1]);
+    let whole = r#"{"etcd":{"heartbeat_interval":200},"node":{"count":5}}"#;
+    assert!(asked[4].ends_with(whole), "{}", asked[4]);
+    let sent = r#""options":{"etcd":{"heartbeat_interval":200}}"#;
+    assert!(asked[5].contains(sent), "{}", asked[5]);
+}
+
+#[test]
+fn cosmos_is_skipped_only_if_the_scheduler_has_refused_nothing() {
+    let unchanged = ok(
+        r#"{"target_id": "a", "previous_id": "a", "dry_run": true, "changes": [],
+        "restarts_members": false, "order": [], "warnings": []}"#,
+    );
+    let with_conditions = |conditions: Vec<etcd_conditions::Condition>| {
+        let response = status("update", 1, 1);
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        let mut status: serde_json::Value = serde_json::from_str(body).unwrap();
+        status["conditions"] = json!(conditions);
+        ok(&status.to_string())
+    };
+    let refused = etcd_conditions::Condition::of_service(
+        etcd_conditions::Code::OptionsRefused,
+        "why",
+    );
+    let (healthy, options) = (app(CURRENT, true), ok(r#"{"options": {}}"#));
+    let preview = [&healthy, &described(), &options, &unchanged];
+    for (rest, calls_cosmos) in [
+        (vec![&with_conditions(Vec::new())], false),
+        (vec![&with_conditions(vec![refused]), &ok("{}")], true),
+    ] {
+        let (ended, asked) = through_dcos(
+            "update start --set node.count=5",
+            &[&preview[..], &rest].concat(),
+        );
+        assert_eq!(ended.code, 0, "{}", ended.error);
+        assert!(ended.out.starts_with("Nothing changes"), "{}", ended.out);
+        let is_update =
+            |request: &String| request.starts_with("POST /cosmos/service/update");
+        assert_eq!(asked.iter().any(is_update), calls_cosmos);
+    }
+}
+
+#[test]
+fn an_update_that_the_scheduler_has_not_received_is_not_complete() {
+    let outdated = app(OLD, true);
+    for (words, answer, expected) in [
+        ("update status", plan(""), "(PENDING)"),
+        (
+            "plan status deploy --json",
+            plan(""),
+            r#""status": "PENDING""#,
+        ),
+        ("status", status("update", 1, 1), "has not received"),
+        ("status --json", status("update", 1, 1), "has not received"),
+    ] {
+        let (ended, _) = through_dcos(words, &[&answer, &outdated]);
+        assert!(ended.out.contains(expected), "{words}: {}", ended.out);
+        assert!(
+            ended
+                .out
+                .contains("`dcos marathon app restart --force /etcd`"),
+            "{}",
+            ended.out
+        );
+    }
+}
+
+#[test]
+fn a_command_waits_for_the_route_of_an_app_that_marathon_has() {
+    let unchecked = response(
+        "503 Service Unavailable",
+        JSON,
+        r#"{"code": "not_checked", "message": "not yet"}"#,
+    );
+    let taken = ok(r#"{"pod": "etcd-0", "tasks": []}"#);
+    let (ended, _) = through_dcos(
+        "pod restart etcd-0",
+        &[&no_route(), &app(CURRENT, false), &unchecked, &taken],
+    );
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(
+        ended.error.contains("Trying again for up to 90 s"),
+        "{}",
+        ended.error
+    );
+}
