@@ -14,7 +14,8 @@ use serde::de::DeserializeOwned;
 
 const TIME_LIMIT: Duration = Duration::from_secs(900);
 
-pub(crate) struct Cli;
+#[derive(Clone, Default)]
+pub(crate) struct Cli {}
 
 impl Cli {
     pub(crate) fn output(&self, arguments: &str) -> Result<Output> {

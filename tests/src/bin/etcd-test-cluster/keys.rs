@@ -17,6 +17,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) struct Keys {
+    cli: Cli,
     runtime: Runtime,
     options: ConnectOptions,
     urls: Vec<String>,
@@ -26,18 +27,23 @@ pub(crate) struct Keys {
     pub(crate) acknowledged: BTreeSet<String>,
 }
 
+fn connect_options(cli: &Cli) -> Result<ConnectOptions> {
+    let options = ConnectOptions::new()
+        .with_connect_timeout(REQUEST_TIMEOUT)
+        .with_timeout(REQUEST_TIMEOUT);
+    Ok(cli
+        .tls()?
+        .into_iter()
+        .fold(options, ConnectOptions::with_tls))
+}
+
 impl Keys {
-    pub(crate) fn connect() -> Result<Self> {
-        let options = ConnectOptions::new()
-            .with_connect_timeout(REQUEST_TIMEOUT)
-            .with_timeout(REQUEST_TIMEOUT);
+    pub(crate) fn connect(cli: &Cli) -> Result<Self> {
         Ok(Keys {
+            cli: cli.clone(),
             runtime: Runtime::new()?,
-            options: Cli
-                .tls()?
-                .into_iter()
-                .fold(options, ConnectOptions::with_tls),
-            urls: client_urls(&Cli.json("status")?),
+            options: connect_options(cli)?,
+            urls: client_urls(&cli.json("status")?),
             client: None,
             attempts: 0,
             acknowledged: BTreeSet::new(),
@@ -74,7 +80,7 @@ impl Keys {
         &mut self,
         send: impl AsyncFn(&mut KvClient) -> Result<T, etcd_client::Error>,
     ) -> Result<T> {
-        (self.urls, self.client) = (client_urls(&Cli.json("status")?), None);
+        (self.urls, self.client) = (client_urls(&self.cli.json("status")?), None);
         let started = Instant::now();
         loop {
             match self.request(&send) {

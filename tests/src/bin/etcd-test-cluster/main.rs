@@ -2,8 +2,7 @@
 
 mod cli;
 mod keys;
-
-use std::time::Instant;
+mod steps;
 
 use anyhow::{Context, Result, ensure};
 use etcd_api::ServiceStatus;
@@ -16,16 +15,16 @@ use serde_json::Value;
 
 use cli::Cli;
 use keys::{Keys, PREFIX};
+use steps::Steps;
 
 const CLEANUP_HINT: &str =
     "To clean up after an interrupted test, see docs/getting-started/test-cluster.md";
 
 struct Run {
-    keys: Keys,
+    steps: Steps,
     members: usize,
     heartbeat_ms: u64,
     can_grow: bool,
-    table: Vec<String>,
 }
 
 fn main() -> Result<()> {
@@ -40,14 +39,15 @@ fn main() -> Result<()> {
     }
     // A second call in the same process only says that it was done.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let status: ServiceStatus = Cli.json("status")?;
+    let cli = &Cli::default();
+    let status: ServiceStatus = cli.json("status")?;
     let service = &status.service;
     eprintln!(
         "While writing keys below {PREFIX}, this test replaces a member of the service {service}, rolls out an option and\n\
          takes it back, grows to five members if the agents have capacity, takes and verifies a backup, and RESTORES it.\n\
          Then it removes its keys, backups and extra members."
     );
-    let mut run = Run::prepare(&status).context("nothing was changed")?;
+    let mut run = Run::prepare(cli, &status).context("nothing was changed")?;
     let Some(confirmed) = std::env::args().nth(1) else {
         eprintln!(
             "The service is empty, and nothing was changed. To start, add CONFIRM={service}"
@@ -63,18 +63,15 @@ fn main() -> Result<()> {
         "{CLEANUP_HINT}. Now node.count is {} and etcd.heartbeat_interval is {}.",
         run.members, run.heartbeat_ms
     );
-    let versions = String::from_utf8(Cli.output("version")?.stdout)?;
-    let result = run.operate();
+    let versions = String::from_utf8(cli.output("version")?.stdout)?;
+    let result = run.operate(cli);
     println!(
         "{}; {} members\n",
         versions.trim().replace('\n', ", "),
         run.members
     );
-    println!(
-        "| Operation | Result | Time | Longest write gap |\n|---|---|---|---|\n{}",
-        run.table.join("\n")
-    );
-    let cleaned = run.clean_up().context(
+    println!("{}", run.steps.table());
+    let cleaned = run.clean_up(cli).context(
         "the cleanup is incomplete: check `describe`, `backup list` and the keys",
     );
     if let (Err(_), Err(error)) = (&result, &cleaned) {
@@ -85,8 +82,8 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn backups() -> Result<Vec<Backup>> {
-    Ok(Cli.json::<BackupList>("backup list")?.backups)
+fn backups(cli: &Cli) -> Result<Vec<Backup>> {
+    Ok(cli.json::<BackupList>("backup list")?.backups)
 }
 
 fn heartbeat_ms(options: &Value) -> Result<u64> {
@@ -96,14 +93,14 @@ fn heartbeat_ms(options: &Value) -> Result<u64> {
 }
 
 impl Run {
-    fn prepare(status: &ServiceStatus) -> Result<Self> {
+    fn prepare(cli: &Cli, status: &ServiceStatus) -> Result<Self> {
         ensure!(
             is_healthy(status) && status.plans.iter().all(|plan| !plan.has_work()),
             "the service is not at rest: {}",
             status.headline()
         );
         let (members, options) =
-            (status.pods.len(), Cli.json::<Value>("describe --all")?);
+            (status.pods.len(), cli.json::<Value>("describe --all")?);
         ensure!(members >= 3, "the test needs three or more members");
         ensure!(
             options["etcd"]["enable_v2"] != true,
@@ -114,7 +111,7 @@ impl Run {
                 || options["etcd"]["tls_enabled"] != true,
             "self-signed certificates change with each member"
         );
-        let mut keys = Keys::connect()?;
+        let mut keys = Keys::connect(cli)?;
         let count = keys.count_all()?;
         ensure!(
             count == 0,
@@ -125,10 +122,10 @@ impl Run {
             "the service has a continuous backup. Use one without it"
         );
         ensure!(
-            backups()?.is_empty(),
+            backups(cli)?.is_empty(),
             "the service has backups: see `dcos-etcd backup list`. Use a store without any. {CLEANUP_HINT}"
         );
-        let agents: Vec<Agent> = Cli.json("agent list")?;
+        let agents: Vec<Agent> = cli.json("agent list")?;
         ensure!(
             agents
                 .iter()
@@ -138,75 +135,50 @@ impl Run {
         );
         let can_grow = members == 3 && {
             let preview: TargetChange =
-                Cli.json("update start --set node.count=5 --dry-run")?;
+                cli.json("update start --set node.count=5 --dry-run")?;
             preview.warnings
                 == Cli
                     .json::<TargetChange>("update start --set node.count=3 --dry-run")?
                     .warnings
         };
         Ok(Run {
-            keys,
+            steps: Steps::new(keys),
             members,
             heartbeat_ms: heartbeat_ms(&options)?,
             can_grow,
-            table: Vec::new(),
         })
     }
 
-    fn step(&mut self, name: &str, operation: impl FnOnce() -> Result<()>) -> Result<()> {
-        self.step_then(name, operation, Keys::validate)
-    }
-
-    fn step_then(
-        &mut self,
-        name: &str,
-        operation: impl FnOnce() -> Result<()>,
-        check: impl FnOnce(&mut Keys) -> Result<()>,
-    ) -> Result<()> {
-        let started = Instant::now();
-        let gap = self
-            .keys
-            .write_during(operation)
-            .and_then(|gap| check(&mut self.keys).map(|()| gap));
-        let seconds = started.elapsed().as_secs();
-        self.table.push(match &gap {
-            Ok(gap) => format!(
-                "| {name} | passed | {seconds} s | {:.2} s |",
-                gap.as_secs_f64()
-            ),
-            Err(_) => format!("| {name} | FAILED | {seconds} s | |"),
-        });
-        gap.map(drop)
-    }
-
-    fn operate(&mut self) -> Result<()> {
+    fn operate(&mut self, cli: &Cli) -> Result<()> {
         let members = self.members;
-        self.step("Replacement", || Cli.replace(members))?;
+        self.steps.step("Replacement", || cli.replace(members))?;
         let update = format!(
             "update start --set etcd.heartbeat_interval={} --wait",
             self.heartbeat_ms - 1
         );
-        self.step("Rolling update", || Cli.roll(members, &update).map(drop))?;
-        self.step("Its reversal", || {
-            Cli.roll(members, "update cancel --wait").map(drop)
+        self.steps
+            .step("Rolling update", || cli.roll(members, &update).map(drop))?;
+        self.steps.step("Its reversal", || {
+            cli.roll(members, "update cancel --wait").map(drop)
         })?;
         let members = if self.can_grow {
-            self.step("Growth to five", || Cli.grow())?;
+            self.steps.step("Growth to five", || cli.grow())?;
             5
         } else {
-            self.table.push("| Growth to five | skipped: needs three members and two spare agents | | |".to_owned());
+            self.steps
+                .skip("Growth to five", "needs three members and two spare agents");
             members
         };
-        let saved = self.keys.acknowledged.clone();
-        self.step("Backup and verification", || {
-            Cli.operate("backup create --verify").map(drop)
+        let saved = self.steps.keys.acknowledged.clone();
+        self.steps.step("Backup and verification", || {
+            cli.operate("backup create --verify").map(drop)
         })?;
-        let backup: Backup = Cli.json("backup show latest")?;
-        self.keys.delete()?;
-        self.keys.validate()?;
-        self.step_then(
+        let backup: Backup = cli.json("backup show latest")?;
+        self.steps.keys.delete()?;
+        self.steps.keys.validate()?;
+        self.steps.step_then(
             "Restore",
-            || Cli.restore(members, &backup.id),
+            || cli.restore(members, &backup.id),
             |keys| {
                 // A restore discards later writes on purpose.
                 keys.acknowledged = saved;
@@ -215,22 +187,22 @@ impl Run {
         )
     }
 
-    fn clean_up(&mut self) -> Result<()> {
-        self.keys.delete()?;
-        let options: Value = Cli.json("describe --all")?;
+    fn clean_up(&mut self, cli: &Cli) -> Result<()> {
+        self.steps.keys.delete()?;
+        let options: Value = cli.json("describe --all")?;
         if heartbeat_ms(&options)? != self.heartbeat_ms {
-            Cli.operate("update cancel --wait")?;
+            cli.operate("update cancel --wait")?;
         }
         if self.can_grow && options["node"]["count"] == 5 {
-            Cli.operate("update start --set node.count=3 --set service.allow_scale_in=true --wait")?;
-            Cli.wait_until_healthy(3)?;
-            Cli.operate("plan resume decommission")?;
+            cli.operate("update start --set node.count=3 --set service.allow_scale_in=true --wait")?;
+            cli.wait_until_healthy(3)?;
+            cli.operate("plan resume decommission")?;
         }
-        for Backup { id, .. } in backups()? {
+        for Backup { id, .. } in backups(cli)? {
             // The safety backup has what another client wrote just before the restore.
             let lines = |arguments: String| {
                 anyhow::Ok(
-                    Cli.output(&arguments)?
+                    cli.output(&arguments)?
                         .stdout
                         .split(|byte| *byte == b'\n')
                         .count(),
@@ -240,7 +212,7 @@ impl Run {
                 == lines(format!("backup keys {id} {PREFIX} --json"))?;
             ensure!(is_own, "backup {id} has another client's keys, and stays");
             // A verification may still read it.
-            cli::wait_for(|| Cli.output(&format!("backup delete {id} --yes")))?;
+            cli::wait_for(|| cli.output(&format!("backup delete {id} --yes")))?;
         }
         Ok(())
     }

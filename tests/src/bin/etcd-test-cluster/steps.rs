@@ -1,0 +1,64 @@
+//! Runs operations while a client writes, and keeps the table of their results.
+
+use std::time::Instant;
+
+use anyhow::Result;
+
+use crate::keys::Keys;
+
+pub(crate) struct Steps {
+    pub(crate) keys: Keys,
+    table: Vec<String>,
+}
+
+impl Steps {
+    pub(crate) fn new(keys: Keys) -> Self {
+        Steps {
+            keys,
+            table: Vec::new(),
+        }
+    }
+
+    pub(crate) fn step(
+        &mut self,
+        name: &str,
+        operation: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.step_then(name, operation, Keys::validate)
+    }
+
+    pub(crate) fn step_then(
+        &mut self,
+        name: &str,
+        operation: impl FnOnce() -> Result<()>,
+        check: impl FnOnce(&mut Keys) -> Result<()>,
+    ) -> Result<()> {
+        let started = Instant::now();
+        let gap = self
+            .keys
+            .write_during(operation)
+            .and_then(|gap| check(&mut self.keys).map(|()| gap));
+        let seconds = started.elapsed().as_secs();
+        self.table.push(match &gap {
+            Ok(gap) => format!(
+                "| {name} | passed | {seconds} s | {:.2} s |",
+                gap.as_secs_f64()
+            ),
+            Err(_) => format!("| {name} | FAILED | {seconds} s | |"),
+        });
+        gap.map(drop)
+    }
+
+    pub(crate) fn skip(&mut self, name: &str, reason: &str) {
+        self.table
+            .push(format!("| {name} | skipped: {reason} | | |"));
+    }
+
+    /// The results in Markdown.
+    pub(crate) fn table(&self) -> String {
+        format!(
+            "| Operation | Result | Time | Longest write gap |\n|---|---|---|---|\n{}",
+            self.table.join("\n")
+        )
+    }
+}
