@@ -13,7 +13,7 @@ SEEDS   ?= 10000
 RUNS    ?= 20
 
 .PHONY: help platform dist cli-macos protoc preflight build setup up down status build-tests setup-tests test test-system test-long steady \
-	test-cluster simulation chaos fuzz lint deny semver release packages bench pictures
+	test-cluster test-package simulation chaos fuzz lint deny semver release packages bench pictures
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
@@ -25,6 +25,7 @@ help:
 	@echo 'make test [T=NAME]                          the quick tests, or those with this in their names'
 	@echo 'make test-system | test-long [T=NAME]       the other tiers: see docs/development/testing.md'
 	@echo 'make test-cluster [CONFIRM=SERVICE]         tests an empty service on your own cluster, which the CLI finds'
+	@echo 'make test-package [OPTIONS=options.json]    installs, tests and uninstalls the package on the DC/OS at DCOS_URL'
 	@echo 'make setup | build | steady | simulation | chaos | fuzz | lint | deny | semver | release | packages | dist | bench | pictures'
 
 platform:
@@ -88,6 +89,10 @@ test-long: setup-tests $(if $(T),$(findstring dist,$(T)),dist)
 test-cluster: protoc
 	@$(CARGO) build --workspace --bin dcos-etcd --bin etcd-test-cluster
 	@$(BIN)/etcd-test-cluster $(CONFIRM)
+
+test-package: protoc
+	@$(CARGO) build --workspace --bin dcos-etcd --bin etcd-test-cluster
+	@$(BIN)/etcd-test-cluster --package $(if $(OPTIONS),"$(OPTIONS)")
 
 # Only an unstable flag of Rust's tests changes their order.
 steady: setup-tests

@@ -8,6 +8,7 @@ mod mission;
 #[path = "../system/shell.rs"]
 #[expect(dead_code, reason = "shared with the other system tests")]
 mod shell;
+mod uninstall_options;
 
 use std::fs;
 use std::process::Command;

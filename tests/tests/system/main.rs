@@ -87,6 +87,7 @@ mod standby;
 mod state_copies;
 mod stores;
 mod strategies;
+mod strict_dcos;
 mod strict_s3;
 mod template;
 mod test_cluster;

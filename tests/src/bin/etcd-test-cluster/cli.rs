@@ -2,29 +2,76 @@
 
 use std::fs;
 use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_api::ServiceStatus;
+use etcd_api::configurations::TargetChange;
 use etcd_client::{Certificate, Identity, TlsOptions};
 use etcd_tests::mission::Operator;
 use etcd_tests::programs;
 use etcd_tests::service::{is_healthy, summary};
 use serde::de::DeserializeOwned;
 
-const TIME_LIMIT: Duration = Duration::from_secs(900);
+use crate::dcos::Dcos;
+
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Default)]
-pub(crate) struct Cli {}
+pub(crate) struct Cli {
+    /// The service's name, and the `dcos` client through which an operator's commands go.
+    package: Option<(String, Arc<Dcos>)>,
+}
 
 impl Cli {
+    pub(crate) fn of_package(service: &str, dcos: &Arc<Dcos>) -> Self {
+        Cli {
+            package: Some((service.to_owned(), Arc::clone(dcos))),
+        }
+    }
+
     pub(crate) fn output(&self, arguments: &str) -> Result<Output> {
         self.output_in(".".as_ref(), arguments)
     }
 
     /// `file` replaces the argument FILE.
     fn output_in(&self, file: &std::path::Path, arguments: &str) -> Result<Output> {
-        let output = Command::new(programs::own_program("dcos-etcd")?)
+        self.run(
+            Command::new(programs::own_program("dcos-etcd")?),
+            file,
+            arguments,
+        )
+    }
+
+    /// Runs an operator's command: for a package as `dcos etcd`. `file` replaces the argument FILE.
+    pub(crate) fn operate_with(
+        &self,
+        file: &std::path::Path,
+        arguments: &str,
+    ) -> Result<Output> {
+        let Some((_, dcos)) = &self.package else {
+            eprintln!("$ dcos-etcd {arguments}");
+            return self.output_in(file, arguments);
+        };
+        eprintln!("$ dcos etcd {arguments}");
+        let mut command = dcos.command();
+        command.arg("etcd");
+        self.run(command, file, arguments)
+    }
+
+    fn run(
+        &self,
+        mut command: Command,
+        file: &std::path::Path,
+        arguments: &str,
+    ) -> Result<Output> {
+        let output = command
+            .args(
+                self.package
+                    .iter()
+                    .map(|(service, _)| format!("--name={service}")),
+            )
             .args(arguments.split(' ').map(|word| {
                 if word == "FILE" {
                     file.as_os_str()
@@ -71,6 +118,16 @@ impl Cli {
             read("root.key")?,
         ))))
     }
+
+    /// Whether the agents have capacity for five members. The service must have three.
+    pub(crate) fn can_grow(&self) -> Result<bool> {
+        let warnings = |count: u8| {
+            let arguments = format!("update start --set node.count={count} --dry-run");
+            self.json::<TargetChange>(&arguments)
+                .map(|preview| preview.warnings)
+        };
+        Ok(warnings(5)? == warnings(3)?)
+    }
 }
 
 /// With `--json`, the CLI prints its errors as JSON too.
@@ -95,8 +152,8 @@ pub(crate) fn wait_for<T>(check: impl Fn() -> Result<T>) -> Result<T> {
 
 impl Operator for Cli {
     fn operate(&self, arguments: &str) -> Result<String> {
-        eprintln!("$ dcos-etcd {arguments}");
-        Ok(String::from_utf8_lossy(&self.output(arguments)?.stderr).into_owned())
+        let output = self.operate_with(".".as_ref(), arguments)?;
+        Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
     fn wait_until_healthy(&self, members: usize) -> Result<ServiceStatus> {

@@ -50,6 +50,12 @@ impl Keys {
         })
     }
 
+    /// Moves to https, once the members accept it.
+    pub(crate) fn reconnect(&mut self) -> Result<()> {
+        (self.options, self.client) = (connect_options(&self.cli)?, None);
+        Ok(())
+    }
+
     /// One attempt. After a failure, the next one goes to another member.
     fn request<T>(
         &mut self,

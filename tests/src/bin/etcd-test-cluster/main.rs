@@ -1,14 +1,16 @@
 //! `make test-cluster`: the main operations on an installed, empty service, through its API and etcd's client port.
+//! `make test-package` is the same binary with `--package`.
 
 mod cli;
+mod dcos;
 mod keys;
+mod package;
 mod steps;
 
 use anyhow::{Context, Result, ensure};
 use etcd_api::ServiceStatus;
 use etcd_api::agents::Agent;
 use etcd_api::backups::{Backup, BackupList};
-use etcd_api::configurations::TargetChange;
 use etcd_tests::mission::Operator;
 use etcd_tests::service::is_healthy;
 use serde_json::Value;
@@ -28,17 +30,20 @@ struct Run {
 }
 
 fn main() -> Result<()> {
-    if std::env::args()
-        .nth(1)
-        .is_some_and(|argument| argument.starts_with('-'))
-    {
-        println!(
-            "Usage: etcd-test-cluster [SERVICE]\n\nTests the empty service that dcos-etcd finds. Without its name, nothing is changed."
-        );
-        return Ok(());
-    }
     // A second call in the same process only says that it was done.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    match std::env::args().nth(1).as_deref() {
+        Some("--package") => return package::run(std::env::args().nth(2).as_deref()),
+        Some(flag) if flag.starts_with('-') => {
+            println!(
+                "Usage: etcd-test-cluster [SERVICE]\n       etcd-test-cluster --package [OPTIONS_FILE]\n\n\
+                 Tests the empty service that dcos-etcd finds. Without its name, nothing is changed.\n\
+                 With --package, installs services of its own on the DC/OS cluster at DCOS_URL, tests them and uninstalls them."
+            );
+            return Ok(());
+        }
+        _ => {}
+    }
     let cli = &Cli::default();
     let status: ServiceStatus = cli.json("status")?;
     let service = &status.service;
@@ -133,14 +138,7 @@ impl Run {
                 .all(|volume| volume.kept_because.is_none()),
             "the service retains volumes of former members"
         );
-        let can_grow = members == 3 && {
-            let preview: TargetChange =
-                cli.json("update start --set node.count=5 --dry-run")?;
-            preview.warnings
-                == Cli
-                    .json::<TargetChange>("update start --set node.count=3 --dry-run")?
-                    .warnings
-        };
+        let can_grow = members == 3 && cli.can_grow()?;
         Ok(Run {
             steps: Steps::new(keys),
             members,

@@ -49,6 +49,15 @@ impl Steps {
         gap.map(drop)
     }
 
+    /// For an operation during which no client can write.
+    pub(crate) fn record<T>(&mut self, name: &str, started: Instant, result: &Result<T>) {
+        let result = if result.is_ok() { "passed" } else { "FAILED" };
+        self.table.push(format!(
+            "| {name} | {result} | {} s | |",
+            started.elapsed().as_secs()
+        ));
+    }
+
     pub(crate) fn skip(&mut self, name: &str, reason: &str) {
         self.table
             .push(format!("| {name} | skipped: {reason} | | |"));

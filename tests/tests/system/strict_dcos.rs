@@ -1,0 +1,82 @@
+//! The package on stand-ins for Cosmos, Marathon and Admin Router that are as strict as the real ones,
+//! with a real Mesos, ZooKeeper and `dcos` client.
+
+mod faults;
+
+use std::fs;
+use std::process::Command;
+
+use etcd_tests::zookeeper::Release;
+use etcd_tests::{Machine, ZooKeeper, programs};
+use serde_json::Value;
+
+use crate::shell::Shell;
+
+/// A cluster without a service.
+pub(crate) struct StrictDcos {
+    pub(crate) machine: Machine,
+    zookeeper: ZooKeeper,
+    _data: tempfile::TempDir,
+}
+
+impl StrictDcos {
+    pub(crate) fn start(name: &str, agents: u8) -> Self {
+        let machine = Machine::new(name).unwrap();
+        let data = tempfile::tempdir().unwrap();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let zookeeper = runtime
+            .block_on(ZooKeeper::start(Release::Dcos, data.path()))
+            .unwrap();
+        let url = zookeeper.url("");
+        let address = url.trim_start_matches("zk://").trim_end_matches('/');
+        machine
+            .up(&[
+                "--no-install",
+                "--strict",
+                address,
+                "--agents",
+                &agents.to_string(),
+            ])
+            .unwrap();
+        StrictDcos {
+            machine,
+            zookeeper,
+            _data: data,
+        }
+    }
+
+    fn has_state_of_any_service(&self) -> bool {
+        let expression =
+            "any(name.startswith('dcos-service-') for name in client.get_children('/'))";
+        self.zookeeper.evaluate(expression).unwrap()
+    }
+}
+
+impl Shell {
+    /// Installs only the app, so that the next command comes before its scheduler runs.
+    fn install(&self, options: &Value) {
+        fs::write(self.0.join("options.json"), options.to_string()).unwrap();
+        self.run("dcos package install etcd --yes --app --options=options.json");
+    }
+}
+
+#[test]
+fn the_suite_for_the_package_passes_and_leaves_nothing() {
+    let cluster = StrictDcos::start("etcd-strict-suite", 5);
+    let variables = ["DCOS_URL", "DCOS_ACS_TOKEN"]
+        .map(|name| (name, cluster.machine.variable(name).unwrap()));
+    let output = Command::new(programs::own_program("etcd-test-cluster").unwrap())
+        .arg("--package")
+        .envs(variables)
+        .output()
+        .unwrap();
+    let table = String::from_utf8_lossy(&output.stdout);
+    println!("{table}");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    assert_eq!(table.matches("| passed |").count(), 12, "{table}");
+    assert!(!cluster.has_state_of_any_service());
+}

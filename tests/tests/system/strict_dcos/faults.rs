@@ -1,0 +1,272 @@
+//! What kinder stand-ins had hidden. Each service has one member, which is enough for these faults.
+
+use std::fs;
+
+use etcd_api::backups::Backup;
+use etcd_config::merged;
+use etcd_tests::service::task_ids;
+use serde_json::{Value, json};
+
+use super::StrictDcos;
+use crate::shell::Shell;
+
+fn one_member(options: &Value) -> Value {
+    merged(json!({"node": {"count": 1}}), options)
+}
+
+fn deployed(name: &str, options: &Value) -> (StrictDcos, Shell) {
+    let cluster = StrictDcos::start(name, 1);
+    let shell = Shell::new(&cluster.machine);
+    shell.install(&one_member(options));
+    shell.healthy(1);
+    (cluster, shell)
+}
+
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in: {text}");
+    }
+}
+
+/// The first command between backticks that begins like this.
+#[track_caller]
+fn advised<'t>(text: &'t str, start: &str) -> &'t str {
+    let command = text.split('`').find(|part| part.starts_with(start));
+    command.unwrap_or_else(|| panic!("no `{start}` in: {text}"))
+}
+
+impl Shell {
+    /// Returns what a command that has to fail prints.
+    #[track_caller]
+    fn refused(&self, line: &str) -> String {
+        let output = self.output(&format!("{line} 2>&1"));
+        assert!(!output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Updates as DC/OS' web form does, without asking the scheduler or Marathon first.
+    fn update_through_cosmos(&self, options: &Value) {
+        let media_type = |kind| {
+            format!(
+                "application/vnd.dcos.service.update-{kind}+json;charset=utf-8;version=v1"
+            )
+        };
+        let body = json!({"appId": "/etcd", "options": options, "replace": false});
+        self.run(&format!(
+            r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" -H 'Content-Type: {}' -H 'Accept: {}' -d '{body}' $DCOS_URL/cosmos/service/update"#,
+            media_type("request"),
+            media_type("response"),
+        ));
+    }
+
+    fn wait_for_app(&self, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        let line = r#"curl -sS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/marathon/v2/apps/etcd"#;
+        let app = |text: &str| {
+            serde_json::from_str::<Value>(text).unwrap_or_default()["app"].take()
+        };
+        app(&self.wait_for(line, |text| is_wanted(&app(text))))
+    }
+
+    fn wait_until_replaceable(&self) -> Value {
+        self.wait_for_app(|app| app["deployments"] == json!([]))
+    }
+
+    fn uninstall(&self) {
+        self.run("dcos package uninstall etcd --yes");
+        let line = r#"curl -sS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/marathon/v2/apps"#;
+        self.wait_for(line, |apps| apps == r#"{"apps":[]}"#);
+    }
+
+    /// The option as the scheduler has it. `describe` would show what DC/OS keeps.
+    fn option_in_force(&self, section: &str, key: &str) -> Value {
+        let line = r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/etcd/v1/configurations/target/options"#;
+        serde_json::from_str::<Value>(&self.run(line)).unwrap()["options"][section][key]
+            .take()
+    }
+}
+
+#[test]
+fn plan_watch_waits_for_the_route_also_in_a_folder() {
+    let cluster = StrictDcos::start("etcd-strict-watch", 1);
+    let shell = Shell::new(&cluster.machine);
+    shell.install(&one_member(&json!({"service": {"name": "team/etcd"}})));
+    shell.run("dcos-etcd --name=team/etcd plan watch deploy");
+    let page = r#"curl -fsSL -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/team/etcd"#;
+    assert_contains(&shell.run(page), &["etcd-0"]);
+}
+
+#[test]
+fn backups_in_the_sandbox_are_named_and_can_be_restored() {
+    let (_cluster, shell) = deployed(
+        "etcd-strict-backups",
+        &json!({"service": {"user": "nobody"}}),
+    );
+    shell.run("etcdctl put key saved");
+    let backup: Backup =
+        serde_json::from_str(&shell.run("dcos-etcd backup create --json")).unwrap();
+    assert_contains(&backup.notes.join(" "), &["next update", "backup download"]);
+
+    let before = shell.wait_until_replaceable();
+    assert_contains(
+        &shell.run("dcos-etcd update start --set etcd.heartbeat_interval=100"),
+        &["Nothing changes"],
+    );
+    assert_eq!(shell.wait_until_replaceable()["version"], before["version"]);
+
+    let preview =
+        shell.run("dcos-etcd update start --set service.log_level=debug --wait");
+    assert_contains(
+        &preview,
+        &[&backup.id, "backup download", "restarts the scheduler"],
+    );
+    let (archive, agent) = (
+        backup.content.unwrap().location,
+        before["tasks"][0]["host"].as_str().unwrap(),
+    );
+    for text in [
+        shell.run("dcos-etcd backup list"),
+        shell.refused("dcos-etcd restore latest --yes"),
+    ] {
+        assert_contains(&text, &[&backup.id, agent, &archive, "`restore FILE`"]);
+    }
+    shell.run(&format!("etcdctl del key; cp {archive} copy.tar.gz; dcos-etcd restore copy.tar.gz --yes --wait"));
+    shell.wait_for("etcdctl get key", |value| value.contains("saved"));
+}
+
+#[test]
+fn refused_options_can_be_uninstalled_or_repaired() {
+    let cluster = StrictDcos::start("etcd-strict-refused", 1);
+    let shell = Shell::new(&cluster.machine);
+    shell.install(&json!({"etcd": {"tls_enabled": true}}));
+    let status = shell.refused("dcos-etcd status");
+    assert_contains(
+        &status,
+        &[
+            "does not start",
+            "dcos task log --all --lines=50 etcd.",
+            "update start",
+        ],
+    );
+    shell.uninstall();
+    assert!(!cluster.has_state_of_any_service());
+
+    shell.install(&one_member(&json!({"service": {"user": "nobdy"}})));
+    assert_contains(
+        &shell.run("dcos-etcd update start --set service.user=root --wait"),
+        &["not checked"],
+    );
+    shell.healthy(1);
+}
+
+#[test]
+fn an_uninstall_that_cannot_identify_its_service_destroys_nothing() {
+    let (cluster, shell) = deployed("etcd-strict-identity", &json!({}));
+    shell.run("etcdctl put key kept");
+    shell.wait_until_replaceable();
+    shell.update_through_cosmos(&json!({"service": {"role": "*"}}));
+    shell.wait_for_app(|app| app["lastTaskFailure"].is_object());
+    shell.uninstall();
+    let log =
+        fs::read_to_string(cluster.machine.root().join("services/etcd/scheduler.log"))
+            .unwrap();
+    assert_contains(&log, &["destroys nothing", "service.role", "remain"]);
+    assert_contains(&shell.run("etcdctl get key"), &["kept"]);
+
+    // As the log advises.
+    shell.install(&one_member(&json!({})));
+    shell.healthy(1);
+    shell.wait_until_replaceable();
+    shell.uninstall();
+    assert!(!cluster.has_state_of_any_service());
+
+    shell.install(&json!({"service": {"name": "team/b"}}));
+    let log = "cat .local/services/team__b/scheduler.log";
+    shell.wait_for(log, |log| log.contains("last part has one character"));
+    shell.uninstall();
+    assert!(!cluster.has_state_of_any_service());
+}
+
+#[test]
+fn a_second_update_is_applied_or_else_not_complete() {
+    let (_cluster, shell) = deployed("etcd-strict-updates", &json!({}));
+    shell.wait_until_replaceable();
+    for count in [12, 13] {
+        shell.run(&format!(
+            "dcos-etcd update start --set backup.keep_last={count} --wait"
+        ));
+    }
+    assert_eq!(shell.option_in_force("backup", "keep_last"), 13);
+
+    // Another client of Cosmos does not wait for the health check.
+    shell.wait_until_replaceable();
+    shell.update_through_cosmos(&json!({"backup": {"keep_last": 14}}));
+    shell.wait_for_app(|app| app["tasks"][0]["version"] == app["version"]);
+    shell.update_through_cosmos(&json!({"backup": {"keep_last": 15}}));
+    shell.wait_for_app(|app| app["tasksHealthy"] == 1);
+    assert_contains(
+        &shell.refused("dcos-etcd plan watch update --for 2"),
+        &["has not received"],
+    );
+    shell.run(advised(
+        &shell.run("dcos-etcd status"),
+        "dcos marathon app restart",
+    ));
+    shell.run("dcos-etcd plan watch update");
+    assert_eq!(shell.option_in_force("backup", "keep_last"), 15);
+}
+
+#[test]
+fn another_zookeeper_path_is_refused_and_can_be_set_back() {
+    let cluster = StrictDcos::start("etcd-strict-zookeeper", 1);
+    let shell = Shell::new(&cluster.machine);
+    // Any file of the gateway will do as a key.
+    let key = format!(
+        "{}/dcos-metadata/dcos-version.json",
+        cluster.machine.variable("DCOS_URL").unwrap()
+    );
+    shell.install(&one_member(
+        &json!({"etcd": {"tls_enabled": true, "tls_ca_key_uri": key}}),
+    ));
+    let before = shell.healthy(1);
+    let (own, moved) = (cluster.zookeeper.place(), cluster.zookeeper.url("moved"));
+    for value in [moved.as_str(), ""] {
+        let refusal = shell.refused(&format!(
+            "dcos-etcd update start --set scheduler.zookeeper={value}"
+        ));
+        assert_contains(&refusal, &["/dcos-service-etcd", "would start without it"]);
+    }
+
+    shell.update_through_cosmos(&json!({"scheduler": {"zookeeper": moved}}));
+    shell.wait_for("dcos-etcd status", |status| {
+        status.contains("scheduler.zookeeper has changed")
+    });
+    shell.run(&format!(
+        "dcos-etcd update start --set scheduler.zookeeper={own} --wait"
+    ));
+    assert_eq!(task_ids(&shell.healthy(1)), task_ids(&before));
+}
+
+#[test]
+fn a_second_app_never_speaks_for_the_service() {
+    let (_cluster, shell) = deployed("etcd-strict-second-app", &json!({}));
+    let before = shell.status();
+    let media_type = |kind, version| {
+        format!(
+            "application/vnd.dcos.package.install-{kind}+json;charset=utf-8;version=v{version}"
+        )
+    };
+    // As the Go client does for --app-id.
+    shell.run(&format!(
+        r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" -H 'Content-Type: {}' -H 'Accept: {}' -d '{{"packageName": "etcd", "appId": "/etcd2"}}' $DCOS_URL/package/install"#,
+        media_type("request", 1),
+        media_type("response", 2),
+    ));
+    shell.run("dcos package uninstall etcd --app-id=/etcd2 --yes");
+    let status = shell.wait_for("dcos-etcd status 2>&1", |status| {
+        status.contains("/etcd2") || status.contains("uninstalled")
+    });
+    assert!(!status.contains("uninstalled"), "{status}");
+    shell.run(advised(&status, "dcos marathon app remove"));
+    assert_eq!(task_ids(&shell.healthy(1)), task_ids(&before));
+}
