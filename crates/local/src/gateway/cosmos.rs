@@ -310,7 +310,8 @@ fn rendered(
     source: &str,
 ) -> Result<Value, Problem> {
     if call.is_strict() {
-        return render::app_by_schema(package, options, app_id, source).map_err(refused);
+        return render::app_by_schema(package, options, app_id, source)
+            .map_err(|error| refused(error).with_schema_warning());
     }
     let app = render::app(package, options, app_id, source).map_err(refused)?;
     let given = render::resolved(package, options).map_err(refused)?;
@@ -418,11 +419,16 @@ fn uninstall(call: &Call<'_>) -> Answer {
     let name = call.needed("packageName")?;
     let services = selected(call);
     if services.is_empty() {
-        let kind = "PackageNotInstalled";
-        return Err(Problem::new(
-            kind,
-            format!("Package [{name}] is not installed"),
-        ));
+        return Err(match call.text("appId").map(app_id) {
+            Some(id) => Problem::new(
+                "UninstallNonExistentAppForPackage",
+                format!("Package [{name}] with id [{id}] is not installed"),
+            ),
+            None => Problem::new(
+                "PackageNotInstalled",
+                format!("Package [{name}] is not installed"),
+            ),
+        });
     }
     let is_all = call.body["all"] == true;
     if services.len() > 1 && !is_all {

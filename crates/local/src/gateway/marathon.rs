@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 use super::Gateway;
-use super::services::{Service, Services, app_id};
+use super::services::{Service, Services, TaskState, app_id};
 
 /// `/marathon/v2/...`
 pub(super) async fn answer(
@@ -69,23 +69,33 @@ fn app(services: &Services, service: &Service) -> Value {
         .task
         .iter()
         .map(|task| {
-            json!({
-                "id": service.task_id(), "appId": service.id(), "state": "TASK_RUNNING",
+            let (state, version) = match task.state {
+                TaskState::Staging => ("TASK_STAGING", Some(&task.version)),
+                TaskState::Running | TaskState::Healthy => {
+                    ("TASK_RUNNING", Some(&task.version))
+                }
+                TaskState::Dropped => ("TASK_DROPPED", None),
+            };
+            let mut listed = json!({
+                "id": service.task_id(), "appId": service.id(), "state": state,
                 "host": services.layout.api_address().ip(), "ports": [task.port],
-                "version": task.version,
-            })
+            });
+            if let Some(version) = version {
+                listed["version"] = json!(version);
+            }
+            listed
         })
         .collect();
     let mut app = service.app.clone();
     app["version"] = json!(service.version);
     app["versionInfo"] = json!({"lastConfigChangeAt": service.version});
-    app["tasksRunning"] = json!(tasks.len());
+    app["tasksRunning"] = json!(instance.running_task().iter().count());
     app["tasksHealthy"] = json!(u8::from(instance.is_healthy()));
     app["tasks"] = json!(tasks);
     app["deployments"] = deployment(services, service).into_iter().collect();
     if let Some(failure) = instance.last_failure {
         app["lastTaskFailure"] = json!({
-            "appId": service.id(), "state": "TASK_FAILED",
+            "appId": service.id(), "taskId": failure.task_id,
             "message": failure.message, "version": failure.version,
         });
     }

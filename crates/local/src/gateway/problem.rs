@@ -35,6 +35,17 @@ impl Problem {
         Problem { data, ..self }
     }
 
+    /// Cosmos lists a warning before the errors of a schema, since it does not know the keyword `media`.
+    pub(super) fn with_schema_warning(mut self) -> Self {
+        if let Some(Value::Array(reports)) = self.data.get_mut("errors") {
+            reports.insert(
+                0,
+                json!({"level": "warning", "message": "the keyword media is ignored"}),
+            );
+        }
+        self
+    }
+
     /// Options that are refused, each with its place in the options file.
     pub(super) fn of_options(errors: &LoadErrors) -> Self {
         let errors = errors.0.iter();

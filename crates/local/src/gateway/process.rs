@@ -13,11 +13,12 @@ use tokio::sync::watch;
 
 use super::launch::launch;
 use super::limits;
-use super::services::{Service, Services, Task, TaskFailure};
+use super::services::{Service, Services, Task, TaskFailure, TaskState};
 use super::strict::HEALTH_CHECK_DELAY;
 use crate::commands::last_lines;
 
-/// First pause before a restart; it doubles.
+const MARATHON_BACKOFF_FACTOR: f64 = 1.15;
+/// First pause before a restart; it grows.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_AT_MOST: Duration = Duration::from_secs(30);
 /// A scheduler that has run for this long did not fail at its start.
@@ -47,7 +48,12 @@ pub(super) async fn supervise(
     mut wanted: watch::Receiver<Service>,
 ) {
     let mut pause = PAUSE_FIRST;
-    loop {
+    let backoff_factor = if services.strict.is_some() {
+        MARATHON_BACKOFF_FACTOR
+    } else {
+        2.0
+    };
+    for launches in 1_u64.. {
         let mut service = wanted.borrow_and_update().clone();
         service.port = services.port_of_next_task(&service);
         let started = Instant::now();
@@ -82,9 +88,14 @@ pub(super) async fn supervise(
         };
         eprintln!("the scheduler of {} ended: {message}", service.name());
         services.update_instance(&service, |instance| {
-            let version = service.version.clone();
-            instance.task = None;
-            instance.last_failure = Some(TaskFailure { message, version });
+            instance
+                .task
+                .take_if(|task| task.state != TaskState::Dropped);
+            instance.last_failure = Some(TaskFailure {
+                task_id: format!("{}.{launches}", service.task_id()),
+                message,
+                version: service.version.clone(),
+            });
         });
         let is_outdated = wanted.borrow().version != service.version;
         if is_outdated || started.elapsed() > STEADY_AFTER {
@@ -96,7 +107,7 @@ pub(super) async fn supervise(
                 Err(_) => return,
             },
             () = tokio::time::sleep(pause), if restarts => {
-                pause = (pause * 2).min(PAUSE_AT_MOST);
+                pause = pause.mul_f64(backoff_factor).min(PAUSE_AT_MOST);
             }
         }
     }
@@ -107,14 +118,18 @@ async fn run_task(
     service: &Service,
     wanted: &mut watch::Receiver<Service>,
 ) -> Result<TaskEnd> {
-    let mut task = launch(services, service).await?;
-    services.update_instance(service, |instance| {
-        instance.task = Some(Task {
+    let set_state = |state| {
+        let task = Task {
             version: service.version.clone(),
             port: service.port,
-            is_healthy: false,
-        });
-    });
+            state,
+        };
+        services.update_instance(service, |instance| instance.task = Some(task));
+    };
+    set_state(TaskState::Staging);
+    let launched = launch(services, service).await;
+    let mut task = launched.inspect_err(|_| set_state(TaskState::Dropped))?;
+    set_state(TaskState::Running);
     let end = tokio::select! {
         status = task.process.wait() => return Ok(TaskEnd::Exited(status?)),
         error = limits::disk_exceeded(&services.layout, service, &task.sandbox) => {

@@ -78,7 +78,7 @@ async fn collect(gateway: &Gateway) -> Routes {
     }
     let services = &gateway.services;
     for service in services.all().iter().filter(|service| is_routable(service)) {
-        if let Some(task) = services.instance(service).task {
+        if let Some(task) = services.instance(service).running_task() {
             routes.insert(service.name(), services.api_url(task.port));
         }
     }

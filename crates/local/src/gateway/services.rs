@@ -51,17 +51,29 @@ pub(super) struct Instance {
     pub(super) is_deploying: bool,
 }
 
-/// A running scheduler.
+/// One launch of a scheduler.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     /// The version of the app from which it was launched.
     pub(super) version: String,
     pub(super) port: u16,
-    pub(super) is_healthy: bool,
+    pub(super) state: TaskState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TaskState {
+    /// Its binaries are being fetched.
+    Staging,
+    Running,
+    /// It runs, and has passed its health check.
+    Healthy,
+    /// It could not be launched. Marathon lists it until the next attempt.
+    Dropped,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct TaskFailure {
+    pub(super) task_id: String,
     pub(super) message: String,
     /// The version of the app from which the task was launched.
     pub(super) version: String,
@@ -69,7 +81,15 @@ pub(super) struct TaskFailure {
 
 impl Instance {
     pub(super) fn is_healthy(&self) -> bool {
-        self.task.as_ref().is_some_and(|task| task.is_healthy)
+        self.task
+            .as_ref()
+            .is_some_and(|task| task.state == TaskState::Healthy)
+    }
+
+    pub(super) fn running_task(&self) -> Option<&Task> {
+        self.task
+            .as_ref()
+            .filter(|task| matches!(task.state, TaskState::Running | TaskState::Healthy))
     }
 }
 
@@ -388,7 +408,7 @@ impl Services {
         self.update_instance(service, |instance| {
             instance.is_deploying &= !is_current;
             if let Some(task) = &mut instance.task {
-                task.is_healthy = true;
+                task.state = TaskState::Healthy;
             }
         });
     }

@@ -205,7 +205,10 @@ pub(super) async fn is_deploying(layout: &Layout, service: &str) -> bool {
 pub(super) async fn failure(layout: &Layout, service: &str) -> Option<String> {
     let answer = app(layout, service).await?;
     let (app, failure) = (&answer["app"], &answer["app"]["lastTaskFailure"]);
-    if app["tasksRunning"] != 0 || failure["version"] != app["version"] {
+    let is_launched = app["tasks"]
+        .get(0)
+        .is_some_and(|task| task["state"] != "TASK_DROPPED");
+    if is_launched || failure["version"] != app["version"] {
         return None;
     }
     failure["message"].as_str().map(str::to_owned)
