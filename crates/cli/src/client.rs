@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 
 use crate::arguments::Common;
 use crate::client::address::{Address, Secret, Through, Trust};
-use crate::client::marathon::{Deployment, RELAUNCHED_WITHIN};
+use crate::client::marathon::{Deployment, DeploymentWatch, RELAUNCHED_WITHIN};
 use crate::client::refusal::Answered;
 use crate::client::request::Request;
 use crate::failure::Failure;
@@ -223,12 +223,13 @@ impl Client {
             (true, None) => HANDOVER_WITHIN,
             (true, Some(_)) => ROUTED_WITHIN,
         };
+        let mut watch = DeploymentWatch::default();
         loop {
             let mut failure = match attempt().await {
                 Err(failure) => failure,
                 answered => return answered,
             };
-            let within = match self.ask_marathon_about(&mut failure).await {
+            let within = match self.ask_marathon_about(&mut failure, &mut watch).await {
                 None => usual,
                 Some(Deployment::Down { .. }) => RELAUNCHED_WITHIN,
                 Some(_) => DEPLOYED_WITHIN,
@@ -250,7 +251,11 @@ impl Client {
     }
 
     /// If Admin Router has found no scheduler and Marathon has the app, puts Marathon's reason into the failure.
-    async fn ask_marathon_about(&self, failure: &mut Failure) -> Option<Deployment> {
+    async fn ask_marathon_about(
+        &self,
+        failure: &mut Failure,
+        watch: &mut DeploymentWatch,
+    ) -> Option<Deployment> {
         let (Through::AdminRouter { service, cluster }, Failure::Refused(refusal)) =
             (&self.through, failure)
         else {
@@ -261,7 +266,7 @@ impl Client {
         if !is_unreached || self.base == *cluster {
             return None;
         }
-        let deployment = self.deployment().await?;
+        let deployment = watch.observe(self.deployment().await?);
         refusal.text = deployment.explain(service);
         refusal.is_wrong_address = false;
         Some(deployment)

@@ -28,11 +28,40 @@ pub(crate) enum Deployment {
     /// There is no task yet.
     Pending,
     /// The task has not passed its health check yet. An earlier one may have failed.
-    Starting { failure: Option<String> },
+    Starting { failure: Option<FailedTask> },
     /// The task has passed its health check.
     Healthy,
-    /// There is no task, for this reason.
+    /// There is no task, or its tasks keep failing.
     Down { reason: String },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FailedTask {
+    id: String,
+    message: String,
+}
+
+/// Follows a deployment over several requests. Marathon launches the next task about a second after
+/// a failure, so a single answer seldom shows that a scheduler cannot start.
+#[derive(Default)]
+pub(crate) struct DeploymentWatch {
+    first_failure: Option<FailedTask>,
+}
+
+impl DeploymentWatch {
+    /// Returns the deployment, which is down once a second task has failed.
+    pub(crate) fn observe(&mut self, deployment: Deployment) -> Deployment {
+        if let Deployment::Starting {
+            failure: Some(failure),
+        } = &deployment
+            && self.first_failure.get_or_insert_with(|| failure.clone()).id != failure.id
+        {
+            return Deployment::Down {
+                reason: failure.message.clone(),
+            };
+        }
+        deployment
+    }
 }
 
 #[derive(Deserialize)]
@@ -63,11 +92,14 @@ struct VersionInfo {
 #[derive(Deserialize)]
 struct Task {
     state: String,
-    version: Version,
+    /// Missing for a task that its agent could not launch.
+    version: Option<Version>,
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct TaskFailure {
+    task_id: String,
     message: String,
     version: Version,
 }
@@ -100,8 +132,14 @@ impl App {
         let failure = self
             .last_task_failure
             .filter(|failure| failure.version >= current);
-        let failure = failure.map(|failure| one_line(&failure.message));
-        if active.iter().any(|task| task.version < current) {
+        let failure = failure.map(|failure| FailedTask {
+            id: failure.task_id,
+            message: one_line(&failure.message),
+        });
+        if active
+            .iter()
+            .any(|task| task.version.is_some_and(|version| version < current))
+        {
             return Deployment::Outdated { is_healthy };
         }
         match (active.is_empty(), failure) {
@@ -110,7 +148,9 @@ impl App {
             (true, _) if self.instances == 0 => Deployment::Down {
                 reason: "the app is suspended".to_owned(),
             },
-            (true, Some(reason)) => Deployment::Down { reason },
+            (true, Some(failure)) => Deployment::Down {
+                reason: failure.message,
+            },
             (true, None) => Deployment::Pending,
         }
     }
@@ -140,7 +180,8 @@ impl Deployment {
             Deployment::Starting {
                 failure: Some(failure),
             } => format!(
-                "The scheduler of '{service}' is starting again, after Marathon reported: {failure}\n{read_log}"
+                "The scheduler of '{service}' is starting again, after Marathon reported: {}\n{read_log}",
+                failure.message
             ),
             Deployment::Starting { failure: None } | Deployment::Healthy => format!(
                 "Admin Router does not reach the scheduler of '{service}' yet.\n\
@@ -173,15 +214,42 @@ mod tests {
 
     use super::*;
 
+    fn failed_task(id: &str) -> FailedTask {
+        FailedTask {
+            id: id.to_owned(),
+            message: "exit 64".to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_scheduler_is_down_once_a_second_task_has_failed() {
+        let mut watch = DeploymentWatch::default();
+        let is_down = [None, Some("1"), Some("1"), Some("2")].map(|id| {
+            let starting = Deployment::Starting {
+                failure: id.map(failed_task),
+            };
+            matches!(watch.observe(starting), Deployment::Down { .. })
+        });
+        assert_eq!(is_down, [false, false, false, true]);
+    }
+
     #[test]
     fn an_apps_tasks_say_how_far_it_is() {
         const OLD: &str = "2027-01-02T10:00:00Z";
         const NEW: &str = "2027-01-02T10:00:00.500Z";
-        let failed = || Some("exit 64".to_owned());
+        let failed = || Some(failed_task("1"));
         let running = |version| json!({"state": "TASK_RUNNING", "version": version});
         let unreachable = json!({"state": "TASK_UNREACHABLE", "version": OLD});
         for (tasks, healthy, failure, expected) in [
             (json!([]), 0, None, Deployment::Pending),
+            (
+                json!([{"state": "TASK_DROPPED"}]),
+                0,
+                Some(NEW),
+                Deployment::Down {
+                    reason: "exit 64".to_owned(),
+                },
+            ),
             (json!([]), 0, Some(OLD), Deployment::Pending),
             (
                 json!([]),
@@ -226,7 +294,7 @@ mod tests {
             let app = json!({
                 "instances": 1, "versionInfo": {"lastConfigChangeAt": NEW}, "healthChecks": [{}],
                 "tasks": tasks, "tasksHealthy": healthy,
-                "lastTaskFailure": failure.map(|version| json!({"message": "exit 64", "version": version})),
+                "lastTaskFailure": failure.map(|version| json!({"taskId": "1", "message": "exit 64", "version": version})),
             });
             let found = serde_json::from_value::<App>(app.clone())
                 .unwrap()

@@ -68,7 +68,9 @@ impl CosmosProblem {
     /// The message names no option: those of the schema, and Marathon's fields, are in `data.errors`.
     fn text(&self) -> String {
         let mut lines: Vec<String> = self.message.lines().map(one_line).collect();
-        for error in self.data["errors"].as_array().into_iter().flatten() {
+        let reports = self.data["errors"].as_array().into_iter().flatten();
+        // Cosmos also warns that it ignores the schema's keywords for DC/OS' web form.
+        for error in reports.filter(|report| report["level"] != "warning") {
             let pointer = error["instance"]["pointer"]
                 .as_str()
                 .or(error["path"].as_str());
@@ -334,6 +336,7 @@ mod tests {
         for (body, expected) in [
             (
                 r#"{"type": "JsonSchemaMismatch", "message": "Options JSON failed validation", "data": {"errors": [
+                    {"level": "warning", "message": "unknown keywords"},
                     {"instance": {"pointer": "/service/log_level"}, "message": "not found in enum"}]}}"#,
                 "Options JSON failed validation\n- service.log_level: not found in enum",
             ),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use etcd_api::PlanInfo;
 
-use crate::client::marathon::{Deployment, RELAUNCHED_WITHIN};
+use crate::client::marathon::{Deployment, DeploymentWatch, RELAUNCHED_WITHIN};
 use crate::client::refusal::COMPLETE;
 use crate::client::request::Request;
 use crate::client::{Answer, Client};
@@ -28,8 +28,9 @@ pub(super) async fn wait_until_replaceable(
     is_silent: bool,
 ) -> Option<Deployment> {
     let (started, mut has_told) = (Instant::now(), is_silent);
+    let mut watch = DeploymentWatch::default();
     loop {
-        let deployment = client.deployment().await?;
+        let deployment = watch.observe(client.deployment().await?);
         let limit = match deployment {
             Deployment::Healthy => Duration::ZERO,
             // Marathon may be just about to launch or kill a task. If it has not by then, it is stuck.
