@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
+use std::net::Ipv4Addr;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -148,7 +149,8 @@ fn environment(
 /// Stands in for Mesos-DNS, which knows the host `master.mesos` of the package's defaults.
 ///
 /// `make up` always uses its own Mesos and gateway, whatever the options say. It has no ZooKeeper,
-/// and keeps the state in the sandbox unless the options name a server.
+/// and keeps the state in the sandbox unless the options name a server on this machine. Any other
+/// could have the state of the production service whose options are being tried here.
 fn resolve_master(services: &Services, variable: &str, value: &str) -> String {
     let layout = &services.layout;
     let names_master = value.contains("://master.mesos");
@@ -163,9 +165,22 @@ fn resolve_master(services: &Services, variable: &str, value: &str) -> String {
         ("ETCDFW_SCHEDULER__ZOOKEEPER", Some(strict)) => {
             value.replace("master.mesos:2181", &strict.zookeeper.to_string())
         }
-        ("ETCDFW_SCHEDULER__ZOOKEEPER", None) if names_master => String::new(),
+        ("ETCDFW_SCHEDULER__ZOOKEEPER", None) if !is_on_this_machine(value) => {
+            String::new()
+        }
         _ => value.to_owned(),
     }
+}
+
+fn is_on_this_machine(zookeeper: &str) -> bool {
+    let servers = zookeeper.trim_start_matches("zk://").split('/').next();
+    servers.unwrap_or_default().split(',').all(|server| {
+        let host = server.split(':').next().unwrap_or_default();
+        host == "localhost"
+            || host
+                .parse()
+                .is_ok_and(|address: Ipv4Addr| address.is_loopback())
+    })
 }
 
 fn users() -> Vec<User> {
@@ -195,4 +210,22 @@ fn present_user() -> Result<String> {
             "user {uid} has no name. Set the variable USER to the user that runs etcd."
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn make_up_uses_only_a_zookeeper_on_this_machine() {
+        for (url, expected) in [
+            ("zk://127.0.0.1:2181/etcd", true),
+            ("zk://localhost:2181,127.0.0.2:2181", true),
+            ("zk://127.0.0.1:2181,10.0.0.1:2181", false),
+            ("zk://master.mesos:2181", false),
+            ("", false),
+        ] {
+            assert_eq!(is_on_this_machine(url), expected, "{url}");
+        }
+    }
 }
