@@ -101,7 +101,10 @@ pub async fn run_with_refused_identity(
     else {
         return Ok(());
     };
-    if marathon.unstripped_prefix().is_some() && store.load()?.is_none() {
+    // A state in the sandbox is gone after each restart, so its absence does not mean a new service.
+    let scheduler = &options.scheduler;
+    let is_packaged = scheduler.dcos_url.is_some() && scheduler.zookeeper.is_some();
+    if is_packaged && marathon.unstripped_prefix().is_some() && store.load()?.is_none() {
         return refuse_unroutable_name(&started, store, shutdown).await;
     }
     let store = Arc::new(store);
@@ -348,8 +351,8 @@ async fn refuse_unroutable_name(
         return app_only::serve(started, reason, shutdown).await;
     }
     let why = format!(
-        "DC/OS' Admin Router cannot route to a name whose last part has one character. Remove the \
-         app with `dcos marathon app remove --force {}`, and install it with a longer name",
+        "DC/OS' Admin Router cannot route to a name whose last part has one character. If this is a new \
+         service, remove it with `dcos marathon app remove --force {}`, and install it with a longer name",
         marathon.app.as_deref().unwrap_or_default()
     );
     Err(secrets::Unusable::new("service.name", &options.service.name, why).into())
