@@ -266,7 +266,13 @@ impl Client {
         if !is_unreached || self.base == *cluster {
             return None;
         }
-        let deployment = watch.observe(self.deployment().await?);
+        let deployment = match self.deployment().await {
+            Some(deployment) => watch.observe(deployment),
+            None if refusal.has_no_route && self.is_installed().await => {
+                Deployment::Starting { failure: None }
+            }
+            None => return None,
+        };
         refusal.text = deployment.explain(service);
         refusal.is_wrong_address = false;
         Some(deployment)
@@ -280,7 +286,8 @@ impl Client {
         if !self.standbys.is_empty() {
             return failure.has_not_arrived(false);
         }
-        let is_away = matches!(failure, Failure::Refused(refusal) if refusal.status == 502 || refusal.awaits_route());
+        let is_away =
+            matches!(failure, Failure::Refused(refusal) if refusal.is_scheduler_away());
         is_away && self.dcos_service().is_some()
     }
 

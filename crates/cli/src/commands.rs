@@ -72,7 +72,7 @@ pub(crate) async fn carry_out(
         at_most: common.timeout,
         json: output.json,
         verbose: output.verbose,
-        awaits_restart: false,
+        restart: None,
         operation: None,
     };
     let id = match (given.ask.id(), given.required(arg::NAME)) {
@@ -234,9 +234,7 @@ async fn change_options(
 ) -> Result<(), Failure> {
     if let Some(service) = client.dcos_service() {
         let typed = call.typed() + &named.unwrap_or_default();
-        waiting.operation =
-            cosmos::update(client, service, given, &typed, output).await?;
-        waiting.awaits_restart = waiting.operation.is_some();
+        cosmos::update(client, service, given, &typed, output, &mut waiting).await?;
     } else {
         let answer = client.ask(&update::request(given)?).await?;
         waiting.operation =

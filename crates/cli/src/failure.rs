@@ -118,6 +118,11 @@ impl Refusal {
             || self.awaits_route()
     }
 
+    /// Whether Admin Router has found no scheduler, as it does for a while after each restart.
+    pub(crate) fn is_scheduler_away(&self) -> bool {
+        self.status == 502 || self.awaits_route()
+    }
+
     /// Whether the service exists, and Admin Router has yet to learn of its scheduler: for this
     /// request, or for the scheduler's check of its token. The request has had no effect.
     pub(crate) fn awaits_route(&self) -> bool {

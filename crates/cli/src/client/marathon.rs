@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::Client;
 use super::request::Request;
+use super::{Answer, Client};
 use crate::output::one_line;
 
 /// Marathon only adds to what the scheduler says, so no command waits long for it.
@@ -201,10 +201,22 @@ impl Client {
     pub(crate) async fn deployment(&self) -> Option<Deployment> {
         let mut path = vec!["service", "marathon", "v2", "apps"];
         path.extend(self.dcos_service()?.split('/'));
+        let answer = self.ask_cluster(&Request::get(&path)).await?;
+        Some(answer.parse::<AppResponse>().ok()?.app.deployment())
+    }
+
+    /// Whether Cosmos knows the app. It also answers users who may not read Marathon.
+    pub(super) async fn is_installed(&self) -> bool {
+        let body = serde_json::json!({"appId": self.dcos_service()}).to_string();
+        self.ask_cluster(&Request::cosmos("describe", body))
+            .await
+            .is_some()
+    }
+
+    async fn ask_cluster(&self, request: &Request) -> Option<Answer> {
         let mut cluster = self.at_cluster();
         cluster.answer_within = cluster.answer_within.min(ANSWER_WITHIN);
-        let answer = cluster.ask_once(&Request::get(&path)).await.ok()?;
-        Some(answer.parse::<AppResponse>().ok()?.app.deployment())
+        cluster.ask_once(request).await.ok()
     }
 }
 

@@ -13,7 +13,9 @@ use self::description::Description;
 use crate::client::Client;
 use crate::client::marathon::Deployment;
 use crate::client::request::{DRY_RUN, Request, status_request};
+use crate::commands::deployment::Restart;
 use crate::commands::operation::Operation;
+use crate::commands::wait::Waiting;
 use crate::commands::{deployment, update};
 use crate::failure::Failure;
 use crate::output::tree;
@@ -70,8 +72,8 @@ struct Plan {
 }
 
 /// `update start` and `update cancel`. The scheduler first tells what would change, and refuses
-/// what it could not carry out. Then Cosmos starts it again with the new options. Returns the update if it
-/// does.
+/// what it could not carry out. Then Cosmos starts it again with the new options. `waiting` learns what
+/// `--wait` has to wait for.
 ///
 /// # Errors
 ///
@@ -82,7 +84,8 @@ pub(crate) async fn update(
     given: &Given,
     typed: &str,
     output: &Output,
-) -> Result<Option<Operation>, Failure> {
+    waiting: &mut Waiting,
+) -> Result<(), Failure> {
     let (is_cancel, is_dry_run) =
         (given.is_set(arg::PREVIOUS), given.is_set(arg::DRY_RUN));
     let version = given.optional(arg::PACKAGE_VERSION);
@@ -98,7 +101,10 @@ pub(crate) async fn update(
     }
     let deployment = match is_dry_run {
         true => client.deployment().await,
-        false => deployment::wait_until_replaceable(client, output.json).await,
+        false => {
+            deployment::wait_until_replaceable(client, waiting.at_most, output.json)
+                .await?
+        }
     };
     let update = Update {
         client,
@@ -125,31 +131,41 @@ pub(crate) async fn update(
         && output.json
         && let Some(preview) = &preview
     {
-        return output.print(&pretty(preview)?).map(|()| None);
+        return output.print(&pretty(preview)?);
     }
     if version.is_some() && !is_in_force {
         text = format!("{text}\n\n{OTHER_PACKAGE}");
     }
     if is_dry_run || (is_in_force && !output.json) {
-        return output.prose(&text).map(|()| None);
+        return output.prose(&text);
     }
-    let request = if is_in_force {
-        // Its answer has the package and the options, as that of an update does.
-        describe_request(service)
-    } else {
-        let body = json!({
-            "appId": service, "options": options, "replace": given.is_set(arg::REPLACE),
-            "packageVersion": version,
-        });
-        Request::cosmos("update", body.to_string())
-    };
-    let answer = client.at_cluster().ask(&request).await?;
-    output.prose(&if output.json { laid_out(&answer) } else { text })?;
+    if is_in_force {
+        // Scripts get the fields of Cosmos' answer to an update.
+        let mut answer: Value =
+            client.at_cluster().read(&describe_request(service)).await?;
+        answer = merged(answer, &json!({"marathonDeploymentId": null}));
+        return output.print(&pretty(&answer)?);
+    }
+    let restarts = preview
+        .as_ref()
+        .is_none_or(|preview| preview.restarts_scheduler);
+    if restarts && given.is_set(arg::WAIT) {
+        waiting.restart = Restart::prepare(client, update.deployment.as_ref()).await;
+    }
+    let body = json!({
+        "appId": service, "options": options, "replace": given.is_set(arg::REPLACE),
+        "packageVersion": version,
+    });
+    let answer = client
+        .at_cluster()
+        .ask(&Request::cosmos("update", body.to_string()))
+        .await?;
     let changed = preview.map(|preview| update::changed_options(&preview.change));
-    Ok((!is_in_force).then(|| Operation::Update {
+    waiting.operation = Some(Operation::Update {
         target_id: None,
         options: changed.unwrap_or_default(),
-    }))
+    });
+    output.prose(&if output.json { laid_out(&answer) } else { text })
 }
 
 /// One run of `update start` or `update cancel`.
@@ -230,7 +246,7 @@ impl Update<'_> {
         let is_in_force = keeps_version
             && preview.change.changes.is_empty()
             && differences.is_some_and(|differences| differences.is_empty())
-            && self.runs_stored_options().await;
+            && self.runs_what_dcos_keeps(&present).await;
         preview.restarts_scheduler = !is_in_force && !keeps_app;
         preview.change.dry_run = self.given.is_set(arg::DRY_RUN);
         let text = update::told(&preview, &started, self.output.paint);
@@ -241,26 +257,26 @@ impl Update<'_> {
         })
     }
 
-    /// For `--package-version` alone. The scheduler cannot judge that, but knows what its restart costs.
+    /// For `--package-version` alone. The scheduler cannot validate that, but knows what its restart costs.
     async fn plan_version(&self) -> Result<Plan, Failure> {
-        let mut text = if self.given.is_set(arg::DRY_RUN) {
-            "Dry run: nothing was changed. `update package-versions` lists the versions that DC/OS allows.".to_owned()
-        } else if self.keeps_version(&describe(self.client, self.service).await?) {
-            self.refuse_if_undelivered()?;
-            if self.runs_stored_options().await {
-                let text =
-                    "Nothing changes: the service already has this package version."
-                        .to_owned();
-                return Ok(Plan {
-                    text,
-                    preview: None,
-                    is_in_force: true,
-                });
+        let mut text = "Dry run: nothing was changed. `update package-versions` lists the versions that DC/OS allows.".to_owned();
+        if !self.given.is_set(arg::DRY_RUN) {
+            let present = describe(self.client, self.service).await?;
+            if self.keeps_version(&present) {
+                self.refuse_if_undelivered()?;
+                if self.runs_what_dcos_keeps(&present).await {
+                    let text =
+                        "Nothing changes: the service already has this package version."
+                            .to_owned();
+                    return Ok(Plan {
+                        text,
+                        preview: None,
+                        is_in_force: true,
+                    });
+                }
             }
-            update::started(self.given, self.typed)
-        } else {
-            update::started(self.given, self.typed)
-        };
+            text = update::started(self.given, self.typed);
+        }
         text.push_str("\n\nDC/OS restarts the scheduler for another version, while the members keep running.\n");
         let unchanged = self
             .client
@@ -301,7 +317,10 @@ impl Update<'_> {
                         )));
                     }
                 }
-                Err(failure) if failure.may_pass() => return Err(failure),
+                // This request has waited for the scheduler already, and so would the next.
+                Err(Failure::Refused(refusal)) if refusal.is_scheduler_away() => {
+                    return Err(Failure::Refused(refusal));
+                }
                 Err(_) => {}
             }
         }
@@ -309,7 +328,7 @@ impl Update<'_> {
     }
 
     /// Whether the scheduler answers, has received what DC/OS keeps, and has refused none of it.
-    async fn runs_stored_options(&self) -> bool {
+    async fn runs_what_dcos_keeps(&self, present: &Description) -> bool {
         if self
             .deployment
             .as_ref()
@@ -317,8 +336,13 @@ impl Update<'_> {
         {
             return false;
         }
-        let status = self.client.read::<ServiceStatus>(&status_request()).await;
-        let conditions = status.ok().and_then(|status| status.conditions);
+        let status = self
+            .client
+            .read::<ServiceStatus>(&status_request())
+            .await
+            .ok();
+        let status = status.filter(|status| status.version == present.package.version);
+        let conditions = status.and_then(|status| status.conditions);
         conditions.is_some_and(|conditions| {
             conditions
                 .iter()

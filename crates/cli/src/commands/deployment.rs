@@ -6,11 +6,11 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::PlanInfo;
+use etcd_api::{PlanInfo, ServiceStatus};
 
 use crate::client::marathon::{Deployment, DeploymentWatch, RELAUNCHED_WITHIN};
 use crate::client::refusal::COMPLETE;
-use crate::client::request::Request;
+use crate::client::request::{Request, status_request};
 use crate::client::{Answer, Client};
 use crate::commands::wait::AWAY_FOR;
 use crate::failure::Failure;
@@ -21,16 +21,68 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The plans that new options go through. The SDK's tools know the update as `deploy`.
 const ROLLOUTS: [&str; 2] = ["update", "deploy"];
 
-/// Waits until Marathon would act on an update, and returns what it has reported last. The wait ends
-/// in any case, since the update may be what the scheduler needs to become healthy.
+/// How `--wait` tells the scheduler that an update has started from the one before it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Restart {
+    /// By the version of Marathon's task.
+    ByMarathon,
+    /// For a user who may not read Marathon: by the time of the old scheduler's connection to Mesos.
+    ByConnection { old_since_ms: u64 },
+}
+
+impl Restart {
+    /// To be called just before the update. `None` if any answer will be that of the new scheduler.
+    pub(super) async fn prepare(
+        client: &Client,
+        deployment: Option<&Deployment>,
+    ) -> Option<Self> {
+        if deployment.is_some() {
+            return Some(Restart::ByMarathon);
+        }
+        let old_since_ms = connected_since(&client.for_polling()).await?;
+        Some(Restart::ByConnection { old_since_ms })
+    }
+
+    /// Why the new scheduler is not there yet, or `None` once it is.
+    pub(super) async fn pending(self, client: &Client) -> Option<String> {
+        let unknown = || Some("DC/OS has not started the scheduler again".to_owned());
+        match self {
+            Restart::ByMarathon => match client.deployment().await {
+                Some(deployment) if deployment.is_received() => None,
+                Some(deployment) => {
+                    Some(deployment.explain(client.dcos_service().unwrap_or_default()))
+                }
+                None => unknown(),
+            },
+            Restart::ByConnection { old_since_ms } => match connected_since(client).await
+            {
+                Some(since_ms) if since_ms != old_since_ms => None,
+                _ => unknown(),
+            },
+        }
+    }
+}
+
+async fn connected_since(client: &Client) -> Option<u64> {
+    let status = client.read::<ServiceStatus>(&status_request()).await;
+    status.ok()?.mesos.since_ms
+}
+
+/// Waits until Marathon would act on an update, and returns what it has reported last. A scheduler
+/// that does not become healthy ends the wait too, since the update may be what it needs.
+///
+/// # Errors
+///
+/// If the operator's `--timeout` is over first.
 pub(super) async fn wait_until_replaceable(
     client: &Client,
+    timeout: Option<Duration>,
     is_silent: bool,
-) -> Option<Deployment> {
+) -> Result<Option<Deployment>, Failure> {
     let (started, mut has_told) = (Instant::now(), is_silent);
     let mut watch = DeploymentWatch::default();
-    loop {
-        let deployment = watch.observe(client.deployment().await?);
+    while let Some(deployment) = client.deployment().await {
+        let deployment = watch.observe(deployment);
         let limit = match deployment {
             Deployment::Healthy => Duration::ZERO,
             // Marathon may be just about to launch or kill a task. If it has not by then, it is stuck.
@@ -42,7 +94,11 @@ pub(super) async fn wait_until_replaceable(
             | Deployment::Outdated { .. } => AWAY_FOR,
         };
         if started.elapsed() >= limit {
-            return Some(deployment);
+            return Ok(Some(deployment));
+        }
+        if timeout.is_some_and(|timeout| started.elapsed() >= timeout) {
+            let why = "nothing was changed: the scheduler has not passed Marathon's health check within --timeout";
+            return Err(Failure::GaveUp(why.to_owned()));
         }
         if !std::mem::replace(&mut has_told, true) {
             eprintln!(
@@ -52,6 +108,7 @@ pub(super) async fn wait_until_replaceable(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(None)
 }
 
 /// Why the scheduler that answers does not have the options that DC/OS keeps, if Marathon says so.

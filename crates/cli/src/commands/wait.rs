@@ -9,7 +9,7 @@ use etcd_conditions::{Code, Pod};
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::client::request::status_request;
-use crate::commands::deployment::in_one_line;
+use crate::commands::deployment::{Restart, in_one_line};
 use crate::commands::operation::Operation;
 use crate::commands::wish::Wish;
 use crate::failure::Failure;
@@ -47,8 +47,8 @@ pub(crate) struct Waiting {
     pub(crate) json: bool,
     /// All reasons are shown.
     pub(crate) verbose: bool,
-    /// Whether DC/OS has yet to restart the scheduler. The answers of the old one do not count.
-    pub(crate) awaits_restart: bool,
+    /// Set if DC/OS has yet to restart the scheduler. The answers of the old one do not count.
+    pub(crate) restart: Option<Restart>,
     /// The request, if a later one can replace it.
     pub(crate) operation: Option<Operation>,
 }
@@ -92,19 +92,19 @@ pub(crate) async fn until_so(
     let started = Instant::now();
     let (mut complete, mut idle) = (0, 0);
     let mut operation = waiting.operation.clone();
-    let mut awaits_restart = waiting.awaits_restart;
+    let mut restart = waiting.restart;
     let late = format!(
         "plan {plan} is not complete, and continues. See the progress with `plan watch {plan}`"
     );
     let how_it_is = until(waiting, &late, async || {
-        if awaits_restart {
-            if let Some(why) = why_not_restarted(client).await {
+        if let Some(awaited) = restart {
+            if let Some(why) = awaited.pending(client).await {
                 if started.elapsed() > AWAY_FOR {
                     return Ok(Look::Failed(Failure::GaveUp(why)));
                 }
                 return Ok(Look::Waits(vec![Row::scheduler_away(&in_one_line(&why))]));
             }
-            awaits_restart = false;
+            restart = None;
         }
         let status = client.read::<ServiceStatus>(&status_request()).await?;
         // The first answer may be from before the request.
@@ -270,19 +270,6 @@ async fn look_again<Done>(
         };
         progress.show(rows);
         tokio::time::sleep(LOOK_AGAIN).await;
-    }
-}
-
-/// `None` once Marathon has launched a scheduler with the options that DC/OS keeps.
-async fn why_not_restarted(client: &Client) -> Option<String> {
-    match client.deployment().await {
-        Some(deployment) if deployment.is_received() => None,
-        Some(deployment) => {
-            Some(deployment.explain(client.dcos_service().unwrap_or_default()))
-        }
-        None => Some(
-            "Marathon does not say whether it has restarted the scheduler".to_owned(),
-        ),
     }
 }
 

@@ -84,6 +84,42 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
     assert_eq!(ended.error.matches(waits).count(), 1, "{}", ended.error);
 }
 
+/// The old scheduler calls its own update complete. One 503 does not cost the preview either.
+#[test]
+fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
+    let (changed, file) = change();
+    let forbidden = response("403 Forbidden", TEXT, "");
+    let unavailable = response("503 Service Unavailable", TEXT, "");
+    let [old, new] = [5, 9].map(|since_ms| status("update", 1, since_ms));
+    let words = format!("update start --options {} --wait", file.path().display());
+    let (ended, _) = through_dcos(
+        &words,
+        &[
+            &forbidden,
+            &described(),
+            &unavailable,
+            &changed,
+            &old,
+            &ok("{}"),
+            &old,
+            &old,
+            &new,
+            &no_route(),
+            &forbidden,
+            &described(),
+            &new,
+            &new,
+            &plan(""),
+        ],
+    );
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(
+        ended.out.contains("etcd.heartbeat_interval"),
+        "{}",
+        ended.out
+    );
+}
+
 /// Where DC/OS keeps the options, the previous ones have to come from there.
 #[test]
 fn a_step_back_through_dcos() {
