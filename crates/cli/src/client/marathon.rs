@@ -24,7 +24,10 @@ pub(crate) const RELAUNCHED_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Deployment {
     /// A task of an earlier configuration is still there.
-    Outdated { is_healthy: bool },
+    Outdated {
+        is_healthy: bool,
+        is_uninstall: bool,
+    },
     /// There is no task yet.
     Pending,
     /// The task has not passed its health check yet. An earlier one may have failed.
@@ -32,13 +35,14 @@ pub(crate) enum Deployment {
     /// The task has passed its health check.
     Healthy,
     /// There is no task, or its tasks keep failing.
-    Down { reason: String },
+    Down { reason: String, is_uninstall: bool },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FailedTask {
     id: String,
     message: String,
+    is_uninstall: bool,
 }
 
 /// Follows a deployment over several requests. Marathon launches the next task about a second after
@@ -58,6 +62,7 @@ impl DeploymentWatch {
         {
             return Deployment::Down {
                 reason: failure.message.clone(),
+                is_uninstall: failure.is_uninstall,
             };
         }
         deployment
@@ -81,6 +86,15 @@ struct App {
     #[serde(default)]
     health_checks: Vec<IgnoredAny>,
     last_task_failure: Option<TaskFailure>,
+    #[serde(default)]
+    env: Environment,
+}
+
+#[derive(Default, Deserialize)]
+struct Environment {
+    /// Cosmos sets this to have the scheduler uninstall the service.
+    #[serde(rename = "SDK_UNINSTALL")]
+    uninstall: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -129,27 +143,34 @@ impl App {
         };
         let active: Vec<&Task> = self.tasks.iter().filter(is_active).collect();
         let is_healthy = self.tasks_healthy > 0 || self.health_checks.is_empty();
+        let is_uninstall = self.env.uninstall.is_some();
         let failure = self
             .last_task_failure
             .filter(|failure| failure.version >= current);
         let failure = failure.map(|failure| FailedTask {
             id: failure.task_id,
             message: one_line(&failure.message),
+            is_uninstall,
         });
         if active
             .iter()
             .any(|task| task.version.is_some_and(|version| version < current))
         {
-            return Deployment::Outdated { is_healthy };
+            return Deployment::Outdated {
+                is_healthy,
+                is_uninstall,
+            };
         }
         match (active.is_empty(), failure) {
             (false, _) if is_healthy => Deployment::Healthy,
             (false, failure) => Deployment::Starting { failure },
             (true, _) if self.instances == 0 => Deployment::Down {
                 reason: "the app is suspended".to_owned(),
+                is_uninstall,
             },
             (true, Some(failure)) => Deployment::Down {
                 reason: failure.message,
+                is_uninstall,
             },
             (true, None) => Deployment::Pending,
         }
@@ -169,6 +190,12 @@ impl Deployment {
             service.replace('/', "_")
         );
         match self {
+            Deployment::Outdated {
+                is_uninstall: true, ..
+            } => format!(
+                "An uninstall of '{service}' is pending, since Marathon has not restarted the scheduler yet.\n\
+                 - To go on with it and DELETE ALL DATA, run `dcos marathon app restart --force /{service}`"
+            ),
             Deployment::Outdated { .. } => format!(
                 "DC/OS has options that the scheduler has not received, since Marathon has not restarted it yet.\n\
                  - If that takes more than a minute, run `dcos marathon app restart --force /{service}`"
@@ -188,10 +215,21 @@ impl Deployment {
                  - It finds a new scheduler within half a minute. If the scheduler's agent has died, Marathon \
                  starts another one after five minutes"
             ),
-            Deployment::Down { reason } => format!(
-                "The scheduler of '{service}' does not start. Marathon reports: {reason}\n{read_log}\n\
-                 - Correct its options with `update start`. Members that run are not affected"
-            ),
+            Deployment::Down {
+                reason,
+                is_uninstall,
+            } => {
+                let effect = if *is_uninstall {
+                    "That takes back the pending uninstall, so repeat the uninstall afterwards"
+                } else {
+                    "Members that run are not affected"
+                };
+                format!(
+                    "The scheduler of '{service}' does not start. Marathon reports: {}.\n{read_log}\n\
+                     - Correct its options with `update start`. {effect}",
+                    reason.trim_end_matches('.')
+                )
+            }
         }
     }
 }
@@ -230,6 +268,7 @@ mod tests {
         FailedTask {
             id: id.to_owned(),
             message: "exit 64".to_owned(),
+            is_uninstall: false,
         }
     }
 
@@ -243,6 +282,25 @@ mod tests {
             matches!(watch.observe(starting), Deployment::Down { .. })
         });
         assert_eq!(is_down, [false, false, false, true]);
+    }
+
+    #[test]
+    fn advice_names_a_pending_uninstall() {
+        let outdated =
+            json!([{"state": "TASK_RUNNING", "version": "2027-01-02T09:00:00Z"}]);
+        for (instances, tasks) in [(1, outdated), (0, json!([]))] {
+            for (env, is_named) in
+                [(json!({}), false), (json!({"SDK_UNINSTALL": "true"}), true)]
+            {
+                let app = json!({
+                    "instances": instances, "tasks": tasks, "env": env,
+                    "versionInfo": {"lastConfigChangeAt": "2027-01-02T10:00:00Z"},
+                });
+                let app = serde_json::from_value::<App>(app).unwrap();
+                let advice = app.deployment().explain("etcd");
+                assert_eq!(advice.contains("uninstall"), is_named, "{advice}");
+            }
+        }
     }
 
     #[test]
@@ -260,6 +318,7 @@ mod tests {
                 Some(NEW),
                 Deployment::Down {
                     reason: "exit 64".to_owned(),
+                    is_uninstall: false,
                 },
             ),
             (json!([]), 0, Some(OLD), Deployment::Pending),
@@ -269,19 +328,26 @@ mod tests {
                 Some(NEW),
                 Deployment::Down {
                     reason: "exit 64".to_owned(),
+                    is_uninstall: false,
                 },
             ),
             (
                 json!([running(OLD)]),
                 0,
                 None,
-                Deployment::Outdated { is_healthy: false },
+                Deployment::Outdated {
+                    is_healthy: false,
+                    is_uninstall: false,
+                },
             ),
             (
                 json!([running(OLD)]),
                 1,
                 None,
-                Deployment::Outdated { is_healthy: true },
+                Deployment::Outdated {
+                    is_healthy: true,
+                    is_uninstall: false,
+                },
             ),
             (
                 json!([running(NEW)]),

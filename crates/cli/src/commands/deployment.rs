@@ -86,9 +86,10 @@ pub(super) async fn wait_until_replaceable(
         let limit = match deployment {
             Deployment::Healthy => Duration::ZERO,
             // Marathon may be just about to launch or kill a task. If it has not by then, it is stuck.
-            Deployment::Down { .. } | Deployment::Outdated { is_healthy: true } => {
-                RELAUNCHED_WITHIN
-            }
+            Deployment::Down { .. }
+            | Deployment::Outdated {
+                is_healthy: true, ..
+            } => RELAUNCHED_WITHIN,
             Deployment::Pending
             | Deployment::Starting { .. }
             | Deployment::Outdated { .. } => AWAY_FOR,
