@@ -150,9 +150,9 @@ pub(crate) async fn change(
             .iter()
             .map(|change| change.option)
             .collect();
-        if !matches!(sent.wanted, Wanted::Previous)
+        if let Wanted::Merged(body) | Wanted::Only(body) = sent.wanted
             && let Err((option, reason)) =
-                Box::pin(super::resources::validate(&options, &names)).await
+                Box::pin(super::resources::validate(&options, body, &names)).await
         {
             return Err(refused(
                 StatusCode::CONFLICT,

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use etcd_config::Options;
+use etcd_config::load::Origin;
+use etcd_config::{GivenOptions, Options};
 use tokio::time::timeout;
 
 use crate::adapters::secrets;
@@ -12,8 +13,11 @@ use crate::controllers::workers::probe_store;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the first changed option whose file or store cannot be read, and why.
+///
+/// `stored` is what the update would store. Options that only a start applies are in `request` alone.
 pub(super) async fn validate(
-    options: &Options,
+    stored: &Options,
+    request: &[u8],
     changed: &[&str],
 ) -> Result<(), (&'static str, String)> {
     // Only the next scheduler has the new account, and so access to its secrets.
@@ -23,6 +27,8 @@ pub(super) async fn validate(
     {
         return Ok(());
     }
+    let request = GivenOptions::parse(request, &Origin::Request).unwrap_or_default();
+    let options = &request.applied_to(stored);
     let etcd = &options.etcd;
     for (option, place) in [
         ("etcd.root_password", &etcd.root_password),
@@ -63,6 +69,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn an_option_that_only_a_start_applies_is_read_from_the_request() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/key", listener.local_addr().unwrap());
+        drop(listener);
+        let request = serde_json::json!({"etcd": {"tls_ca_key_uri": url}}).to_string();
+        let option = "etcd.tls_ca_key_uri";
+        let result = validate(&Options::default(), request.as_bytes(), &[option]).await;
+        assert_eq!(result.unwrap_err().0, option);
+    }
+
+    #[tokio::test]
     async fn only_what_has_changed_must_be_readable() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("missing");
@@ -70,10 +87,13 @@ mod tests {
         options.backup.store = Some(format!("file://{}", missing.display()));
         options.etcd.root_password = Some(missing.display().to_string());
         for option in ["backup.store", "etcd.root_password"] {
-            assert_eq!(validate(&options, &[option]).await.unwrap_err().0, option);
+            assert_eq!(
+                validate(&options, b"{}", &[option]).await.unwrap_err().0,
+                option
+            );
         }
-        validate(&options, &["node.count"]).await.unwrap();
+        validate(&options, b"{}", &["node.count"]).await.unwrap();
         std::fs::create_dir(missing).unwrap();
-        validate(&options, &["backup.store"]).await.unwrap();
+        validate(&options, b"{}", &["backup.store"]).await.unwrap();
     }
 }
