@@ -31,6 +31,9 @@ pub(super) async fn build(
     warnings.extend(without_place(published, target));
 
     warnings.extend(backup_warnings(state, options, target).await);
+    if is_on_dcos {
+        warnings.extend(store_owner_warning(changes, options));
+    }
     let mut preview = ChangePreview::from(TargetChange {
         target_id: proposal.wanted.id().0,
         previous_id: published.target_id.0.clone(),
@@ -162,6 +165,19 @@ async fn backup_warnings(
     warnings
 }
 
+/// Marathon runs the scheduler as `service.user` too, and nothing changes the owner of its files.
+fn store_owner_warning(changes: &[Change], options: &Options) -> Option<String> {
+    let directory = options.backup.store.as_ref()?.strip_prefix("file://")?;
+    let is_changed = |option| changes.iter().any(|change| change.option == option);
+    is_changed("service.user").then(|| {
+        format!(
+            "service.user: the scheduler will run as {} too. Its backups fail until that user can \
+             read and write everything in {directory}",
+            options.service.user
+        )
+    })
+}
+
 /// Tells of new pods that no agent can have. With other constraints, that is seen only later.
 fn without_place(published: &Published, wanted: &Target) -> Option<String> {
     let present = &published.target;
@@ -193,6 +209,22 @@ mod tests {
         assert!(said.contains("2 of 5 pods cannot be placed"), "{said}");
         published.room = Some(5);
         assert_eq!(without_place(&published, &wanted), None);
+    }
+
+    #[test]
+    fn another_user_must_be_able_to_write_a_directory_store() {
+        for (store, user, is_warned) in [
+            ("file:///backups", "nobody", true),
+            ("file:///backups", "root", false),
+            ("s3://backups", "nobody", false),
+        ] {
+            let mut options = Options::default();
+            options.backup.store = Some(store.to_owned());
+            options.service.user = user.to_owned();
+            let changes = etcd_config::changes(&Options::default(), &options);
+            let warning = store_owner_warning(&changes, &options);
+            assert_eq!(warning.is_some(), is_warned, "{store} {user}");
+        }
     }
 
     #[test]
