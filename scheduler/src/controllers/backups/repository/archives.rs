@@ -175,6 +175,8 @@ impl Repository {
                 self.update(manifest, |manifest| manifest.doubt = None)
                     .await?;
             }
+            // A listing that began earlier brings the doubt back. One that fails is reported by itself.
+            let _ = self.listed().await;
         }
         Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
     }

@@ -36,6 +36,52 @@ async fn a_backup_that_ends_during_a_look_is_listed() {
     assert_eq!(list.unwrap().backups, [begun]);
 }
 
+#[tokio::test]
+async fn an_earlier_listing_does_not_undo_an_acceptance() {
+    let state = tempfile::tempdir().unwrap();
+    let published = samples::published(&samples::healthy_model());
+    let backups = backups(state.path(), published);
+    let repository = &backups.repository;
+    let store = repository.store().await.unwrap();
+    let manifest = Manifest {
+        cluster_id: repository.context.cluster_id(),
+        ..Manifest::default()
+    };
+    write(&store, 0, manifest.clone()).await;
+    let doubt = Some(etcd_backup::doubt::Doubt {
+        better: repository.manifests().await.remove(0).id,
+        why: "it has no keys".to_owned(),
+        begins_anew: false,
+    });
+    write(&store, 1, Manifest { doubt, ..manifest }).await;
+    let stale = repository.manifests().await;
+    let id = stale[1].id.clone();
+    let is_doubted = || {
+        repository
+            .catalog()
+            .get(&id)
+            .unwrap()
+            .manifest
+            .doubt
+            .is_some()
+    };
+    assert!(is_doubted());
+
+    let listing = repository.listing_backups.lock().await;
+    let end_listing = async {
+        while is_doubted() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        repository.state().set_backups(stale, samples::NOW.0);
+        drop(listing);
+    };
+    let end_listing = timeout(Duration::from_secs(30), end_listing);
+    let (accepted, ended) = tokio::join!(repository.accept(&id), end_listing);
+    accepted.unwrap();
+    ended.unwrap();
+    assert!(!is_doubted());
+}
+
 /// A scheduler after this one reads them from its own disk.
 #[tokio::test]
 async fn manifests_are_read_once() {
