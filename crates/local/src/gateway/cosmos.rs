@@ -311,7 +311,7 @@ fn rendered(
 ) -> Result<Value, Problem> {
     if call.is_strict() {
         return render::app_by_schema(package, options, app_id, source)
-            .map_err(|error| refused(error).with_schema_warning());
+            .map_err(|error| refused(error).into_strict());
     }
     let app = render::app(package, options, app_id, source).map_err(refused)?;
     let given = render::resolved(package, options).map_err(refused)?;

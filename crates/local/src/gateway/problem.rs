@@ -17,6 +17,8 @@ pub(super) struct Problem {
     data: Value,
 }
 
+const MISMATCH: &str = "Options JSON failed validation";
+
 impl Problem {
     pub(super) fn new(kind: &'static str, message: impl Into<String>) -> Self {
         Problem {
@@ -35,9 +37,11 @@ impl Problem {
         Problem { data, ..self }
     }
 
-    /// Cosmos lists a warning before the errors of a schema, since it does not know the keyword `media`.
-    pub(super) fn with_schema_warning(mut self) -> Self {
+    /// Cosmos' message names no reason. It lists a warning before the errors of a schema, since it does not
+    /// know the keyword `media`.
+    pub(super) fn into_strict(mut self) -> Self {
         if let Some(Value::Array(reports)) = self.data.get_mut("errors") {
+            MISMATCH.clone_into(&mut self.message);
             reports.insert(
                 0,
                 json!({"level": "warning", "message": "the keyword media is ignored"}),
@@ -54,9 +58,12 @@ impl Problem {
         Self::mismatch(errors.collect())
     }
 
-    /// Pairs of an option and what is wrong with it. As with Cosmos, the message names none of them.
+    /// Pairs of an option and what is wrong with it. The `dcos` client prints only the message.
     pub(super) fn mismatch(errors: Vec<(&str, String)>) -> Self {
+        let mut message = format!("{MISMATCH}:");
         let reports = errors.into_iter().map(|(option, error)| {
+            message.push('\n');
+            message.push_str(&error);
             let pointer = match option {
                 "" => String::new(),
                 option => format!("/{}", option.replace('.', "/")),
@@ -64,8 +71,7 @@ impl Problem {
             json!({"level": "error", "instance": {"pointer": pointer}, "message": error})
         });
         let reports: Vec<Value> = reports.collect();
-        Problem::new("JsonSchemaMismatch", "Options JSON failed validation")
-            .with(json!({"errors": reports}))
+        Problem::new("JsonSchemaMismatch", message).with(json!({"errors": reports}))
     }
 }
 
