@@ -3,6 +3,7 @@
 use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
+use crate::changes::update::trial;
 use crate::changes::{
     agents, authentication, defragment, pause, replacement, restart, restore, uninstall,
     verification,
@@ -20,7 +21,6 @@ use crate::model::retries::Call;
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::places::{amounts, giving_back};
-use crate::procedure::trial;
 use crate::turn::decision::Decision;
 
 mod deadlines;

@@ -12,7 +12,6 @@ pub mod pause;
 pub mod planned_maintenance;
 pub mod replace;
 pub(crate) mod replacement;
-pub(crate) mod resize;
 pub mod restart;
 pub mod restore;
 pub(crate) mod rolling_restart;
@@ -26,11 +25,11 @@ pub mod verification;
 
 use etcd_launch::PodIndex;
 
+use crate::changes::update::rolling::{self, Due};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::record::Record;
 use crate::procedure::Procedure;
-use crate::procedure::rolling::{self, Due};
 use crate::turn::draft::Draft;
 
 /// The procedure behind a plan.

@@ -31,6 +31,7 @@ mod procedure;
 pub mod turn;
 pub mod view;
 
+pub use changes::update::rolling::restart_order;
 pub use commands::plan_commands;
 pub use health::{alarms, quorum};
 pub use members::adoption::adopt;
@@ -40,7 +41,6 @@ pub use model::{
 };
 pub use places::placing::{impossible, room_for_members};
 pub use places::release_guard::{ReleaseGround, release_ground};
-pub use procedure::rolling::restart_order;
 pub use turn::decision;
 pub use view::plans;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::changes::update::rolling;
 use crate::changes::{
     self, authentication, corruption, decommission, defragment, downgrade, pause,
     planned_maintenance, replacement, restart, restore, rotate_ca, uninstall, update,
@@ -19,7 +20,6 @@ use crate::model::observed::MesosLink;
 use crate::model::time::Turn;
 use crate::offers;
 use crate::places::{giving_back, placing, reserving, surplus};
-use crate::procedure::rolling;
 use crate::turn::decision::Decision;
 use crate::turn::draft::Draft;
 use crate::view::explain;

@@ -12,9 +12,6 @@ use crate::model::target::{Recipe, Target};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
-pub(crate) mod rolling;
-pub(crate) mod trial;
-
 /// A procedure that operators see as a plan. What it does not say is as in most plans.
 pub(crate) trait Procedure {
     // When it is due.

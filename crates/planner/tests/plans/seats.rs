@@ -30,10 +30,14 @@ fn no_procedure_for_wishes_writes_a_duty() {
     ];
     let all = sources("src");
     for procedure in for_wishes {
-        let file = format!("/{procedure}.rs");
-        let (name, text) = all.iter().find(|(name, _)| name.ends_with(&file)).unwrap();
-        for way in [".duty=Duty", ".duty.serve(", ".duty.choose"] {
-            assert!(!text.contains(way), "{name} has {way}");
+        let (file, directory) = (format!("/{procedure}.rs"), format!("/{procedure}/"));
+        let mut files = all.clone();
+        files.retain(|(name, _)| name.ends_with(&file) || name.contains(&directory));
+        assert!(!files.is_empty(), "{procedure}");
+        for (name, text) in files {
+            for way in [".duty=Duty", ".duty.serve(", ".duty.choose"] {
+                assert!(!text.contains(way), "{name} has {way}");
+            }
         }
     }
 }

@@ -4,13 +4,13 @@
 use etcd_launch::PodIndex;
 
 use super::step;
+use crate::changes::update::rolling;
 use crate::changes::{self, decommission, upgrade};
 use crate::health::{alarms, defragmenting, member_list};
 use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
 use crate::model::record::Stage;
 use crate::model::time::Timestamp;
-use crate::procedure::rolling;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 

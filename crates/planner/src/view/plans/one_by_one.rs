@@ -8,13 +8,13 @@ use super::{
     PhaseView, Status, StepView, Strategy, agents, interruption, not_started, phase,
     step_name,
 };
+use crate::changes::update::rolling;
 use crate::changes::{self, decommission};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::Seat;
-use crate::procedure::rolling;
 use crate::view::kept_volumes;
 use crate::words::WaitingReason;
 

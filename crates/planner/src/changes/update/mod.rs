@@ -2,12 +2,16 @@
 //!
 //! A member that does not become healthy returns to its old recipe, and the others keep theirs.
 
+mod resize;
+pub(crate) mod rolling;
+pub(crate) mod trial;
+
 use std::time::Duration;
 
 use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
-use crate::changes::{authentication, replacement, resize, upgrade};
+use crate::changes::{authentication, replacement, upgrade};
 use crate::health::{links, member_list, quorum};
 use crate::members::recipe;
 use crate::model::Model;
@@ -18,7 +22,7 @@ use crate::model::record::{
 };
 use crate::model::target::{Recipe, Target};
 use crate::places::amounts;
-use crate::procedure::{Next, Procedure, rolling};
+use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 

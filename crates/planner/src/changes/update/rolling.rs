@@ -7,7 +7,6 @@
 use etcd_launch::PodIndex;
 
 use super::trial::{self, Tried};
-use super::{Next, Procedure};
 use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, member_list, quorum};
 use crate::members::{newest_data, recipe};
@@ -18,6 +17,7 @@ use crate::model::overrides::PlanName;
 use crate::model::record::{Failures, Record, Seat, StopCause};
 use crate::model::target::Recipe;
 use crate::places::amounts;
+use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
