@@ -208,7 +208,17 @@ fn no_message_is_split() {
 fn the_planners_state_has_one_writer() {
     const HISTORY: &[&str] = &["health/history.rs"];
     // Decoding an older format, and converting times between the clocks, change no state.
-    const OWNERS: [(&str, &[&str]); 6] = [
+    const OWNERS: [(&str, &[&str]); 8] = [
+        (
+            "updating",
+            &[
+                "update/state.rs",
+                "record/wish.rs",
+                "record/times.rs",
+                "model/programs.rs",
+            ],
+        ),
+        ("kept_back", &["update/state.rs", "model/record.rs"]),
         (
             "duty",
             &[

@@ -83,7 +83,7 @@ fn update_record(draft: &mut Draft<'_>) {
     reinstatement::reinstate_members(draft);
     newest_data::choose(draft);
     recipe::adopt_recipes(draft);
-    recipe::forget_failures(draft);
+    update::failure::clear_outdated(draft);
     // This comes before a lost founder is noticed, so that a cluster with quorum is never
     // given up.
     birth::look_for_quorum(draft);
@@ -137,7 +137,7 @@ fn restart_members(draft: &mut Draft<'_>) {
     restart::restart_one_pod(draft);
     authentication::switch(draft);
     rotate_ca::go_on(draft);
-    update::watch(draft);
+    update::observe(draft);
     let due = changes::all_due(draft);
     rolling::restart_one_pod(draft, due);
 }
@@ -154,5 +154,6 @@ fn use_offers(draft: &mut Draft<'_>) {
     placing::place_pods(draft);
     birth::fix_founders(draft);
     launching::launch_pods(draft);
+    update::failure::reject_failed_resizes(draft);
     verification::launch(draft);
 }

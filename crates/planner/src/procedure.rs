@@ -106,6 +106,8 @@ pub(crate) trait Procedure {
 pub(crate) enum Next {
     /// It is restarted, with another recipe if there is one.
     Restart(Option<Box<Recipe>>),
+    /// Its member is replaced by one on a new volume.
+    Move,
     /// It runs on for now.
     Wait,
 }

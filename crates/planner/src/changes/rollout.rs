@@ -1,14 +1,9 @@
-//! What the rollout of a target will do, by the rules of the procedures that carry it out.
-
-use std::iter::successors;
+//! What the rollout of a target will do, as released types. `update/preview.rs` finds it out.
 
 use etcd_launch::PodIndex;
 
 use crate::changes::update;
-use crate::members::recipe;
 use crate::model::Model;
-use crate::model::record::Seat;
-use crate::places::amounts;
 
 /// What happens to one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,69 +69,5 @@ pub struct Rollout {
 /// Needs only the target, the persisted state and the members' agents, so it also works without a running scheduler.
 #[must_use]
 pub fn predict(model: &Model) -> Rollout {
-    let (record, target) = (&model.record, &model.target);
-    let staying = || {
-        record.seats.iter().filter(|(pod, seat)| {
-            !pod.is_leaving() && target.wants(*pod) && seat.launch.is_some()
-        })
-    };
-    let members: Vec<MemberChange> = staying()
-        .map(|(pod, seat)| {
-            let is_replaced = update::is_misplaced(model, seat);
-            let is_updated = update::differs(model, seat) && !is_replaced;
-            MemberChange {
-                pod,
-                is_replaced,
-                restarts: usize::from(is_updated) + tls_rounds(model, seat),
-            }
-        })
-        .filter(|member| member.is_replaced || member.restarts > 0)
-        .collect();
-    let count = |holds: fn(&Model, &Seat) -> bool| {
-        staying().filter(|(_, seat)| holds(model, seat)).count()
-    };
-    let prerequisites = [
-        (
-            Prerequisite::NewMembers,
-            staying().count() < usize::from(target.members),
-        ),
-        (
-            Prerequisite::Backup,
-            record.cluster.is_formed() && !recipe::has_begun(record, &target.program),
-        ),
-        (Prerequisite::Resources, count(grows_in_place) > 0),
-        (Prerequisite::Volumes, count(update::is_misplaced) > 0),
-        (
-            Prerequisite::CanaryApproval,
-            target.update_strategy.has_canary() && count(update::differs) > 1,
-        ),
-        (
-            Prerequisite::ClientApproval,
-            recipe::tls_of_new_members(model, record) != target.tls,
-        ),
-    ];
-    Rollout {
-        members,
-        prerequisites: prerequisites
-            .into_iter()
-            .filter_map(|(prerequisite, applies)| applies.then_some(prerequisite))
-            .collect(),
-    }
-}
-
-fn tls_rounds(model: &Model, seat: &Seat) -> usize {
-    let (current, goal) = (seat.wish.recipe.as_ref(), model.target.tls);
-    successors(current.map(|recipe| recipe.tls), |stage| {
-        Some(stage.towards(goal))
-    })
-    .take_while(|stage| *stage != goal)
-    .count()
-}
-
-fn grows_in_place(model: &Model, seat: &Seat) -> bool {
-    let resize = seat.placement.as_ref().zip(amounts::wanted(model, seat));
-    !update::is_misplaced(model, seat)
-        && resize.is_some_and(|(placement, needs)| {
-            !amounts::lacking(placement, &needs).is_empty()
-        })
+    update::preview::dry_run(model)
 }

@@ -140,20 +140,6 @@ pub(crate) fn adopt_recipes(draft: &mut Draft<'_>) {
     }
 }
 
-/// A failed target is forgotten once the member runs with another one. So an operator who
-/// mends something and wants the same target again gets another try.
-pub(crate) fn forget_failures(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let (model, seat) = (draft.model, draft.seat(index));
-        let kept = seat.wish.kept_back.as_ref();
-        if kept.is_some_and(|kept| kept.target != model.target_id)
-            && model.target.is_recipe_of(seat)
-        {
-            draft.seat_mut(index).wish.kept_back = None;
-        }
-    }
-}
-
 /// The pod on which the update has failed, and why.
 pub(crate) fn failed<'r>(
     model: &Model,

@@ -148,9 +148,6 @@ pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Time
     };
     let since = *resize.missing_since.get_or_insert(offered);
     if offered.since(since) >= NOT_RESERVED_AFTER {
-        if let Some(updating) = &mut seat.wish.updating {
-            updating.needs = None;
-        }
         refuse(
             draft,
             index,

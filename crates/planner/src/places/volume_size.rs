@@ -71,11 +71,8 @@ pub(crate) fn resize_volume(
         note_missing(draft, index, offer.received);
         if is_late {
             // Another attempt would also stop the member without success.
-            let (target, why) = (
-                &draft.model.target_id,
-                cause!("the volume could not be resized to {}{refusal}", to.volume),
-            );
-            draft.seat_mut(index).keep_back(target, why.into(), true);
+            let why = cause!("the volume could not be resized to {}{refusal}", to.volume);
+            draft.failed_resizes.push((index, why));
         }
         return true;
     }

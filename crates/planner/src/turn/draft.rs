@@ -15,7 +15,7 @@ use crate::model::refusal::OfferRefusal;
 use crate::model::retries::{Call, OperationKind};
 use crate::model::time::{FreshNames, Timestamp, Turn};
 use crate::turn::decision::{Decision, Judged};
-use crate::words::WaitingReason;
+use crate::words::{Cause, WaitingReason};
 
 /// The unchanged model, and the record, effects and reasons as they develop.
 pub(crate) struct Draft<'m> {
@@ -36,6 +36,8 @@ pub(crate) struct Draft<'m> {
     pub(crate) keeps_offers: bool,
     /// Whether declined offers are needed again for a new purpose.
     pub(crate) wants_declined_offers: bool,
+    /// The volumes that could not be resized in this pass, and why. Each is a failure of the update.
+    pub(crate) failed_resizes: Vec<(PodIndex, Cause)>,
     wake_at: Option<Timestamp>,
 }
 
@@ -63,6 +65,7 @@ impl<'m> Draft<'m> {
             judged: Judged::default(),
             keeps_offers: false,
             wants_declined_offers: false,
+            failed_resizes: Vec::new(),
             wake_at: None,
         }
     }

@@ -6,7 +6,9 @@
 
 use etcd_launch::PodIndex;
 
-use super::trial::{self, Tried};
+use super::state::{Input, Restart};
+use super::trial::{self, TrialPermit, Tried};
+use super::{apply, failure, moving};
 use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, member_list, quorum};
 use crate::members::{newest_data, recipe};
@@ -14,7 +16,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::observed::TaskState;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Failures, Record, Seat, StopCause};
+use crate::model::record::{Record, Seat, StopCause};
 use crate::model::target::Recipe;
 use crate::places::amounts;
 use crate::procedure::{Next, Procedure};
@@ -58,32 +60,35 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     if let Tried::Refused(why) = tried {
         match plan {
             PlanName::Update => {
-                let (target, why) = (
-                    &draft.model.target_id,
-                    cause!(
-                        "etcd refused the new options before the member was changed: \
-                     {why}"
-                    ),
+                let why = cause!(
+                    "etcd refused the new options before the member was changed: {why}"
                 );
-                draft.seat_mut(index).keep_back(target, why.into(), true);
+                failure::reject(draft, index, &why.to_string());
             }
             // Only an operator's certificate was tried, which can be corrected.
             _ => draft.poll(index, WaitingReason::NoCertificates { why }),
         }
     } else if let Some(why) = obstacle(draft, index) {
         draft.wait(index, WaitingReason::WaitingForOthers { why });
-        if tried == Tried::GoOn {
+        if matches!(tried, Tried::GoOn(_)) {
             draining::begin_early(draft, index);
         }
-    } else if tried == Tried::GoOn
-        && let Next::Restart(recipe) = procedure.prepare(draft, index)
-    {
-        restart(draft, index, recipe);
+    } else if let Tried::GoOn(permit) = tried {
+        match procedure.prepare(draft, index) {
+            Next::Restart(recipe) => restart(draft, index, recipe, permit),
+            Next::Move => moving::begin(draft, index, permit),
+            Next::Wait => {}
+        }
     }
 }
 
 /// From now on the pod is launched with this recipe, if there is one.
-fn restart(draft: &mut Draft<'_>, index: PodIndex, recipe: Option<Box<Recipe>>) {
+fn restart(
+    draft: &mut Draft<'_>,
+    index: PodIndex,
+    recipe: Option<Box<Recipe>>,
+    permit: TrialPermit,
+) {
     if draft.seat(index).runs() {
         stopping::stop(draft, index, StopCause::Roll);
     }
@@ -91,12 +96,12 @@ fn restart(draft: &mut Draft<'_>, index: PodIndex, recipe: Option<Box<Recipe>>) 
     let Some(recipe) = recipe.filter(|_| !seat.runs() || is_stopping(seat)) else {
         return;
     };
-    let now = draft.now();
-    let needs = amounts::begin(draft, index);
-    let seat = draft.seat_mut(index);
-    seat.failures = Failures::default();
-    let from = seat.wish.recipe.replace(*recipe);
-    seat.begin_update(now, from, needs);
+    let restart = Restart {
+        at: draft.now(),
+        recipe: *recipe,
+        previous_needs: amounts::begin(draft, index),
+    };
+    apply(draft, index, Input::Restart(permit, Box::new(restart)));
 }
 
 /// Whether the pod's task is being stopped for one of these restarts.

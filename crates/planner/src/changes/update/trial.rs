@@ -29,11 +29,15 @@ const GO_ON_AFTER: Duration = Duration::from_secs(180);
 /// How long a refusal is valid. After that, an operator who tries again gets a new check.
 const REFUSAL_HOLDS_FOR: Duration = Duration::from_secs(30);
 
+/// The permission to change one member in this pass. Only this module can create it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TrialPermit(());
+
 /// Whether a member may be restarted with the target's recipe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Tried {
     /// The check passed, or is not possible.
-    GoOn,
+    GoOn(TrialPermit),
     /// The agent has not answered yet.
     Waits,
     /// etcd ended with an error during the check.
@@ -49,7 +53,7 @@ pub(crate) fn try_recipe(
     recipe: Option<&Recipe>,
 ) -> Tried {
     let Some(recipe) = recipe.or(draft.seat(index).wish.recipe.as_ref()).cloned() else {
-        return Tried::GoOn;
+        return Tried::GoOn(TrialPermit(()));
     };
     let cannot_sign = draft.model.observed.cannot_sign.as_ref();
     let needs_some = recipe.tls.has_certificates() && !draft.model.target.members_sign;
@@ -59,7 +63,7 @@ pub(crate) fn try_recipe(
         return Tried::Waits;
     }
     let Some(request) = request(draft, index, plan, recipe) else {
-        return Tried::GoOn;
+        return Tried::GoOn(TrialPermit(()));
     };
     let now = draft.now();
     let known = draft.model.seen(index).trial.as_ref();
@@ -71,13 +75,13 @@ pub(crate) fn try_recipe(
             let holds = now.since(trial.last_asked) < REFUSAL_HOLDS_FOR;
             match &trial.verdict {
                 Some(TrialVerdict::Taken | TrialVerdict::NotTried { .. }) => {
-                    return Tried::GoOn;
+                    return Tried::GoOn(TrialPermit(()));
                 }
                 Some(TrialVerdict::Refused { why }) if holds => {
                     return Tried::Refused(why.clone());
                 }
                 Some(TrialVerdict::Refused { .. }) => now,
-                None if gives_up => return Tried::GoOn,
+                None if gives_up => return Tried::GoOn(TrialPermit(())),
                 // A program that cannot be downloaded now could not be downloaded after
                 // the stop either.
                 Some(TrialVerdict::NotHad { .. }) | None => {

@@ -5,12 +5,9 @@ use std::collections::BTreeSet;
 use etcd_launch::{LogPosition, MemberId, PodGeneration, PodIndex, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Duty, Failures, KeptBack, Launch, LaunchEnd, Membership, PlaceNotes, Placement,
-    TargetId, Updating, Wish,
-};
+use super::{Duty, Failures, Launch, LaunchEnd, Membership, PlaceNotes, Placement, Wish};
 use crate::model::offer::Hostname;
-use crate::model::target::{Needs, Recipe};
+use crate::model::target::Recipe;
 use crate::model::time::Timestamp;
 
 /// A pod has one seat, and two while a new member joins beside the old one.
@@ -120,27 +117,6 @@ impl Seat {
         launch.is_some_and(|launch| launch.stop_asked.is_some())
     }
 
-    /// Notes that an update begins, and what a rollback returns to. If the last update did not
-    /// become healthy, that is what the member had before that one.
-    pub(crate) fn begin_update(
-        &mut self,
-        since: Timestamp,
-        from: Option<Recipe>,
-        needs: Option<Needs>,
-    ) -> &mut Updating {
-        let (from, needs) = match self.wish.updating.take() {
-            Some(last) => (last.from, last.needs.or(needs)),
-            None => (from, needs),
-        };
-        self.wish.updating.insert(Updating {
-            since,
-            generation: self.generation,
-            from,
-            needs,
-            moves: false,
-        })
-    }
-
     /// How the newest launch has ended. `None` while it runs.
     pub(crate) fn last_end(&self) -> Option<&LaunchEnd> {
         self.launch.as_ref()?.end.as_ref()
@@ -149,16 +125,6 @@ impl Seat {
     /// Whether the member has to make way for another one.
     pub fn is_to_be_replaced(&self) -> bool {
         !matches!(self.duty, Duty::Serve | Duty::ServeOn(_))
-    }
-
-    /// This target is not tried on the pod again.
-    pub(crate) fn keep_back(&mut self, target: &TargetId, why: String, went_back: bool) {
-        let target = target.clone();
-        self.wish.kept_back = Some(KeptBack {
-            target,
-            why,
-            went_back,
-        });
     }
 
     /// The host of its place.

@@ -1,0 +1,78 @@
+//! How an update fails. A failure is persisted with its cause, and keeps every other member from being changed.
+
+use etcd_launch::PodIndex;
+
+use super::apply;
+use super::state::Input;
+use crate::changes::upgrade;
+use crate::members::recipe;
+use crate::model::target::Recipe;
+use crate::turn::draft::Draft;
+
+/// Ends the update of a member that does not work with its new configuration.
+pub(super) fn fail(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
+    let why = cause.to_owned();
+    let input = match (has_target_recipe(draft, pod), can_roll_back(draft, pod)) {
+        (true, true) => Input::RollBack(why),
+        (true, false) => Input::Halt(why),
+        (false, true) => Input::Revert,
+        (false, false) => Input::Finish,
+    };
+    apply(draft, pod, input);
+}
+
+/// Stops the update at a member that has nothing to undo.
+pub(super) fn reject(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
+    apply(draft, pod, Input::Reject(cause.to_owned()));
+}
+
+/// Another attempt would stop the member once more, with the same result.
+pub(crate) fn reject_failed_resizes(draft: &mut Draft<'_>) {
+    for (pod, cause) in std::mem::take(&mut draft.failed_resizes) {
+        reject(draft, pod, &cause.to_string());
+    }
+}
+
+/// Forgets a failed target once the member has the configuration of another one. An operator who corrects the cause,
+/// and then sets the same options again, gets a new attempt.
+pub(crate) fn clear_outdated(draft: &mut Draft<'_>) {
+    for pod in draft.seat_names() {
+        let (model, seat) = (draft.model, draft.seat(pod));
+        let failure = seat.wish.kept_back.as_ref();
+        let is_of_other_target =
+            failure.is_some_and(|failure| failure.target != model.target_id);
+        if is_of_other_target && model.target.is_recipe_of(seat) {
+            apply(draft, pod, Input::ClearFailure);
+        }
+    }
+}
+
+fn can_roll_back(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let Some(previous) = recipe::proven(draft.seat(pod)) else {
+        return false;
+    };
+    draft.model.target.update_rollback
+        && draft
+            .model
+            .observed
+            .why_not_at_hand(&previous.program)
+            .is_none()
+        && upgrade::may_be_given_again(draft, pod, &previous.program)
+}
+
+/// Whether the member's configuration is that of the current target, and not left from an earlier one.
+fn has_target_recipe(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let seat = draft.seat(pod);
+    let Some(current) = &seat.wish.recipe else {
+        return false;
+    };
+    let wanted = draft.model.target.recipe_for(seat);
+    if *current == wanted {
+        return true;
+    }
+    // A member that is down gets the target's options before it may get the target's etcd.
+    recipe::proven(seat).is_some_and(|previous| {
+        let program = previous.program.clone();
+        *current == Recipe { program, ..wanted }
+    })
+}

@@ -1,0 +1,73 @@
+//! The state `Observing`: a voter runs with the new configuration, and either proves healthy or fails.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::state::Input;
+use super::{apply, failure};
+use crate::health::{links, member_list, quorum};
+use crate::members::recipe;
+use crate::model::record::Seat;
+use crate::turn::draft::Draft;
+use crate::words::{Cause, WaitingReason};
+
+/// No update times out this soon after a subscription, while Mesos may still be reporting the tasks.
+const RECONCILIATION_TIME: Duration = Duration::from_secs(30);
+
+/// A member has failed if its peers cannot connect to it after it has answered for this long.
+const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
+    if member_list::is_settled(draft, pod) {
+        return finish_once_peers_connect(draft, pod);
+    }
+    if let Some(since) = draft.model.seen(pod).answering_since {
+        let settles_at = since.plus(member_list::SETTLED_AFTER);
+        if settles_at > draft.now() {
+            draft.wake_at(settles_at);
+        }
+    }
+    if let Some(cause) = recipe::failing(draft, pod).or_else(|| timeout(draft, pod)) {
+        failure::fail(draft, pod, &cause.to_string());
+    }
+}
+
+/// A member whose peer port accepts nobody still serves, through the connections that it opens itself. If all members
+/// got that configuration, none could reach another.
+fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: PodIndex) {
+    if may_affect_peers(draft.seat(pod))
+        && let Some(why) = links::unconfirmed(draft.model, pod)
+    {
+        let has_had_time = quorum::has_answered_for(draft, pod, PEER_CONNECT_TIMEOUT);
+        match links::failed(draft.model).find(|link| link.to == pod) {
+            Some(link) if has_had_time => failure::fail(draft, pod, &link.cause),
+            _ => draft.wait(pod, WaitingReason::WaitingForOthers { why }),
+        }
+    } else {
+        apply(draft, pod, Input::Finish);
+    }
+}
+
+fn may_affect_peers(seat: &Seat) -> bool {
+    let (Some(old), Some(new)) = (recipe::proven(seat), &seat.wish.recipe) else {
+        return false;
+    };
+    old.tls.peer_scheme() != new.tls.peer_scheme()
+        || old.tuning.extra_flags != new.tuning.extra_flags
+}
+
+/// The cause of the failure, once `service.update_timeout` has passed.
+fn timeout(draft: &mut Draft<'_>, pod: PodIndex) -> Option<Cause> {
+    let (model, now) = (draft.model, draft.now());
+    let limit = Duration::from_millis(model.target.update_timeout_ms);
+    let since = draft.seat(pod).wish.updating.as_ref()?.since;
+    let reconciled_at = model.session()?.since.plus(RECONCILIATION_TIME);
+    let deadline = model.measured_since(since).plus(limit).max(reconciled_at);
+    if now < deadline {
+        draft.wake_at(deadline);
+        return None;
+    }
+    let seconds = limit.as_secs();
+    Some(cause!("the member was not healthy within {seconds} s"))
+}
