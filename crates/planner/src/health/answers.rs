@@ -4,7 +4,7 @@ use etcd_launch::{MemberId, PodIndex};
 
 use crate::health::{planned, quorum};
 use crate::model::Model;
-use crate::model::assessment::Assessment;
+use crate::model::assessment::{Assessment, Serves};
 use crate::model::observed::{MemberAnswer, Probe};
 
 /// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
@@ -85,7 +85,11 @@ fn is_majority(model: &Model, pods: &[PodIndex]) -> bool {
 fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<PodIndex> {
     let mut pods = unlisted(model, answer);
     let needs_proof = !pods.is_empty() && is_majority(model, &pods);
-    pods.retain(|pod| model.availability(*pod).serves().unwrap_or(needs_proof));
+    pods.retain(|pod| match model.availability(*pod).serves() {
+        Serves::Yes => true,
+        Serves::No => false,
+        Serves::Unknown => needs_proof,
+    });
     pods
 }
 

@@ -7,7 +7,7 @@ use etcd_launch::{Phase, PodIndex};
 
 use super::{certificates, quorum};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Availability};
+use crate::model::assessment::{Assessment, Availability, Serves};
 use crate::model::observed::{NoAnswer, TaskState};
 
 /// How long an executor's successful read counts. One message may be lost.
@@ -109,7 +109,7 @@ pub(crate) fn possible_quorum(
     let voting = model.record.seats.values().filter(|seat| seat.votes());
     let mut voters = quorum::voters(&model.record);
     voters.retain(|pod| {
-        !fenced.contains(pod) && model.availability(*pod).serves() != Some(false)
+        !fenced.contains(pod) && model.availability(*pod).serves() != Serves::No
     });
     if voters.len() < quorum::majority(voting.count())
         && !voters.iter().any(|pod| model.is_seen_serving(*pod))

@@ -9,7 +9,7 @@ use etcd_launch::{Phase, PodIndex};
 
 use crate::health::{alarms, availability, member_list, planned, quorum};
 use crate::model::Model;
-use crate::model::assessment::Availability;
+use crate::model::assessment::{Availability, Serves};
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberAnswer;
 use crate::model::record::Seat;
@@ -177,7 +177,7 @@ fn unplanned(
     match availability::of(model, pod) {
         Availability::RejectsScheduler => unobserved(Gap::NoAnswer),
         _ if has_answered && is_within(MISSED_PROBE) => unobserved(Gap::MissedProbe),
-        known if known.serves() != Some(false) => unobserved(Gap::NoAnswer),
+        known if known.serves() != Serves::No => unobserved(Gap::NoAnswer),
         _ => failing(match phase {
             None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,
             Some(Phase::EtcdStarted)

@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 
 use super::{assess, availability};
 use crate::model::Model;
-use crate::model::assessment::Availability;
+use crate::model::assessment::{Availability, Serves};
 
 /// Whether a member serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub fn of_member(model: &Model, index: PodIndex) -> Serving {
         Availability::ServesScheduler => Serving::Seen(Witness::Scheduler),
         Availability::RejectsScheduler => Serving::Seen(Witness::Refused),
         Availability::ServesExecutor => Serving::Seen(Witness::Executor),
-        other if other.serves().is_some() => {
+        other if other.serves() == Serves::No => {
             Serving::Absent(availability::describe(model, index))
         }
         _ => Serving::NotKnown(availability::describe(model, index)),

@@ -7,6 +7,16 @@ use etcd_launch::PodIndex;
 use crate::model::Model;
 use crate::model::member_status::MemberStatus;
 
+/// The three answers to whether a member serves clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Serves {
+    Yes,
+    /// Something was seen that rules it out.
+    No,
+    /// The scheduler has not seen the member yet, or cannot see it. It is neither healthy nor down.
+    Unknown,
+}
+
 /// The strongest current evidence on whether a member serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Availability {
@@ -36,17 +46,16 @@ pub(crate) struct MemberHealth {
 }
 
 impl Availability {
-    /// Seen to serve, seen not to, or unknown.
-    pub(crate) fn serves(self) -> Option<bool> {
+    pub(crate) fn serves(self) -> Serves {
         match self {
             Self::ServesScheduler | Self::RejectsScheduler | Self::ServesExecutor => {
-                Some(true)
+                Serves::Yes
             }
             Self::Stopped
             | Self::NotStarted
             | Self::AnswersWithoutQuorum
-            | Self::Unresponsive => Some(false),
-            Self::AgentUnreachable | Self::Silent => None,
+            | Self::Unresponsive => Serves::No,
+            Self::AgentUnreachable | Self::Silent => Serves::Unknown,
         }
     }
 
@@ -84,7 +93,7 @@ impl Assessment<'_> {
 
     /// Whether any source sees it serve. Only its status decides whether it counts for the quorum.
     pub(crate) fn is_seen_serving(&self, pod: PodIndex) -> bool {
-        self.availability(pod).serves() == Some(true)
+        self.availability(pod).serves() == Serves::Yes
     }
 
     pub(crate) fn has_quorum(&self) -> bool {

@@ -9,7 +9,7 @@ use super::saving;
 use crate::floor::stopping;
 use crate::health::{assess, availability, links, quorum, quorum_loss};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Availability};
+use crate::model::assessment::{Assessment, Availability, Serves};
 use crate::model::record::{Cluster, Restore, RestorePhase, RestoreStage, Seat};
 use crate::turn::draft::Draft;
 
@@ -171,8 +171,8 @@ pub(super) fn nobody_is_served(
     fenced: &[PodIndex],
 ) -> Result<(), String> {
     let named = |pod: PodIndex| match model.availability(pod).serves() {
-        None => format!("{pod} ({})", availability::describe(model, pod)),
-        Some(_) => pod.to_string(),
+        Serves::Unknown => format!("{pod} ({})", availability::describe(model, pod)),
+        Serves::Yes | Serves::No => pod.to_string(),
     };
     let pods = availability::possible_quorum(model, fenced);
     if pods.is_empty() {
@@ -224,7 +224,7 @@ pub(super) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
         let launch = model.running(*voter);
         model.record.volume_fault(*voter).is_some()
             && launch.is_some_and(|launch| model.clock.since(launch.issued) < USUAL_START)
-            && model.availability(*voter).serves().is_none()
+            && model.availability(*voter).serves() == Serves::Unknown
     });
     voters
 }
