@@ -44,6 +44,10 @@ pub struct Diagnostics {
     /// Set if the pre-issued certificate files are wrong. Executors before 1.5.0 do not check them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_error: Option<CertificateError>,
+    /// For how many milliseconds the member has served each of its executor's reads without delay. Unset if the last read
+    /// has failed or is late, and from executors before 1.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub serving_for_ms: Option<u64>,
 }
 
 /// A mistake in the files of `etcd.tls_certificate` and `etcd.tls_key`, which etcd reads at each handshake.

@@ -10,8 +10,9 @@ use etcd_admin::EtcdError;
 use etcd_admin::member::MemberClient;
 use etcd_launch::LogPosition;
 
-/// An older copy is accepted if it lacks only what came since the last look.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// An older copy is accepted if it lacks only what came since the last look. The scheduler probes as often,
+/// so the executor notices the same gaps in service.
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Load balancers should get a member back soon after it serves.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 

@@ -70,6 +70,16 @@ pub struct MesosReporter {
 }
 
 impl MesosReporter {
+    /// For how many milliseconds the member has served this executor without a gap.
+    pub(crate) fn serving_for_ms(&self) -> Option<u64> {
+        let health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
+        health
+            .serving_for(Instant::now())?
+            .as_millis()
+            .try_into()
+            .ok()
+    }
+
     /// Sends a status update if the change shows in it.
     fn update(&self, change: impl FnOnce(&mut TaskHealth) -> Option<v1::TaskStatus>) {
         let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);

@@ -4,7 +4,7 @@
 //! So a task runs as soon as etcd starts, and its readiness check says whether etcd has got further.
 //! A VIP takes every running task that is not marked unhealthy, so `healthy` is always set.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use etcd_launch::DRAIN_EXPIRES_AFTER;
 use etcd_launch::Phase;
@@ -14,6 +14,10 @@ use mesos_v1::v1;
 /// A single failed check can come from a leader election, which all members see at once.
 const UNHEALTHY_AFTER_FAILURES: u32 = 2;
 
+/// A longer time between two successful reads is a gap in service. It includes a suspension of the executor itself.
+const MAX_READ_INTERVAL: Duration =
+    super::progress::LOOK_EVERY.saturating_add(Duration::from_secs(1));
+
 /// The health of a member's task. Its methods return the status update to send, if any.
 #[derive(Debug, Default)]
 pub struct TaskHealth {
@@ -21,6 +25,8 @@ pub struct TaskHealth {
     answering: Option<v1::TaskStatus>,
     failures: u32,
     drained_until: Option<Instant>,
+    /// The first and the last successful read since the last gap in service.
+    serving: Option<(Instant, Instant)>,
 }
 
 impl TaskHealth {
@@ -58,6 +64,8 @@ impl TaskHealth {
         serves: bool,
         now: Instant,
     ) -> Option<v1::TaskStatus> {
+        let since = now - self.serving_for(now).unwrap_or_default();
+        self.serving = serves.then_some((since, now));
         self.failures = if serves {
             0
         } else {
@@ -68,6 +76,12 @@ impl TaskHealth {
             1..UNHEALTHY_AFTER_FAILURES => None,
             _ => self.set(false),
         }
+    }
+
+    /// For how long the member has served without a gap. `None` if it is in one.
+    pub(crate) fn serving_for(&self, now: Instant) -> Option<Duration> {
+        let (first, last) = self.serving?;
+        (now - last <= MAX_READ_INTERVAL).then(|| now - first)
     }
 
     pub(crate) fn drain(&mut self, now: Instant) -> Option<v1::TaskStatus> {
@@ -136,5 +150,27 @@ mod tests {
             sent(health.checked(true, now + DRAIN_EXPIRES_AFTER)),
             Some(true)
         );
+    }
+
+    #[test]
+    fn a_failed_or_late_read_ends_the_time_in_service() {
+        let (start, mut health) = (Instant::now(), TaskHealth::default());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (second, serves, expected) in [
+            (0, true, Some(0)),
+            (2, true, Some(2)),
+            (4, false, None),
+            (5, true, Some(0)),
+            (7, true, Some(2)),
+            (11, true, Some(0)),
+        ] {
+            health.checked(serves, at(second));
+            assert_eq!(
+                health.serving_for(at(second)),
+                expected.map(Duration::from_secs),
+                "{second}"
+            );
+        }
+        assert_eq!(health.serving_for(at(15)), None);
     }
 }

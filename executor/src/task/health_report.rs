@@ -46,6 +46,7 @@ pub(crate) async fn run(
         let process = reporter.seen.borrow().process;
         let mut diagnostics = diagnostics(process, findings).await;
         diagnostics.certificate_error.clone_from(&certificate_error);
+        diagnostics.serving_for_ms = reporter.serving_for_ms();
         let mut links = changes.borrow_and_update().clone();
         for (peer, error) in findings.unreachable_peers(Instant::now()) {
             links
