@@ -383,6 +383,9 @@ codes! {
     Flapping before Overdue = "flapping", Some(Warning), Degraded, Health, "A member or the cluster has had repeated gaps in service, or elections, within two minutes";
     RoleQuota before DatabaseFillsUp = "role_quota", Some(Warning), Healthy, Notice, "The quota of the service's Mesos role allows no further member";
     SharedRole before StateOnOneDisk = "shared_role", Some(Warning), Healthy, Setup, "Other frameworks have the service's role, and are offered its idle volumes";
+
+    // Since 1.6.0.
+    SchedulerHost before Overdue = "scheduler_host", Some(Warning), Attention, Health, "The scheduler pauses, lacks file descriptors or loses packets, so it cannot check the members reliably";
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use crate::places::{amounts, giving_back};
 use crate::turn::decision::Decision;
 
 mod deadlines;
+mod observations;
 mod retries;
 mod tasks;
 
@@ -31,11 +32,7 @@ impl Model {
     /// Applies one event. It may change the record. The event loop stores the record
     /// before it acknowledges the event or acts on it.
     pub fn apply(&mut self, event: Event, now: Timestamp) {
-        self.clock = now;
-        if self.started.is_none() {
-            self.started = Some(now);
-            self.record.clamp_times(now);
-        }
+        self.advance_clock(now);
         match event {
             // What Mesos says.
             Event::Subscribed {
@@ -95,7 +92,7 @@ impl Model {
             // What members, their executors and the scheduler's other parts say.
             Event::Probed { pod, probe } => self.note_probe(pod, probe),
             Event::ClientChecked { pod, result } => {
-                history::record_client_check(self, pod, result)
+                history::record_client_check(self, pod, now, result)
             }
             Event::RevisionRead { revision } => reached::record_revision(self, revision),
             Event::AuthenticationRead { at, state } => {
@@ -196,6 +193,14 @@ impl Model {
         self.give_up_fenced(now);
         replacement::stuck_learner::note_progress(self, now);
         replacement::update_slots(self);
+    }
+
+    fn advance_clock(&mut self, now: Timestamp) {
+        self.clock = now;
+        if self.started.is_none() {
+            self.started = Some(now);
+            self.record.clamp_times(now);
+        }
     }
 
     fn change_seat(&mut self, pod: PodIndex, change: impl FnOnce(&mut Seat)) {

@@ -40,6 +40,7 @@ pub mod event;
 pub mod evidence;
 pub(crate) mod interruptions;
 pub mod member_status;
+pub mod observation;
 pub mod observed;
 pub mod offer;
 pub mod overrides;

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use super::ApiState;
 use super::refusal::Refusal;
 use crate::state::commands::{Actor, Command, Order};
+use crate::state::freshness;
 
 /// The loop takes a command within milliseconds, storing included.
 const LOOP_ANSWERS_WITHIN: Duration = Duration::from_secs(10);
@@ -37,6 +38,7 @@ async fn send(
     command: Command,
     is_preview: bool,
 ) -> Result<Option<String>, Refusal> {
+    freshness::wait_for_probes(&state.published).await;
     state.agent_list.renew().await;
     let (reply, answered) = oneshot::channel();
     let order = Order {

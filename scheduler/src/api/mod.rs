@@ -73,6 +73,7 @@ use crate::controllers::certificates::{Certificates, are_needed};
 use crate::controllers::options::options_in_use::Started;
 use crate::controllers::workers::Backups;
 use crate::state::commands::Order;
+use crate::state::freshness;
 use crate::state::published::{Published, PublishedReceiver};
 use crate::told::events::EventLog;
 use crate::told::history::History;
@@ -133,9 +134,9 @@ impl ApiState {
             .filter(|_| is_needed && !published.waits_for_state_copy())
     }
 
-    /// The newest picture.
+    /// The latest cluster state, without the answers of members that have expired since.
     pub(crate) fn published(&self) -> Arc<Published> {
-        Arc::clone(&self.published.borrow())
+        freshness::current(&self.published)
     }
 }
 

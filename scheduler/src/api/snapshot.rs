@@ -23,6 +23,7 @@ use super::{ApiState, answer, download};
 use crate::adapters::members::reading::Reading;
 use crate::adapters::members::snapshots::{
     Begun, Donors, ENDED_WITHIN, GuardedStream, Source, begin_any, file_name,
+    source_candidates,
 };
 use crate::state::commands::Actor;
 use crate::state::published::Published;
@@ -62,7 +63,7 @@ pub(crate) async fn take(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let slot = state.snapshots.take().ok_or_else(busy)?;
-    let published = state.published();
+    let published = source_candidates(&state.published).await;
     if !published.record.cluster.is_formed() {
         return Err(Refusal::NoData.into());
     }

@@ -9,6 +9,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::effect::Outcome;
 use etcd_planner::health::member_status;
+use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::offer::Offer;
 use etcd_planner::record::Cluster;
 use etcd_planner::{
@@ -34,6 +35,7 @@ use crate::controllers::workers::Backups;
 use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
 use crate::state::clock;
 use crate::state::commands::Order;
+use crate::state::observer::ObservationReceiver;
 use crate::state::published::Published;
 use crate::told::events::Journal;
 use crate::told::metrics::Metrics;
@@ -67,6 +69,12 @@ const REFUSES_EARLY_OFFERS_FOR: Duration = Duration::from_secs(10);
 
 /// Results that may wait for the event loop. Whoever has one more waits with it.
 pub const RESULTS_AT_MOST: usize = 1024;
+
+/// The loop reads its clock at least this often, so that it notices a pause of the process.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+
+/// After a longer time between two readings, a probe may have timed out for no fault of its member.
+const PAUSED_AFTER: Duration = Duration::from_secs(3);
 
 /// Why the loop ended.
 #[derive(Debug, thiserror::Error)]
@@ -159,6 +167,9 @@ pub struct EventLoop {
     wake_at: Instant,
     /// The state was deleted. The scheduler only answers questions from then on.
     has_left: bool,
+    observations: ObservationReceiver,
+    /// When the loop has last read its clock.
+    awake_at: MonotonicTime,
 }
 
 impl EventLoop {
@@ -180,12 +191,21 @@ impl EventLoop {
             wake_at: Instant::now(),
             executor_tls: None,
             has_left: false,
+            observations: mpsc::channel(1).1,
+            awake_at: clock::monotonic_time(),
         }
     }
 
     pub(crate) fn with_executor_tls(self, executor_tls: Option<ExecutorTls>) -> Self {
         EventLoop {
             executor_tls,
+            ..self
+        }
+    }
+
+    pub(crate) fn with_observations(self, observations: ObservationReceiver) -> Self {
+        EventLoop {
+            observations,
             ..self
         }
     }
@@ -203,10 +223,16 @@ impl EventLoop {
                 _ = shutdown.changed() => return Ok(()),
                 Some(event) = self.wiring.session.recv() => self.take_session_event(event)?,
                 Some(event) = self.wiring.results.recv() => self.apply(event),
+                Some((at, seen)) = self.observations.recv() => self.observe(at, seen),
                 Some(order) = self.wiring.commands.recv() => {
                     needs_plan = self.take_order(order);
                 }
                 () = tokio::time::sleep_until(wake_at) => self.apply(Event::Tick),
+                () = tokio::time::sleep(HEARTBEAT) => {
+                    if !self.detect_pause() {
+                        continue;
+                    }
+                }
             }
             for _ in 1..EVENTS_A_TURN {
                 if needs_plan {
@@ -215,6 +241,8 @@ impl EventLoop {
                     self.take_session_event(event)?;
                 } else if let Ok(event) = self.wiring.results.try_recv() {
                     self.apply(event);
+                } else if let Ok((at, seen)) = self.observations.try_recv() {
+                    self.observe(at, seen);
                 } else if let Ok(order) = self.wiring.commands.try_recv() {
                     needs_plan = self.take_order(order);
                 } else {
@@ -230,9 +258,31 @@ impl EventLoop {
 
     /// The planner's time. Also tells the model what the calendar shows meanwhile.
     fn read_clocks(&mut self) -> Timestamp {
-        let now = clock::monotonic();
+        self.detect_pause();
+        let now = self.awake_at.timestamp();
         self.model.set_calendar(now, clock::now());
         now
+    }
+
+    /// Reads the clock. If the process has not run since the last reading, tells the model, and returns true.
+    fn detect_pause(&mut self) -> bool {
+        let now = clock::monotonic_time();
+        let before = std::mem::replace(&mut self.awake_at, now);
+        let was_paused = now.since(before) > PAUSED_AFTER;
+        if was_paused {
+            let seconds = now.since(before).as_secs();
+            warn!(
+                seconds,
+                "the scheduler was paused, and checks the members again"
+            );
+            self.model.observe(Observation::Pause, before, now);
+        }
+        was_paused
+    }
+
+    fn observe(&mut self, at: MonotonicTime, observation: Observation) {
+        self.read_clocks();
+        self.model.observe(observation, at, self.awake_at);
     }
 
     fn apply(&mut self, event: Event) {
@@ -313,7 +363,9 @@ impl EventLoop {
 
     async fn turn(&mut self) -> Result<(), LoopError> {
         let started = Instant::now();
-        let now = self.read_clocks();
+        // Observations expire by the model's clock, which only an event advances.
+        self.apply(Event::Tick);
+        let (now, assessed_at) = (self.model.clock, self.awake_at);
         if self.wiring.leaves_nothing && is_removed(&self.model) {
             return self.leave();
         }
@@ -338,7 +390,8 @@ impl EventLoop {
         let (waiting, service_waiting) = std::mem::take(&mut self.waiting);
         self.answer_inverse_offers();
         let mut published =
-            Published::of(&self.model, waiting, service_waiting.or(early), now);
+            Published::of(&self.model, waiting, service_waiting.or(early), now)
+                .expiring(&self.model, assessed_at);
         published.conditions.extend(self.inverse_offers.condition());
         let published = Arc::new(published);
         let before = self.wiring.published.send_replace(Arc::clone(&published));

@@ -55,6 +55,7 @@ use crate::start::doors::Doors;
 use crate::start::subscribing::subscribe;
 use crate::state::clock;
 use crate::state::commands::{Order, QUEUE_LENGTH};
+use crate::state::observer::Observer;
 use crate::state::published::Published;
 use crate::told::events::Journal;
 use crate::told::metrics::Metrics;
@@ -134,6 +135,7 @@ async fn run_active(
 ) -> Result<(), StartError> {
     let (commands_sender, commands) = mpsc::channel(QUEUE_LENGTH);
     let (results_sender, results) = mpsc::channel(RESULTS_AT_MOST);
+    let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
     let prepared = prepare(
         started,
@@ -141,6 +143,7 @@ async fn run_active(
         store,
         commands_sender,
         &results_sender,
+        Observer::EventLoop(observer),
     )
     .await?;
     let (mut api, published, beginning) = prepared;
@@ -223,6 +226,7 @@ async fn run_active(
         leaves_nothing: api.started.marathon.removes_service,
     };
     let event_loop = EventLoop::new(model, api.store, version, wiring)
+        .with_observations(observations)
         .with_executor_tls(masters::executor_tls(&options)?);
     event_loop.run(shutdown).await?;
     // First, because the process may be killed soon.
@@ -245,6 +249,7 @@ async fn prepare(
     store: Arc<Store>,
     commands: mpsc::Sender<Order>,
     results: &mpsc::Sender<Event>,
+    observer: Observer,
 ) -> Result<(ApiState, watch::Sender<Arc<Published>>, Beginning), StartError> {
     let marathon = &started.marathon;
     let past = Past::read(&store);
@@ -261,7 +266,8 @@ async fn prepare(
         Default::default(),
         None,
         clock::monotonic(),
-    );
+    )
+    .expiring(&beginning.model, clock::monotonic_time());
     let (pictures, published) = watch::channel(Arc::new(first));
     let past = past.await.unwrap_or_default();
     let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
@@ -276,7 +282,7 @@ async fn prepare(
     let breaker = Breaker::open(&store, published.clone())?;
     let readers = Readers::new(Client::new(
         published.clone(),
-        results.clone(),
+        observer,
         store.fence(),
         breaker,
     ));

@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use etcd_planner::Timestamp;
+use etcd_planner::model::observation::MonotonicTime;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The calendar, for what is stored or shown, and for certificates and backups. It can step either way.
@@ -28,10 +29,18 @@ impl Clock {
 /// The planner's time, which never steps. It equals the calendar at the first call, so that it continues the times
 /// of the persisted state. A standby must therefore not call it.
 pub(crate) fn monotonic() -> Timestamp {
+    monotonic_time().timestamp()
+}
+
+/// The time of [`monotonic`], as observations carry it.
+pub(crate) fn monotonic_time() -> MonotonicTime {
     static START: LazyLock<(Duration, Duration)> =
         LazyLock::new(|| (since_boot(), since_epoch()));
     let (uptime, calendar) = *START;
-    Timestamp::default().plus(calendar + since_boot().saturating_sub(uptime))
+    MonotonicTime::new(
+        Timestamp::default().plus(calendar),
+        since_boot().saturating_sub(uptime),
+    )
 }
 
 fn since_epoch() -> Duration {

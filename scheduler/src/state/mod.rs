@@ -2,4 +2,6 @@
 
 pub mod clock;
 pub mod commands;
+pub(crate) mod freshness;
+pub(crate) mod observer;
 pub mod published;

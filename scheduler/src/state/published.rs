@@ -26,6 +26,8 @@ use etcd_planner::refusal::OfferRefusal;
 use etcd_planner::{Model, Record, Target, Timestamp, WaitingReason, quorum};
 use tokio::sync::watch;
 
+use super::freshness::Freshness;
+
 /// Where the newest picture is read.
 pub type PublishedReceiver = watch::Receiver<Arc<Published>>;
 
@@ -116,6 +118,8 @@ pub struct PublishedMember {
     pub(crate) fault_since: Option<Timestamp>,
     /// When `service.replace_after` ends for it.
     pub(crate) replaced_at: Option<Timestamp>,
+    /// Set if a running scheduler has published this state.
+    pub(super) freshness: Option<Freshness>,
 }
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
@@ -157,6 +161,7 @@ impl Published {
                 status,
                 restarts,
                 lag: member_status::lag(model, pod),
+                freshness: None,
                 fault_since: status.fault_since().map(calendar),
                 replaced_at: replace::due_at(model, &model.record.seats[pod])
                     .map(calendar),

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::adapters::members::client;
 use crate::adapters::members::metrics_page::{self, Total};
 use crate::adapters::members::probing::running_members;
-use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
+use crate::state::{clock, freshness};
 
 const EVERY: Duration = Duration::from_secs(30);
 /// A day of them, in about 0.1 MB.
@@ -155,7 +155,7 @@ impl History {
     async fn take_samples(&self, published: PublishedReceiver) {
         let mut before = Default::default();
         while published.has_changed().is_ok() {
-            let now = Arc::clone(&published.borrow());
+            let now = freshness::current(&published);
             if self.is_known(&now) {
                 let totals = totals(&now).await;
                 let (writes, requests) = &before;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tracing::warn;
 
+use crate::state::freshness;
 use crate::state::published::{Published, PublishedReceiver};
 use crate::told::metrics::{Metrics, is_suppressed, plan_status_number};
 
@@ -22,7 +23,7 @@ pub async fn send(to: String, metrics: Arc<Metrics>, published: PublishedReceive
         }
     };
     loop {
-        let picture = Arc::clone(&published.borrow());
+        let picture = freshness::current(&published);
         let sent = async {
             let addresses = etcd_resolver::lookup_address(&to).await?;
             for line in lines(&metrics, &picture) {

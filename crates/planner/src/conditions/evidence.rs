@@ -97,7 +97,8 @@ fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
     if evidence.client_check_passed_at.is_some_and(is_current) {
         return None;
     }
-    if model.seen(pod).healthy_since.is_none_or(is_current) {
+    let is_new = model.seen(pod).healthy_since.is_none_or(is_current);
+    if is_new || is_current(model.evidence.host.resumed_at()) {
         return Some(not_checked_yet(pod));
     }
     let placement = model.placement(pod)?;
@@ -125,6 +126,7 @@ fn expired_ca(model: &Assessment<'_>, pod: PodIndex) -> Condition {
 fn silent_master(model: &Model) -> Option<Condition> {
     let subscribed = model.session()?.since;
     let heard = model.evidence.master_heard_at.unwrap_or(subscribed);
+    let heard = heard.max(model.evidence.host.resumed_at());
     if is_within(model, heard, MASTER_EXPIRES_AFTER) {
         return None;
     }
@@ -154,7 +156,10 @@ fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
         None => "Mesos does not report its task",
     };
     let launch = model.running(pod)?;
-    let expected_since = session.since.max(launch.issued);
+    let expected_since = session
+        .since
+        .max(launch.issued)
+        .max(model.evidence.host.resumed_at());
     if is_within(model, expected_since, links::REPORT_EXPIRES_AFTER) {
         return Some(not_checked_yet(pod));
     }

@@ -25,13 +25,15 @@ pub(crate) fn assess(model: &Model) -> Assessment<'_> {
 
 fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
     let status = member_status::of(model, pod);
-    let is_unreachable = model.is_unreachable(pod);
+    let is_unprobed = member_status::awaits_first_probe(model, pod);
+    // An etcd may well serve although Mesos does not reach its agent.
+    let is_unreachable = model.is_unreachable(pod) && !is_unprobed;
     // A member that has failed has no clients to drain.
     let is_late =
         |since| status.is_fault() && model.clock.since(since) >= KILL_AGAIN_AFTER;
     let ignores_kill = seat.is_told_to_stop()
         && seat.runs()
-        && !is_unreachable
+        && !model.is_unreachable(pod)
         && (model.history(pod).stopping_since.is_some_and(is_late)
             || planned::is_stop_overdue(model, pod));
     let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
@@ -47,7 +49,7 @@ fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
         is_down: ignores_kill
             || seat.is_told_to_stop() && is_unreachable
             || !status.is_serving()
-                && (is_out || has_lasted && !awaits_quorum(model, pod)),
+                && (is_out || has_lasted && !awaits_quorum(model, pod) && !is_unprobed),
         ignores_kill,
     }
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use etcd_launch::{MemberId, Phase, PodIndex};
 
 use crate::health::{assess, defragmenting, member_status, planned, quorum};
-use crate::model::Model;
 use crate::model::assessment::MemberHealth;
 use crate::model::evidence::ClientCheckError;
 use crate::model::member_status::{Gap, MemberStatus};
@@ -17,6 +16,7 @@ use crate::model::observed::Probe;
 use crate::model::record::{EndKind, Record, Seat};
 use crate::model::seen::Seen;
 use crate::model::time::Timestamp;
+use crate::model::{Model, interruptions};
 use crate::turn::draft::Draft;
 
 /// Crashes belong to one series while they are less than this apart.
@@ -95,6 +95,7 @@ fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>
 pub(crate) fn record_client_check(
     model: &mut Model,
     pod: PodIndex,
+    at: Timestamp,
     result: Result<(), ClientCheckError>,
 ) {
     let now = model.clock;
@@ -111,9 +112,24 @@ pub(crate) fn record_client_check(
             return;
         }
         if result.is_ok() {
-            evidence.client_check_passed_at = Some(now);
+            evidence.client_check_passed_at = Some(at);
         }
         evidence.client_check_error = result.err();
+    }
+}
+
+/// The scheduler has not run `since` that time. As after its start, each member is unknown until its next probe.
+pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
+    let now = model.clock;
+    let pauses = &mut model.evidence.host.pauses;
+    pauses.retain(|pause| now.since(pause.end) <= interruptions::WINDOW);
+    pauses.push(since..now);
+    for seen in model.observed.seats.values_mut() {
+        seen.probe = None;
+    }
+    for history in model.evidence.members.values_mut() {
+        history.interruptions.record(None, since);
+        (history.excused_at, history.stalled_since) = (Some(now), None);
     }
 }
 
@@ -262,8 +278,8 @@ fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus, at: Tim
     let Some(evidence) = model.history_mut(pod) else {
         return;
     };
-    let is_gap =
-        status.is_fault() || status.gap().is_some() && evidence.served_in == generation;
+    let is_missed = status.gap().is_some_and(|gap| gap != Gap::NotProbedYet);
+    let is_gap = status.is_fault() || is_missed && evidence.served_in == generation;
     evidence.interruptions.record(is_gap.then_some(at), now);
     track(&mut evidence.stopping_since, is_stopping, now);
     if status.is_serving() {

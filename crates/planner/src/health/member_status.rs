@@ -21,8 +21,8 @@ const MISSED_PROBE: Duration = Duration::from_secs(5);
 /// With a split vote or two, and the probe that sees the result.
 const ELECTION: Duration = Duration::from_secs(8);
 
-/// A new scheduler has probed every member by then.
-const FIRST_PROBE: Duration = Duration::from_secs(10);
+/// Every member has been probed this long after a start or a pause of the scheduler. Nothing waits longer for that.
+pub const FIRST_PROBE: Duration = Duration::from_secs(10);
 
 /// After a fault has lasted this long, a replacement or restart no longer waits for the member to return.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
@@ -53,6 +53,33 @@ pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
         Some(operation) => MemberStatus::OutOfService { operation },
         None => unplanned(model, pod, symptom.flatten(), since),
     }
+}
+
+/// Whether a running member has not been probed since the scheduler's start or pause. Whatever depends on its health
+/// waits meanwhile. A probe that fails ends the wait too.
+#[must_use]
+pub fn awaits_first_probe(model: &Model, pod: PodIndex) -> bool {
+    let Some(launch) = model.running(pod) else {
+        return false;
+    };
+    if model.seen(pod).probe.is_some()
+        || availability::of(model, pod).serves() == Serves::No
+    {
+        return false;
+    }
+    let Some(started) = model.started else {
+        return true;
+    };
+    let observing_since = started.max(model.evidence.host.resumed_at());
+    launch.issued <= observing_since && model.clock.since(observing_since) < FIRST_PROBE
+}
+
+/// For how much longer the member's newest answer counts. `None` without one that does.
+#[must_use]
+pub fn answer_expires_in(model: &Model, pod: PodIndex) -> Option<Duration> {
+    quorum::fresh_answer(model, pod)?;
+    let age = model.clock.since(model.seen(pod).probe.as_ref()?.at);
+    Some(quorum::ANSWER_IS_FRESH.saturating_sub(age))
 }
 
 /// `None` if the answer proves that the pod's member is a voter that takes part in Raft.

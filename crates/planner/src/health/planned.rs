@@ -28,6 +28,9 @@ const LOAD_SECONDS_PER_GIB: u64 = 60;
 /// Mesos has passed on a subscription, a kill or the end of a task within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
+/// The first attempts to subscribe fail while the leading master is still looked up in ZooKeeper.
+const MASTER_FOUND_WITHIN: Duration = Duration::from_secs(2);
+
 /// Whether the scheduler is removing this pod's member on request. Its peers then hang up,
 /// and its etcd exits.
 #[must_use]
@@ -54,12 +57,16 @@ pub(crate) fn was_never_sent(seat: &Seat) -> bool {
     end.is_some_and(|end| end.kind == EndKind::Gone) && seat.failures.in_a_row == 0
 }
 
-/// Whether the scheduler has just started, and no attempt to subscribe has failed.
+/// Whether the scheduler has just started, and has not had the time to subscribe.
 pub(crate) fn is_subscribing(model: &Model) -> bool {
-    model.observed.mesos == MesosLink::default()
-        && model
-            .started
-            .is_none_or(|at| is_recent(model, at, SETTLES_WITHIN))
+    let has_tried = model.observed.mesos != MesosLink::default();
+    let limit = if has_tried {
+        MASTER_FOUND_WITHIN
+    } else {
+        SETTLES_WITHIN
+    };
+    model.evidence.master_heard_at.is_none()
+        && model.started.is_none_or(|at| is_recent(model, at, limit))
 }
 
 /// Whether the cluster has just been bootstrapped or restored. Its members were down from its beginning.

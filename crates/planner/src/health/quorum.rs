@@ -14,7 +14,7 @@ use crate::words::StopWouldCostQuorum;
 
 /// An older answer is outdated. Members are asked every second or two, so at least five
 /// attempts have failed by then.
-const ANSWER_IS_FRESH: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_IS_FRESH: Duration = Duration::from_secs(10);
 
 /// Whether a member's etcd has answered without a break for at least this long.
 pub(crate) fn has_answered_for(

@@ -1,6 +1,7 @@
 //! When each source last proved something, and what has happened to each member since the scheduler's start.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use etcd_launch::fault::Fault;
@@ -55,6 +56,26 @@ pub(crate) struct Evidence {
     pub(crate) leader_moved_at: Option<Timestamp>,
     pub(crate) retries: Retries,
     pub(crate) waits: Waits,
+    pub(crate) host: HostHistory,
+}
+
+/// What has kept the scheduler itself from observing the members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HostHistory {
+    /// The last pause, and those shortly before it.
+    pub(crate) pauses: Vec<Range<Timestamp>>,
+    /// When a connection has last failed for lack of a local resource, and why.
+    pub(crate) error: Option<(Timestamp, String)>,
+}
+
+impl HostHistory {
+    /// The end of the last pause. Without one, the earliest possible time.
+    pub(crate) fn resumed_at(&self) -> Timestamp {
+        self.pauses
+            .last()
+            .map(|pause| pause.end)
+            .unwrap_or_default()
+    }
 }
 
 /// The revision of the key space.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::time::Timestamp;
 
-const WINDOW: Duration = Duration::from_secs(120);
+pub(crate) const WINDOW: Duration = Duration::from_secs(120);
 /// A series ends after this time without an interruption.
-const QUIET_PERIOD: Duration = Duration::from_secs(45);
+pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(45);
 const MIN_GAPS: usize = 3;
 /// A busy host has a few short gaps.
-const MIN_DOWNTIME: Duration = Duration::from_secs(10);
+pub(crate) const MIN_DOWNTIME: Duration = Duration::from_secs(10);
 const MIN_ELECTIONS: usize = 4;
 
 #[derive(Clone, Debug, Default)]

@@ -89,7 +89,7 @@ pub enum Symptom {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Gap {
-    /// The scheduler has just started.
+    /// The scheduler has just started, or was paused.
     NotProbedYet,
     /// It has been silent for a moment. A busy disk is enough for that.
     MissedProbe,

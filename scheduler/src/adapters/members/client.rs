@@ -17,7 +17,9 @@ use etcd_admin::member::ClientIdentity;
 use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::Event;
-use etcd_planner::observed::{MemberAnswer, Probe};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::observed::MemberAnswer;
+use futures_util::FutureExt;
 use tokio::sync::{OnceCell, mpsc};
 
 use self::requests::{Access, Cost, Rule};
@@ -28,6 +30,7 @@ use super::probing::running_members;
 use super::{tls, used_bytes};
 use crate::adapters::store::Fence;
 use crate::state::clock;
+use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
 
 /// A member that does not answer within these is as good as down for the planner; the next round asks again.
@@ -41,7 +44,7 @@ const QUICK: CallLimits = CallLimits {
 /// Opens connections to members. The default knows no service: no cluster ID, and no versions.
 #[derive(Clone, Default)]
 pub(crate) struct Client {
-    service: Option<(PublishedReceiver, mpsc::Sender<Event>)>,
+    service: Option<(PublishedReceiver, Observer)>,
     fence: Fence,
     pub(crate) breaker: Breaker,
 }
@@ -55,12 +58,12 @@ impl fmt::Debug for Client {
 impl Client {
     pub(crate) fn new(
         published: PublishedReceiver,
-        results: mpsc::Sender<Event>,
+        observer: Observer,
         fence: Fence,
         breaker: Breaker,
     ) -> Self {
         Client {
-            service: Some((published, results)),
+            service: Some((published, observer)),
             fence,
             breaker,
         }
@@ -73,10 +76,17 @@ impl Client {
     ) -> Self {
         Client::new(
             published.clone(),
-            results.clone(),
+            Observer::Events(results.clone()),
             Fence::default(),
             Breaker::default(),
         )
+    }
+
+    /// Tells the planner what was seen of the members, in requests that began `at` that time.
+    pub(crate) async fn report(&self, at: MonotonicTime, observation: Observation) {
+        if let Some((_, observer)) = &self.service {
+            observer.send(at, observation).await;
+        }
     }
 
     /// A connection with the short time limits of a probe. It is opened at its first request.
@@ -213,15 +223,12 @@ impl Connection {
 
     fn report_mismatch(&self, error: &EtcdError) {
         if let Some(answer) = answer_of_other_cluster(error)
-            && let Some((published, results)) = &self.client.service
+            && let Some((published, observer)) = &self.client.service
             && let Some(pod) = self.pod(&published.borrow())
         {
-            let probe = Probe {
-                at: clock::monotonic(),
-                answer: Ok(answer),
-            };
+            let probe = Observation::Probe(pod, Ok(answer));
             // If the event loop is behind, the next probe tells it.
-            let _ = results.try_send(Event::Probed { pod, probe });
+            let _ = observer.send(clock::monotonic_time(), probe).now_or_never();
         }
     }
 }

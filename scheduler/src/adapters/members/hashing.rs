@@ -10,7 +10,8 @@ use etcd_admin::{CallLimits, EtcdError};
 use etcd_launch::MemberId;
 use etcd_planner::Event;
 use etcd_planner::alarm::{Alarm, AlarmKind};
-use etcd_planner::observed::{HashRound, HashSeen};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::observed::HashSeen;
 use etcd_planner::offer::TaskId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -60,10 +61,9 @@ pub(crate) async fn compare_members_with(
         if now.store_failure().is_some() || !schedule.is_due(&now, Instant::now()) {
             continue;
         }
-        if let Some(round) = Box::pin(compare(&now, &client)).await
-            && results.send(Event::Hashed(round)).await.is_err()
-        {
-            return;
+        let at = clock::monotonic_time();
+        if let Some(hashes) = Box::pin(compare(&now, &client)).await {
+            client.report(at, hashes).await;
         }
     }
 }
@@ -129,8 +129,7 @@ fn is_corrupt(published: &Published) -> bool {
 
 /// Asks every member for its hash at the newest revision that all of them have. None if
 /// no member answers.
-async fn compare(published: &Published, client: &Client) -> Option<HashRound> {
-    let at = clock::monotonic();
+async fn compare(published: &Published, client: &Client) -> Option<Observation> {
     let mut clients = Vec::new();
     for (pod, url) in probing::running_members(published) {
         if let Ok(client) = client.connect_with(&url, CallLimits::default()).await {
@@ -162,11 +161,7 @@ async fn compare(published: &Published, client: &Client) -> Option<HashRound> {
             Err(error) => debug!(%pod, %error, "the member gave no hash"),
         }
     }
-    Some(HashRound {
-        at,
-        revision,
-        hashes,
-    })
+    Some(Observation::Hashes(revision, hashes))
 }
 
 #[cfg(test)]

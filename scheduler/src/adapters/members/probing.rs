@@ -8,6 +8,7 @@ use etcd_admin::EtcdError;
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::Event;
 use etcd_planner::model::evidence::ClientCheckError;
+use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::observed::{MemberAnswer, MemberSeen, NoAnswer, Probe};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::words::{Cause, WaitingReason};
@@ -106,26 +107,16 @@ pub(crate) async fn probe_members_with(
                 () = &mut round_ends => break,
                 Some(first) = rounds.join_next(), if !rounds.is_empty() => {
                     let answers = with_others(first.ok(), &mut rounds).await;
-                    for Round { pod, connection, probe, check, stall } in answers {
-                        if let Some(duration) = stall {
-                            let result = Err(ClientCheckError::Stalled(duration));
-                            let _ = results.send(Event::ClientChecked { pod, result }).await;
-                        }
+                    for round in answers {
+                        let pod = round.pod;
                         asked.remove(&pod);
-                        next_entry.note(pod, &probe);
-                        clients.extend(connection.map(|connection| (pod, connection)));
-                        if let Some((began, result)) = check {
-                            checked.insert(pod, began);
-                            // The next send fails too if the loop is gone.
-                            if let Ok(Some(revision)) = result {
-                                let _ = results.send(Event::RevisionRead { revision }).await;
-                            }
-                            let result = result.map(drop);
-                            let _ = results.send(Event::ClientChecked { pod, result }).await;
-                        }
-                        if results.send(Event::Probed { pod, probe }).await.is_err() {
-                            return;
-                        }
+                        next_entry.note(pod, &round.probe);
+                        checked.extend(round.check.as_ref().map(|(began, _)| (pod, *began)));
+                        round.report(&client).await;
+                        clients.extend(round.connection.map(|connection| (pod, connection)));
+                    }
+                    if results.is_closed() {
+                        return;
                     }
                 }
                 changed = published.changed() => {
@@ -192,11 +183,31 @@ struct Connection {
 /// What one round has found out about a member.
 struct Round {
     pod: PodIndex,
+    at: MonotonicTime,
     connection: Option<Connection>,
     probe: Probe,
     stall: Option<Duration>,
     /// When the client check began, and its result.
     check: Option<(Instant, Result<Option<i64>, ClientCheckError>)>,
+}
+
+impl Round {
+    /// The probe comes last, so that a member which has just returned is not shown without its client check.
+    async fn report(&self, client: &Client) {
+        let mut observations = Vec::new();
+        observations.extend(self.stall.map(|took| Observation::SlowRead(self.pod, took)));
+        if let Some((_, result)) = &self.check {
+            if let Ok(Some(revision)) = result {
+                observations.push(Observation::Revision(*revision));
+            }
+            observations
+                .push(Observation::ClientCheck(self.pod, result.clone().map(drop)));
+        }
+        observations.push(Observation::Probe(self.pod, self.probe.answer.clone()));
+        for observation in observations {
+            client.report(self.at, observation).await;
+        }
+    }
 }
 
 async fn ask(
@@ -207,7 +218,7 @@ async fn ask(
     is_check_due: bool,
 ) -> Round {
     // What it says was so at this moment or later.
-    let at = clock::monotonic();
+    let at = clock::monotonic_time();
     let since = Instant::now();
     let connection = match known {
         Some(connection) => Ok(connection),
@@ -234,7 +245,11 @@ async fn ask(
     Round {
         pod,
         connection,
-        probe: Probe { at, answer },
+        at,
+        probe: Probe {
+            at: at.timestamp(),
+            answer,
+        },
         check,
         stall,
     }

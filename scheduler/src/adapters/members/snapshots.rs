@@ -7,6 +7,7 @@ use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::WaitingReason;
+use etcd_planner::health::serving::{Serving, Witness};
 use etcd_planner::record::{Cluster, Membership};
 use tokio::sync::mpsc;
 
@@ -15,7 +16,8 @@ use super::client::{Client, Connection};
 use super::growth;
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::reading::{Readers, Reading};
-use crate::state::published::Published;
+use crate::state::freshness;
+use crate::state::published::{Published, PublishedReceiver};
 
 /// How long a member may take to send the first data. Two members can be tried before
 /// the client gives up.
@@ -27,9 +29,6 @@ pub(crate) const ENDED_WITHIN: Duration = Duration::from_secs(3600);
 
 /// Each has some ten kilobytes.
 const PIECES_AHEAD: usize = 32;
-
-/// Said where no member can provide a snapshot.
-pub(crate) const NO_FOLLOWER: &str = "no follower is healthy";
 
 /// A member that can be asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +96,36 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
         .collect();
     sources.sort_by_key(|(applied, source)| (std::cmp::Reverse(*applied), source.pod));
     sources.into_iter().map(|(_, source)| source).collect()
+}
+
+/// The cluster state from which a snapshot's source is chosen, once the members have been probed.
+///
+/// An expired answer does not rule a member out, because [`begin`] checks its identity and its quorum anyway. So
+/// backups continue while the state store hangs.
+pub(crate) async fn source_candidates(published: &PublishedReceiver) -> Arc<Published> {
+    freshness::wait_for_probes(published).await;
+    Arc::clone(&published.borrow())
+}
+
+/// What operators are told if no member can be asked for a snapshot.
+pub(crate) fn why_no_source(published: &Published) -> String {
+    let mut unknown = Vec::new();
+    for (pod, serving) in &published.serving {
+        match serving {
+            Serving::NotKnown(_)
+            | Serving::Seen(Witness::Executor | Witness::Refused) => {
+                unknown.push(pod.to_string())
+            }
+            Serving::Absent(_) | Serving::Seen(Witness::Scheduler) => {}
+        }
+    }
+    if unknown.is_empty() {
+        return "no follower is healthy".to_owned();
+    }
+    format!(
+        "no follower is known to be healthy: the scheduler cannot check {}",
+        unknown.join(", ")
+    )
 }
 
 /// Members that can be watched, best first. The leader comes last.
@@ -221,7 +250,7 @@ pub(crate) async fn begin_any(
         }
     }
     if failures.is_empty() {
-        failures.push(NO_FOLLOWER.to_owned());
+        failures.push(why_no_source(published));
     }
     Err(failures.join("; "))
 }

@@ -1,6 +1,7 @@
 //! The password of etcd's user `root`. Operators change it by another text at the same place.
 
 use etcd_planner::Event;
+use etcd_planner::model::observation::Observation;
 use tokio::sync::mpsc;
 
 use super::auth_state::AuthReader;
@@ -53,7 +54,7 @@ pub(crate) async fn watch_password_with(
                 let _ = results.send(Event::RootPasswordRead).await;
             }
         }
-        let at = clock::monotonic();
+        let at = clock::monotonic_time();
         let password = known.as_ref().filter(|(known, _)| place == Some(known));
         if let Some(state) = reader
             .read(
@@ -63,7 +64,7 @@ pub(crate) async fn watch_password_with(
             )
             .await
         {
-            let _ = results.send(Event::AuthenticationRead { at, state }).await;
+            client.report(at, Observation::Authentication(state)).await;
         }
         changes.next_or_retry().await;
     }

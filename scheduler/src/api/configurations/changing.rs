@@ -23,9 +23,9 @@ use crate::controllers::options::options_in_use::{
     self, NotProposed, Proposal, Started, state_location,
 };
 use crate::controllers::options::{binaries, brought};
-use crate::state::clock;
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
+use crate::state::{clock, freshness};
 use crate::told::history::largest_database;
 
 /// How often a change without `If-Match` is tried again because another client changed
@@ -126,6 +126,7 @@ pub(crate) async fn change(
         let code = "managed_elsewhere";
         return Err(refused(StatusCode::CONFLICT, code, about_all(reason)));
     }
+    freshness::wait_for_probes(&state.published).await;
     state.agent_list.renew().await;
     for _ in 0..ATTEMPTS {
         let published = state.published();

@@ -33,6 +33,7 @@ use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
 use crate::controllers::keyspace::aside;
 use crate::controllers::options::etcd_choice;
+use crate::state::freshness;
 use crate::told::events::NewEvent;
 use crate::told::history::largest_database;
 
@@ -150,6 +151,7 @@ impl RestoreChecker {
         bytes: u64,
         flags: disk_space::Flags<'_>,
     ) -> Result<(), String> {
+        freshness::wait_for_probes(&self.context.published).await;
         let mut published = self.context.published.clone();
         let are_fresh = published.wait_for(|published| {
             published.healthy.iter().all(|pod| {

@@ -1,12 +1,14 @@
 //! Compares members whose databases are too large for `HashKV`, which would stall them. Their snapshots
 //! are streamed one at a time, and the scheduler hashes the keys.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_keys::Wanted;
-use etcd_planner::Event;
-use etcd_planner::observed::{HashRound, HashSeen};
+use etcd_launch::PodIndex;
+use etcd_planner::model::observation::Observation;
+use etcd_planner::observed::HashSeen;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -28,6 +30,13 @@ pub(crate) struct MemberComparison {
     error: watch::Sender<Option<String>>,
 }
 
+/// The hashes of the members' keys at one revision.
+#[derive(Debug)]
+pub(crate) struct Comparison {
+    revision: i64,
+    hashes: BTreeMap<PodIndex, HashSeen>,
+}
+
 impl MemberComparison {
     pub(crate) fn new(keys: Arc<KeyReader>) -> Self {
         MemberComparison {
@@ -47,12 +56,14 @@ impl MemberComparison {
                 self.error.send_replace(None);
                 continue;
             }
+            let at = clock::monotonic_time();
             let round = self.run_round().await;
             let is_complete = round
                 .as_ref()
                 .is_ok_and(|it| it.hashes.len() == published.serving.len());
             if let Ok(round) = round {
-                let _ = self.context.results.send(Event::Hashed(round)).await;
+                let hashes = Observation::Hashes(round.revision, round.hashes);
+                self.context.members().report(at, hashes).await;
             }
             sleep(if is_complete {
                 COMPARE_INTERVAL
@@ -63,7 +74,7 @@ impl MemberComparison {
         }
     }
 
-    pub(crate) async fn run_round(&self) -> Result<HashRound, String> {
+    pub(crate) async fn run_round(&self) -> Result<Comparison, String> {
         let round = self
             .context
             .jobs
@@ -74,9 +85,8 @@ impl MemberComparison {
         round
     }
 
-    async fn compare(&self) -> Result<HashRound, String> {
-        let mut round = HashRound {
-            at: clock::now(),
+    async fn compare(&self) -> Result<Comparison, String> {
+        let mut round = Comparison {
             revision: 0,
             hashes: Default::default(),
         };

@@ -115,7 +115,7 @@ impl KeyReader {
     ) -> Result<(Database, Source), NoKeys> {
         let _turn = self.turn(doing).await;
         doing.set("waiting for a follower to start a snapshot");
-        let published = self.context.published.borrow().clone();
+        let published = snapshots::source_candidates(&self.context.published).await;
         let begun = snapshots::begin_any(
             &published,
             &self.context.readers,

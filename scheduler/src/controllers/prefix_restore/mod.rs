@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::adapters::members::snapshots::{Donors, NO_FOLLOWER, can_be_taken};
+use crate::adapters::members::snapshots::{self, Donors, can_be_taken};
 use crate::adapters::store::Store;
 use crate::controllers::backups::full::FullBackups;
 use crate::controllers::backups::repository::Repository;
@@ -318,9 +318,10 @@ impl PrefixRestore {
         if restore.saved_as.is_some() {
             return Ok(());
         }
+        let published = snapshots::source_candidates(&self.context.published).await;
         // Without a quorum, the backup would be that of a member that may be behind.
-        if !can_be_taken(&self.context.published.borrow(), Donors::Healthy) {
-            return Err(NoKeys::NoSnapshot(NO_FOLLOWER.to_owned()));
+        if !can_be_taken(&published, Donors::Healthy) {
+            return Err(NoKeys::NoSnapshot(snapshots::why_no_source(&published)));
         }
         self.doing.set("saving the current data as a backup");
         let restored = format!("a prefix of {}", restore.order.backup);

@@ -29,6 +29,8 @@ impl EventLoop {
             is_preview,
             reply,
         } = order;
+        // The command is validated with what is current now.
+        self.apply(Event::Tick);
         // In all cases, the client may have disconnected. The command stays valid.
         if is_preview {
             // Its dry run waits for reports of the free disk space.

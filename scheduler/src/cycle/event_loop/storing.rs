@@ -69,8 +69,20 @@ impl EventLoop {
             match tokio::time::timeout(IS_SLOW_AFTER, &mut saving).await {
                 Ok(Ok(saved)) => return saved,
                 Ok(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
-                Err(_) => self.show_slow_store(started.elapsed().as_secs()),
+                Err(_) => {
+                    self.skip_wait_for_store();
+                    self.show_slow_store(started.elapsed().as_secs());
+                }
             }
+        }
+    }
+
+    /// Probes continue while the loop waits for its store, so that wait is no pause. A real pause is left for the next
+    /// reading of the clock, since the model must not change in the middle of a pass.
+    fn skip_wait_for_store(&mut self) {
+        let now = clock::monotonic_time();
+        if now.since(self.awake_at) <= super::PAUSED_AFTER {
+            self.awake_at = now;
         }
     }
 
@@ -136,7 +148,8 @@ impl EventLoop {
             Default::default(),
             Some(why),
             clock::monotonic(),
-        );
+        )
+        .expiring(&self.model, self.awake_at);
         self.wiring.published.send_replace(Arc::new(shown));
     }
 

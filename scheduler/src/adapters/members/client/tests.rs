@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use etcd_launch::EtcdVersion;
+use etcd_planner::observed::Probe;
 use etcd_planner::record::{Cluster, UnmanagedMember, Updating};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
@@ -112,7 +113,7 @@ impl Site {
         let lock = Arc::<StandInLock>::default();
         let client = Client::new(
             published.subscribe(),
-            results,
+            Observer::Events(results),
             Fence(Some(lock.clone())),
             Breaker::default(),
         );

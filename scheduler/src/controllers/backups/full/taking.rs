@@ -42,7 +42,7 @@ pub(crate) async fn take(
     }
     // They only refine the doubt, and must not prevent a backup.
     let _ = backups.repository.know_segments().await;
-    let published = backups.context.published.borrow().clone();
+    let published = snapshots::source_candidates(&backups.context.published).await;
     let donors = match kind == BackupKind::Safety {
         true => Donors::Left,
         false => Donors::Healthy,

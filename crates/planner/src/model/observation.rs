@@ -1,0 +1,88 @@
+//! What the scheduler sees by itself, with the time at which it began to look.
+//!
+//! An observation ages from that time, however long it has waited for the event loop.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::event::Event;
+use super::evidence::{AuthState, ClientCheckError};
+use super::observed::{HashRound, HashSeen, MemberAnswer, NoAnswer, Probe};
+use super::time::Timestamp;
+
+/// A reading of the planner's clock, which never steps and which includes a suspension of the host.
+///
+/// A [`Timestamp`] may also be a calendar time, so none converts into this type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MonotonicTime(Timestamp);
+
+impl MonotonicTime {
+    /// `elapsed` after the `start` of the clock. The start is a calendar time, which continues the persisted times.
+    #[must_use]
+    pub fn new(start: Timestamp, elapsed: Duration) -> Self {
+        MonotonicTime(start.plus(elapsed))
+    }
+
+    /// This time as the model keeps it.
+    #[must_use]
+    pub fn timestamp(self) -> Timestamp {
+        self.0
+    }
+
+    /// The time that has passed since `earlier`.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Duration {
+        self.0.since(earlier.0)
+    }
+}
+
+/// The input of [`Model::observe`](crate::Model::observe).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Observation {
+    /// A member's answer to a probe, or why there was none.
+    Probe(PodIndex, Result<MemberAnswer, NoAnswer>),
+    /// A member has served a read, but only after this long.
+    SlowRead(PodIndex, Duration),
+    /// Whether a new client could connect to a member and commit a request.
+    ClientCheck(PodIndex, Result<(), ClientCheckError>),
+    /// The revision of the key space, from a linearizable read.
+    Revision(i64),
+    /// etcd's authentication, as it was read back.
+    Authentication(AuthState),
+    /// The hashes of the members' keys at this revision.
+    Hashes(i64, BTreeMap<PodIndex, HashSeen>),
+    /// The scheduler's host lacks what a connection needs, such as file descriptors. The text is for operators.
+    HostError(String),
+    /// The scheduler has not run since the time of this observation.
+    Pause,
+}
+
+impl Observation {
+    /// The released form of an observation of the members. Those of the scheduler's own host have none.
+    #[must_use]
+    pub fn into_event(self, at: MonotonicTime) -> Option<Event> {
+        let at = at.timestamp();
+        Some(match self {
+            Self::Probe(pod, answer) => Event::Probed {
+                pod,
+                probe: Probe { at, answer },
+            },
+            Self::SlowRead(pod, duration) => Event::ClientChecked {
+                pod,
+                result: Err(ClientCheckError::Stalled(duration)),
+            },
+            Self::ClientCheck(pod, result) => Event::ClientChecked { pod, result },
+            Self::Revision(revision) => Event::RevisionRead { revision },
+            Self::Authentication(state) => Event::AuthenticationRead { at, state },
+            Self::Hashes(revision, hashes) => Event::Hashed(HashRound {
+                at,
+                revision,
+                hashes,
+            }),
+            Self::HostError(_) | Self::Pause => return None,
+        })
+    }
+}
