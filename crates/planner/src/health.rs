@@ -16,5 +16,6 @@ pub mod quorum;
 pub(crate) mod quorum_loss;
 pub mod serving;
 pub mod tolerance;
+pub(crate) mod witnesses;
 
 pub(crate) use assessment::{KILL_AGAIN_AFTER, assess};

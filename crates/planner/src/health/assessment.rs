@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use super::{availability, member_status, planned, quorum};
+use super::{availability, member_status, planned, quorum, witnesses};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::member_status::Symptom;
@@ -42,9 +42,11 @@ fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
         || !seat.runs()
         || !seat.membership.has_vote()
         || status.symptom() == Some(Symptom::Corrupt);
+    let availability = availability::of(model, pod);
     MemberHealth {
         status,
-        availability: availability::of(model, pod),
+        availability,
+        downtime: witnesses::downtime(model, pod, availability),
         // The quorum guard has counted a member as down since its kill.
         is_down: ignores_kill
             || seat.is_told_to_stop() && is_unreachable

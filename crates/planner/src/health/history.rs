@@ -9,13 +9,13 @@ use std::time::Duration;
 use etcd_launch::{MemberId, Phase, PodIndex};
 
 use crate::health::{assess, defragmenting, member_status, planned, quorum};
-use crate::model::assessment::MemberHealth;
+use crate::model::assessment::{Assessment, Downtime, MemberHealth};
 use crate::model::evidence::ClientCheckError;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::Probe;
 use crate::model::record::{EndKind, Record, Seat};
 use crate::model::seen::Seen;
-use crate::model::time::Timestamp;
+use crate::model::time::{Stopwatch, Timestamp};
 use crate::model::{Model, interruptions};
 use crate::turn::draft::Draft;
 
@@ -129,6 +129,7 @@ pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
     }
     for history in model.evidence.members.values_mut() {
         history.interruptions.record(None, since);
+        history.counted_downtime.stop(since);
         (history.excused_at, history.stalled_since) = (Some(now), None);
     }
 }
@@ -256,13 +257,42 @@ pub(crate) fn record_pass(model: &mut Model) {
         .evidence
         .failed_pods
         .retain(|pod| is_formed && record.seats.has(*pod));
-    for (pod, MemberHealth { status, .. }) in assess(model).members {
+    let assessment = assess(model);
+    let counting: Vec<PodIndex> = model
+        .pods()
+        .filter(|pod| counts_for_replacement(&assessment, *pod))
+        .collect();
+    for (pod, MemberHealth { status, .. }) in assessment.members {
+        count_downtime(model, pod, counting.contains(&pod));
         let is_stopping = model.record.seats[pod].is_told_to_stop();
         if status.is_fault() || is_formed && is_stopping && is_start_abandoned(model, pod)
         {
             model.evidence.failed_pods.insert(pod);
         }
         record_status(model, pod, status, model.clock);
+    }
+}
+
+/// Whether this moment counts towards `service.replace_after`. A scheduler that sees no majority may be the one that is
+/// cut off. If that time counted, the first member to answer after the cut would let it remove the others.
+pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: PodIndex) -> bool {
+    model.is_witnessed_down(pod)
+        && quorum::count_without(model, &model.record, pod).is_majority()
+}
+
+fn count_downtime(model: &mut Model, pod: PodIndex, counts: bool) {
+    let (now, is_unreachable) = (model.clock, model.is_unreachable(pod));
+    let is_down = model.record.seats[pod].down_since.is_some();
+    let Some(history) = model.history_mut(pod) else {
+        return;
+    };
+    if is_unreachable {
+        history.unreachable_at = Some(now);
+    }
+    match (is_down, counts) {
+        (true, true) => history.counted_downtime.start(now),
+        (true, false) => history.counted_downtime.stop(now),
+        (false, _) => history.counted_downtime = Stopwatch::default(),
     }
 }
 
@@ -308,10 +338,10 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
             && seat.votes()
             && seat.wish.paused.is_none()
             && !is_stopped
-            // The scheduler may be the one that is cut off.
-            && !model.is_seen_serving(pod)
+            && model.health(pod).downtime != Downtime::Refuted
             && defragmenting::busy(model, &draft.record, now) != Some(pod);
-        if !counts || model.health(pod).is_down && !planned::was_never_sent(seat) {
+        let is_down = model.health(pod).is_down && model.is_witnessed_down(pod);
+        if !counts || is_down && !planned::was_never_sent(seat) {
             track(&mut draft.seat_mut(pod).down_since, counts, now);
         }
     }

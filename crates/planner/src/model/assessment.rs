@@ -35,10 +35,22 @@ pub(crate) enum Availability {
     Silent,
 }
 
+/// Whether anything but the scheduler's own failed probes says that a member is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Downtime {
+    /// There is fresh proof that it serves clients, or that it leads members which do.
+    Refuted,
+    /// It was seen not to serve, or its executor or its peers miss it too.
+    Witnessed,
+    /// Only the scheduler misses it.
+    Unconfirmed,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemberHealth {
     pub(crate) status: MemberStatus,
     pub(crate) availability: Availability,
+    pub(crate) downtime: Downtime,
     /// Whether a replacement or removal need not wait for it to return. This is no proof that it has stopped.
     pub(crate) is_down: bool,
     /// Whether its task outlasts its kill, although its agent is reachable.
@@ -76,6 +88,7 @@ impl Assessment<'_> {
         let absent = MemberHealth {
             status: MemberStatus::ABSENT,
             availability: Availability::Stopped,
+            downtime: Downtime::Witnessed,
             is_down: true,
             ignores_kill: false,
         };
@@ -94,6 +107,11 @@ impl Assessment<'_> {
     /// Whether any source sees it serve. Only its status decides whether it counts for the quorum.
     pub(crate) fn is_seen_serving(&self, pod: PodIndex) -> bool {
         self.availability(pod).serves() == Serves::Yes
+    }
+
+    /// Whether the member may be treated as down without an operator's request.
+    pub(crate) fn is_witnessed_down(&self, pod: PodIndex) -> bool {
+        self.health(pod).downtime == Downtime::Witnessed
     }
 
     pub(crate) fn has_quorum(&self) -> bool {

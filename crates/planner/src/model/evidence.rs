@@ -12,7 +12,7 @@ use super::retries::Retries;
 use super::waits::Waits;
 use crate::model::Model;
 use crate::model::offer::ReservationId;
-use crate::model::time::Timestamp;
+use crate::model::time::{Stopwatch, Timestamp};
 
 /// Why a new client could not use a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +116,10 @@ pub(crate) struct MemberHistory {
     pub(crate) other_cluster_answers: bool,
     /// Whether the member list in its newest answer differs from that in the one before.
     pub(crate) has_new_list: bool,
+    /// The last pass in which Mesos did not reach its agent.
+    pub(crate) unreachable_at: Option<Timestamp>,
+    /// The part of its downtime that counts for `service.replace_after`.
+    pub(crate) counted_downtime: Stopwatch,
 }
 
 /// The unplanned restarts of a member that this scheduler has seen.

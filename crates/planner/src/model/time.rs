@@ -50,6 +50,30 @@ impl fmt::Display for Timestamp {
     }
 }
 
+/// Adds up the periods in which something holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Stopwatch {
+    elapsed: Duration,
+    running_since: Option<Timestamp>,
+}
+
+impl Stopwatch {
+    pub(crate) fn start(&mut self, now: Timestamp) {
+        self.running_since.get_or_insert(now);
+    }
+
+    pub(crate) fn stop(&mut self, now: Timestamp) {
+        if let Some(since) = self.running_since.take() {
+            self.elapsed += now.since(since);
+        }
+    }
+
+    /// When the sum reaches `limit`. `None` while the watch is stopped.
+    pub(crate) fn reaches(self, limit: Duration) -> Option<Timestamp> {
+        Some(self.running_since?.plus(limit.saturating_sub(self.elapsed)))
+    }
+}
+
 /// What `plan` needs beside the model, since a pure function cannot create it.
 #[derive(Clone, Copy, Debug)]
 pub struct Turn {

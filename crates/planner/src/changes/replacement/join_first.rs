@@ -153,8 +153,11 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: PodIndex) {
     {
         return;
     }
-    let has_failed =
-        |seat: &Seat| seat.down_since.map(|since| now.since(since)) >= Some(DOWN_TIMEOUT);
+    let model = draft.model;
+    let has_failed = |seat: &Seat| {
+        model.is_witnessed_down(seat.name())
+            && seat.down_since.map(|since| now.since(since)) >= Some(DOWN_TIMEOUT)
+    };
     let successor = draft.record.seats.get(new);
     // etcd refuses to add the successor while this voter is down.
     let is_in_the_way = has_failed(seat)

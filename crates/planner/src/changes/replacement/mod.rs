@@ -5,6 +5,7 @@
 //! * One member is replaced at a time. A replacement that has begun comes first, then members that are down.
 //! * A serving member leaves after its successor has served for 10 s, unless the successor needs its volume or agent,
 //!   or the operator forces it. A member that is down leaves first, since etcd adds no member until then.
+//! * Only an operator's request removes a silent member whose downtime has no witness.
 //! * A request can be cancelled until the old member's removal is decided.
 //! * Nothing here kills a task, removes a member or destroys a volume: each needs a permit of its guard.
 //!
@@ -154,6 +155,16 @@ fn obstacle(draft: &Draft<'_>, pod: PodIndex) -> Option<WaitingReason> {
             return Some(WaitingReason::Reconciling);
         }
         let why = cause!("waiting to see whether the old member returns: it {status}");
+        return Some(WaitingReason::MembershipUnsettled { why });
+    }
+    let is_automatic = matches!(
+        draft.seat(pod).duty.cause(),
+        Some(ReplaceCause::Policy | ReplaceCause::Update | ReplaceCause::Maintenance)
+    );
+    if is_automatic && status.gap().is_some() && !draft.model.is_witnessed_down(pod) {
+        let why = cause!(
+            "the old member may still serve: it {status}, but nobody else misses it"
+        );
         return Some(WaitingReason::MembershipUnsettled { why });
     }
     let (busy, _) = draft.record.seats.iter().find(|(other, seat)| {

@@ -1,0 +1,104 @@
+//! What the other sources say about a member that the scheduler does not see serving.
+//!
+//! The scheduler's own probes fail alike whether the member is dead or the scheduler is cut off from it. Mesos is little
+//! better, since its master often shares the scheduler's network. So nothing automatic happens to a silent member
+//! until its own executor or its peers miss it too.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::{availability, links, member_status, quorum};
+use crate::model::Model;
+use crate::model::assessment::{Availability, Downtime, Serves};
+use crate::model::time::Timestamp;
+
+/// A member has this long to answer after Mesos has reached its agent again.
+const RETURN_GRACE: Duration = Duration::from_secs(10);
+
+pub(super) fn downtime(
+    model: &Model,
+    pod: PodIndex,
+    availability: Availability,
+) -> Downtime {
+    match availability.serves() {
+        Serves::Yes => Downtime::Refuted,
+        _ if availability == Availability::Stopped => Downtime::Witnessed,
+        _ if leads_serving_members(model, pod) || serves_executor(model, pod) => {
+            Downtime::Refuted
+        }
+        _ if needs_time_to_answer(model, pod) => Downtime::Unconfirmed,
+        Serves::No => Downtime::Witnessed,
+        Serves::Unknown
+            if availability::fails_for_executor(model, pod)
+                || is_missed_by_peers(model, pod) =>
+        {
+            Downtime::Witnessed
+        }
+        Serves::Unknown => Downtime::Unconfirmed,
+    }
+}
+
+/// Since when the member has served its executor without a gap, by a current report.
+pub(crate) fn serving_executor_since(model: &Model, pod: PodIndex) -> Option<Timestamp> {
+    if !links::is_reporting(model, pod) {
+        return None;
+    }
+    let (reported_at, report) = links::report(model, pod)?;
+    Some(reported_at.minus(Duration::from_millis(report.diagnostics.serving_for_ms?)))
+}
+
+fn serves_executor(model: &Model, pod: PodIndex) -> bool {
+    // A report from before the silence may be the last one of a host that has died.
+    let silent_since = member_status::unavailable_since(model, pod);
+    let is_newer = links::report(model, pod).is_some_and(|(at, _)| at > silent_since);
+    is_newer && serving_executor_since(model, pod).is_some()
+}
+
+/// A follower serves a linearizable read only after its leader has confirmed it.
+fn leads_serving_members(model: &Model, pod: PodIndex) -> bool {
+    let leader = quorum::leader(model);
+    quorum::leads(model, &model.record, pod)
+        && quorum::answers(model)
+            .any(|(_, answer)| answer.linearizable && answer.leader == leader)
+}
+
+fn needs_time_to_answer(model: &Model, pod: PodIndex) -> bool {
+    let unreachable_at = model.history(pod).unreachable_at;
+    let has_just_returned = !model.is_unreachable(pod)
+        && unreachable_at.is_some_and(|at| model.clock.since(at) < RETURN_GRACE);
+    has_just_returned || member_status::awaits_first_probe(model, pod)
+}
+
+/// Whether no serving peer has a Raft stream from the member. If none reports its links, Mesos' word has to do.
+fn is_missed_by_peers(model: &Model, pod: PodIndex) -> bool {
+    let Some(member_id) = model.record.seats[pod].membership.member_id() else {
+        return true;
+    };
+    let peers: Vec<PodIndex> = quorum::answers(model)
+        .filter(|(peer, answer)| {
+            answer.linearizable && links::report(model, *peer).is_some()
+        })
+        .map(|(peer, _)| peer)
+        .collect();
+    if peers.is_empty() {
+        // A master that misses a member which answers is itself cut off.
+        let is_master_cut_off =
+            quorum::answers(model).any(|(peer, _)| model.is_unreachable(peer));
+        return model.is_unreachable(pod)
+            && !is_master_cut_off
+            && !may_be_reported_soon(model);
+    }
+    !peers
+        .iter()
+        .any(|peer| links::is_up(model, *peer, member_id))
+}
+
+/// Executors need a moment to report to a scheduler that has just subscribed or resumed.
+fn may_be_reported_soon(model: &Model) -> bool {
+    let Some(session) = model.session() else {
+        return true;
+    };
+    let listening_since = session.since.max(model.evidence.host.resumed_at());
+    model.clock.since(listening_since) < RETURN_GRACE
+}
