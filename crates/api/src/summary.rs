@@ -108,6 +108,13 @@ impl ServiceStatus {
         if let Some(condition) = of_service(&SAYS_ALL) {
             return only(condition.statement());
         }
+        // Members that the scheduler cannot check would be counted as unhealthy.
+        if let Some(trouble) = of_service(&[Code::SchedulerHost])
+            && verdict != Verdict::Down
+            && voters.healthy < voters.needed()
+        {
+            return only(trouble.statement());
+        }
         let is_formed = self.cluster.state == ClusterState::Formed;
         let Voters { healthy, all, .. } = voters;
         let (needed, count) = (

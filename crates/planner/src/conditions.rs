@@ -8,6 +8,7 @@ mod members;
 mod notices;
 mod overdue;
 mod refusals;
+mod scheduler_host;
 mod settings;
 mod waiting;
 
@@ -89,6 +90,7 @@ pub fn all(
         conditions.extend(waiting::of_plans(model, plans));
         let of_members = members::conditions(model, &conditions);
         conditions.extend(of_members);
+        scheduler_host::replace_symptoms(model, &mut conditions);
     }
     conditions.extend(notices::conditions(model));
     settings::explain_failed_links(&mut conditions);
@@ -107,6 +109,9 @@ pub fn all(
         .flat_map(|condition| &mut condition.remedies)
     {
         remedy.refused = refusal(model, remedy);
+    }
+    if !model.pods().any(|pod| model.is_seen_serving(pod)) {
+        conditions.iter_mut().for_each(drop_refused_restart);
     }
     // No member is launched before the next restore, whatever is mounted.
     if !model.record.cluster.is_formed() && model.record.awaits_source() {
@@ -185,6 +190,17 @@ fn with_resume(model: &Model, mut outage: Condition) -> Condition {
             vec![Remedy::command("Run", Action::ResumePod { pod: Pod(pod) })];
     }
     outage
+}
+
+/// Without a quorum, a refusal would say that the restart loses it, and name the other members as the ones to repair.
+fn drop_refused_restart(condition: &mut Condition) {
+    let refused = condition.remedies.iter().position(|remedy| {
+        remedy.refused.is_some()
+            && matches!(remedy.actions.last(), Some(Action::RestartPod { .. }))
+    });
+    if let Some(first) = refused {
+        condition.remedies.truncate(first);
+    }
 }
 
 /// Why the repair of a pod that a remedy ends with would be refused now.

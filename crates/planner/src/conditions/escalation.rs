@@ -5,7 +5,7 @@ use etcd_launch::PodIndex;
 
 use crate::health::{alarms, links, planned};
 use crate::model::Model;
-use crate::model::assessment::Assessment;
+use crate::model::assessment::{Assessment, Downtime};
 
 pub(super) fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
     let Some(pod) = faulty_member(model, condition) else {
@@ -34,11 +34,14 @@ pub(super) fn append_last_remedy(model: &Assessment<'_>, condition: &mut Conditi
 fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodIndex> {
     let pod = condition.pod().filter(|_| condition.needs_operator())?;
     match condition.code {
+        // A new member would not help if only the scheduler's view of this one is disturbed.
         Code::Degraded
-        | Code::ClientCheckFailed
-        | Code::ExecutorSilent
-        | Code::Flapping
-        | Code::RepeatedCrashes => Some(pod),
+            if model.status(pod).gap().is_some()
+                && model.health(pod).downtime == Downtime::Refuted =>
+        {
+            None
+        }
+        Code::Degraded | Code::Flapping | Code::RepeatedCrashes => Some(pod),
         // The fault may be at either end.
         Code::PeerLinkDown => {
             let sources = links::failed(model)
@@ -49,7 +52,9 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodInd
                 .chain(sources)
                 .find(|end| model.status(*end).is_fault())
         }
-        Code::Overdue => planned::is_stop_overdue(model, pod).then_some(pod),
+        Code::Overdue | Code::ExecutorSilent => {
+            planned::is_stop_overdue(model, pod).then_some(pod)
+        }
         _ => None,
     }
 }

@@ -3,6 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, Remedy, Subject};
 use etcd_launch::PodIndex;
 
+use super::scheduler_host::has_gaps_only_for_scheduler;
 use crate::health::quorum;
 use crate::model::Model;
 
@@ -11,7 +12,9 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
     let repeated = |pod| model.history(pod).interruptions.repeated(model.clock);
     let mut pods = quorum::voters(&model.record);
     let majority = quorum::majority(pods.len()).max(2);
-    pods.retain(|pod| repeated(*pod).is_some());
+    pods.retain(|pod| {
+        repeated(*pod).is_some() && !has_gaps_only_for_scheduler(model, *pod)
+    });
     pods.sort_by_key(|pod| std::cmp::Reverse(repeated(*pod)));
     let is_shared = pods.len() >= majority;
     let condition = |&pod: &PodIndex| {

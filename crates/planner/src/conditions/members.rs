@@ -10,7 +10,7 @@ use crate::changes::restore::rollback;
 use crate::health::{certificates, defragmenting, quorum, quorum_loss};
 use crate::members::newest_data;
 use crate::model::Model;
-use crate::model::assessment::Assessment;
+use crate::model::assessment::{Assessment, Downtime};
 use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::record::{Cluster, Seat, VolumeFault};
 
@@ -168,6 +168,12 @@ pub(super) fn bring_back_host(
     let Some(host) = seat.hostname().filter(|_| !seat.notes().host_gone) else {
         return Vec::new();
     };
+    if model.health(pod).downtime == Downtime::Refuted {
+        let check = format!(
+            "Bring back agent {host}, or its connection to the Mesos master. Its member still serves"
+        );
+        return vec![Remedy::manual(check)];
+    }
     let is_gone = agents::judge_gone(model, &host).is_ok();
     let host = host.0;
     // Without a quorum, any member may have the last copy of a write.

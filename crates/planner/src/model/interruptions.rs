@@ -36,6 +36,19 @@ impl Interruptions {
         self.elections.push(now);
     }
 
+    /// Whether there are recent gaps, and the last few have all begun after `since`. Repeated elections are the members'
+    /// own evidence, so with those the answer is no.
+    pub(crate) fn are_recent_gaps_after(&self, since: Timestamp, now: Timestamp) -> bool {
+        let is_current = self
+            .gaps
+            .last()
+            .is_some_and(|gap| now.since(gap.end) <= QUIET_PERIOD);
+        let mut recent = self.gaps.iter().rev().take(MIN_GAPS);
+        is_current
+            && self.elections.len() < MIN_ELECTIONS
+            && recent.all(|gap| gap.start > since)
+    }
+
     /// The numbers of gaps and of elections, if either is a fault.
     pub(crate) fn repeated(&self, now: Timestamp) -> Option<(usize, usize)> {
         let (gaps, elections) = (self.gaps.len(), self.elections.len());

@@ -26,6 +26,7 @@ use self::requests::{Access, Cost, Rule};
 use self::versions::Versions;
 pub(crate) use self::without_grpc::{certificate_of, metrics};
 use super::breaker::{Breaker, Permit};
+use super::host_errors;
 use super::probing::running_members;
 use super::{tls, used_bytes};
 use crate::adapters::store::Fence;
@@ -99,7 +100,8 @@ impl Client {
         url: &str,
         limits: CallLimits,
     ) -> Result<Connection, EtcdError> {
-        Ok(self.bind(MemberClient::connect_with(url, tls::for_url(url), limits).await?))
+        let etcd = MemberClient::connect_with(url, tls::for_url(url), limits).await;
+        Ok(self.bind(etcd.inspect_err(|error| host_errors::report(self, error))?))
     }
 
     /// As [`Client::connect`], with other CAs than the scheduler's own file has.
@@ -163,7 +165,7 @@ impl Connection {
     /// The status with which the member at the other end has identified itself.
     pub(super) async fn member(&self) -> Result<&MemberStatus, EtcdError> {
         let status = self.member.get_or_try_init(|| self.etcd.pin()).await;
-        status.inspect_err(|error| self.report_mismatch(error))
+        status.inspect_err(|error| self.report_error(error))
     }
 
     /// The quota in bytes with which the member runs.
@@ -191,7 +193,7 @@ impl Connection {
         let permit = self.admit(rule, None).await?;
         let answer = request
             .await
-            .inspect_err(|error| self.report_mismatch(error))?;
+            .inspect_err(|error| self.report_error(error))?;
         permit.succeeded().await;
         Ok(answer)
     }
@@ -221,7 +223,8 @@ impl Connection {
         Ok(permit)
     }
 
-    fn report_mismatch(&self, error: &EtcdError) {
+    fn report_error(&self, error: &EtcdError) {
+        host_errors::report(&self.client, error);
         if let Some(answer) = answer_of_other_cluster(error)
             && let Some((published, observer)) = &self.client.service
             && let Some(pod) = self.pod(&published.borrow())

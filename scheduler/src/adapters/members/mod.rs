@@ -6,6 +6,7 @@ pub(crate) mod client;
 mod client_check;
 mod growth;
 pub mod hashing;
+mod host_errors;
 pub mod maintenance;
 pub(crate) mod metrics_page;
 mod next_entry;

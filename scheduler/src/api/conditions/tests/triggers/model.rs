@@ -10,6 +10,7 @@ use etcd_planner::Timestamp;
 use etcd_planner::adoption::NotAdopted;
 use etcd_planner::effect::{Effect, Operation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
+
 use etcd_planner::observed::{
     CertificateSeen, CertificatesSeen, HashRound, HashSeen, TaskEnd,
 };

@@ -1,0 +1,70 @@
+//! Errors that come from the scheduler's own host, and say nothing about the member that was called.
+
+use etcd_admin::EtcdError;
+use etcd_planner::model::observation::Observation;
+use futures_util::FutureExt;
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
+
+use super::client::Client;
+use crate::state::clock;
+
+/// Tells the planner if a request has failed for lack of a local resource.
+pub(super) fn report(client: &Client, error: &EtcdError) {
+    if let Some(cause) = describe(error) {
+        // If the event loop is behind, the next failure tells it.
+        let _ = client
+            .report(clock::monotonic_time(), Observation::HostError(cause))
+            .now_or_never();
+    }
+}
+
+/// The errors are those of socket(2) and connect(2).
+fn describe(error: &EtcdError) -> Option<String> {
+    let is = |errno: Errno| match error {
+        EtcdError::TlsFile { source, .. } => Errno::from_io_error(source) == Some(errno),
+        // The transport's causes are kept only as text. An error that etcd sends has Go's wording, without a number.
+        EtcdError::Unreachable { detail, .. } => detail.contains(&errno.to_string()),
+        _ => false,
+    };
+    if is(Errno::MFILE) {
+        let limit = getrlimit(Resource::Nofile).current?;
+        Some(format!(
+            "it has reached its limit of {limit} open files (LimitNOFILE)"
+        ))
+    } else if is(Errno::NFILE) {
+        Some("its host has reached the limit of open files (fs.file-max)".to_owned())
+    } else if is(Errno::ADDRNOTAVAIL) {
+        Some(
+            "its host has no local port or address left (net.ipv4.ip_local_port_range)"
+                .to_owned(),
+        )
+    } else if is(Errno::NOMEM) || is(Errno::NOBUFS) {
+        Some("it has reached a memory limit".to_owned())
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_local_errors_are_the_schedulers() {
+        let unreachable = |detail: String| {
+            describe(&EtcdError::Unreachable {
+                endpoint: String::new(),
+                detail,
+            })
+        };
+        let failed =
+            |errno| unreachable(format!("tcp open error: {}", io::Error::from(errno)));
+        assert!(failed(Errno::MFILE).unwrap().contains("LimitNOFILE"));
+        assert!(failed(Errno::ADDRNOTAVAIL).unwrap().contains("port"));
+        assert_eq!(failed(Errno::CONNREFUSED), None);
+        assert_eq!(unreachable("accept4: too many open files".to_owned()), None);
+    }
+}
