@@ -117,6 +117,8 @@ fn continue_started_work(draft: &mut Draft<'_>) {
     by_hand::stop_former_members(draft);
     alarms::disarm_those_of_former_members(draft);
     downgrade::cancel_if_unwanted(draft);
+    // Before the replacements advance, since it may take back its own.
+    update::observe(draft);
 }
 
 /// Before restarts: it brings fault tolerance back, and a member that leaves needs no restart. Repairs come first.
@@ -137,7 +139,7 @@ fn restart_members(draft: &mut Draft<'_>) {
     restart::restart_one_pod(draft);
     authentication::switch(draft);
     rotate_ca::go_on(draft);
-    update::observe(draft);
+
     let due = changes::all_due(draft);
     rolling::restart_one_pod(draft, due);
 }

@@ -46,6 +46,14 @@ fn says(model: &mut Model, index: PodIndex, change: impl FnOnce(&mut MemberAnswe
     change(probe.answer.as_mut().unwrap());
 }
 
+/// For longer than an election takes.
+fn loses_leader_for_long(model: &mut Model, pod: PodIndex) {
+    says(model, pod, |answer| answer.leader = None);
+    model.see(pod, |seen| {
+        seen.silent_since = Some(Timestamp(NOW.0 - 9_000))
+    });
+}
+
 fn snapshot_at(model: &mut Model, at: Timestamp) {
     let taken = SnapshotTaken {
         target: model.target_id.clone(),
@@ -157,7 +165,7 @@ fn everything_is_well_first() {
     );
     // One that is not well would come first.
     check(
-        |model| says(model, PodIndex(2), |answer| answer.leader = None),
+        |model| loses_leader_for_long(model, PodIndex(2)),
         "etcd-2: before the upgrade: waiting for etcd-2 to be healthy",
     );
 }
@@ -171,7 +179,7 @@ fn a_change_that_was_begun_goes_on() {
     );
     // The third one has to begin anew, but may be what was left of the second.
     let mut left = wanting("3.5.30", ["3.4.23", "3.4.23", "3.5.16"]);
-    says(&mut left, PodIndex(2), |answer| answer.leader = None);
+    loses_leader_for_long(&mut left, PodIndex(2));
     snapshot_at(&mut left, NOW);
     check_turn(&left, "kill etcd-2\netcd-2: etcd is stopping");
 }
@@ -306,7 +314,7 @@ fn members_that_end_again_and_again_get_a_patch() {
 #[test]
 fn a_member_that_is_not_well_is_not_kept_from_the_rest() {
     let mut model = wanting("3.5.30", OLD);
-    says(&mut model, PodIndex(2), |answer| answer.leader = None);
+    loses_leader_for_long(&mut model, PodIndex(2));
     model.target.tuning.heartbeat_interval_ms = 150;
     let turn = turn_at(NOW);
     let record = plan(&model, &turn).record;

@@ -106,8 +106,17 @@ fn an_update_goes_through_followers_first() {
 #[test]
 fn an_update_names_an_agent_that_cannot_be_reached() {
     let mut model = changed(service(Parallel, 3), Serial);
-    model.see(PodIndex(1), |it| it.probe = None);
-    model.see(PodIndex(1), |it| it.answering_since = None);
+    let probe = Probe {
+        at: NOW,
+        answer: Err("timeout".into()),
+    };
+    model.apply(
+        Event::Probed {
+            pod: PodIndex(1),
+            probe,
+        },
+        NOW,
+    );
     model
         .seen_mut(PodIndex(1))
         .and_then(|it| it.task.as_mut())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use super::state::Input;
-use super::trial::TrialPermit;
+use super::trial::{self, TrialPermit};
 use super::{apply, is_misplaced};
 use crate::changes::replacement;
 use crate::model::record::{HowToReplace, ReplaceCause};
@@ -49,7 +49,23 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
     if seat.votes() && seat.duty.request().is_none() {
         return apply(draft, pod, Input::Withdraw);
     }
+    // The trial may be that of another target or scheduler, or the member may have been down at the time.
+    let needs_new_start = seat.votes()
+        && !replacement::has_begun(seat)
+        && (trial::is_outstanding(draft, pod) || is_only_unseen(draft, pod));
+    if needs_new_start && keep_old_member(draft, pod) {
+        return apply(draft, pod, Input::Withdraw);
+    }
     reset_timeout(draft, pod);
+}
+
+/// Whether the scheduler has lost sight of a member that nobody else misses. Its move would begin with its removal.
+pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let is_unseen = draft
+        .status(pod)
+        .gap()
+        .is_some_and(|gap| !gap.is_transient());
+    is_unseen && !draft.model.is_witnessed_down(pod)
 }
 
 /// Finding an agent and copying the database do not count towards `service.update_timeout`.

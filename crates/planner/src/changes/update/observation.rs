@@ -8,6 +8,7 @@ use super::state::Input;
 use super::{apply, failure};
 use crate::health::{links, member_list, quorum};
 use crate::members::recipe;
+use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::record::Seat;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -66,6 +67,26 @@ fn timeout(draft: &mut Draft<'_>, pod: PodIndex) -> Option<Cause> {
     let deadline = model.measured_since(since).plus(limit).max(reconciled_at);
     if now < deadline {
         draft.wake_at(deadline);
+        return None;
+    }
+    // The scheduler may have been paused or cut off for all that time.
+    let is_alone = quorum::voters(&draft.record) == [pod];
+    let has_failed = match draft.status(pod) {
+        MemberStatus::Serving
+        | MemberStatus::Unobserved {
+            gap: Gap::NotProbedYet,
+            ..
+        } => false,
+        MemberStatus::Unobserved { .. } => {
+            is_alone
+                || quorum::answers(model).any(|(other, _)| {
+                    quorum::has_answered_for(draft, other, member_list::SETTLED_AFTER)
+                })
+        }
+        MemberStatus::Failing { .. } | MemberStatus::OutOfService { .. } => true,
+    };
+    if !has_failed {
+        draft.wake_in(Duration::from_secs(1));
         return None;
     }
     let seconds = limit.as_secs();

@@ -4,7 +4,8 @@ use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
 use super::state::{self, Input};
-use super::{Method, differs, is_spared, method, resize};
+use super::{Method, differs, is_spared, method, moving, resize};
+use crate::changes::replace::ReplaceRefusal;
 use crate::changes::{authentication, replacement, upgrade};
 use crate::members::recipe;
 use crate::model::Model;
@@ -14,7 +15,7 @@ use crate::model::record::{Failures, HowToReplace, Record, Seat, Seats};
 use crate::model::target::{Recipe, Target};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::words::{Cause, WaitingReason};
 
 pub(crate) struct Plan;
 
@@ -154,17 +155,24 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
 
 /// A member that cannot move first gets the changes that are possible in place.
 fn prepare_move(draft: &mut Draft<'_>, pod: PodIndex, recipe: Box<Recipe>) -> Next {
-    let Err(refusal) = replacement::validate(draft.model, pod, HowToReplace::default())
-    else {
-        return Next::Move;
+    let reason = match replacement::validate(draft.model, pod, HowToReplace::default()) {
+        Ok(_) if moving::is_only_unseen(draft, pod) => WaitingReason::WaitingForOthers {
+            why: Cause::NotHealthy(pod),
+        },
+        Ok(_) => return Next::Move,
+        Err(ReplaceRefusal::BeingReplaced(_) | ReplaceRefusal::AlmostReplaced) => {
+            WaitingReason::WaitingForOthers {
+                why: Cause::Restarting(pod),
+            }
+        }
+        Err(refusal) => waits!(
+            CannotMove,
+            "the new options need another agent, and the member cannot move: {refusal}"
+        ),
     };
     if !draft.model.target.is_recipe_of(draft.seat(pod)) {
         return Next::Restart(Some(recipe));
     }
-    let reason = waits!(
-        CannotMove,
-        "the new options need another agent, and the member cannot move: {refusal}"
-    );
     draft.wait(pod, reason);
     Next::Wait
 }

@@ -10,11 +10,11 @@ use super::state::{Input, Restart};
 use super::trial::{self, TrialPermit, Tried};
 use super::{apply, failure, moving};
 use crate::floor::{draining, stopping};
-use crate::health::{alarms, assess, member_list, quorum};
+use crate::health::{alarms, assess, member_list, member_status, quorum};
 use crate::members::{newest_data, recipe};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::observed::TaskState;
+use crate::model::member_status::Gap;
 use crate::model::overrides::PlanName;
 use crate::model::record::{Record, Seat, StopCause};
 use crate::model::target::Recipe;
@@ -45,6 +45,18 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         }
         None => true,
     });
+    if let Some(unprobed) = draft
+        .model
+        .pods()
+        .find(|pod| awaits_first_probe(draft, *pod))
+    {
+        // The order depends on each member's health, and on which one leads.
+        for due in &due {
+            let why = Cause::NotAsked(unprobed);
+            draft.poll(due.pod, WaitingReason::WaitingForOthers { why });
+        }
+        return;
+    }
     let Some(next) = due
         .iter()
         .min_by_key(|due| order(draft.model, &draft.record, due.pod))
@@ -53,6 +65,11 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     };
     let (index, plan, procedure) = (next.pod, next.plan, next.procedure);
     wait_for(draft, &due, index);
+    if draft.status(index).gap().is_some_and(Gap::is_transient) {
+        // One missed probe or an election must not put a healthy member first, where it would wait for nobody.
+        let why = Cause::NotHealthy(index);
+        return draft.poll(index, WaitingReason::WaitingForOthers { why });
+    }
     let recipe = procedure.recipe(draft.model, &draft.record, draft.seat(index));
     // Begins the check early, since it takes some seconds in which the other members
     // settle.
@@ -80,6 +97,11 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
             Next::Wait => {}
         }
     }
+}
+
+fn awaits_first_probe(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    member_status::awaits_first_probe(draft.model, pod)
+        || draft.status(pod).gap() == Some(Gap::NotProbedYet)
 }
 
 /// From now on the pod is launched with this recipe, if there is one.
@@ -185,14 +207,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
             "waiting until {busy} has served for 5 s with the new options"
         ));
     }
-    // A member that was not asked since the scheduler started is most likely healthy, and
-    // may be the leader.
-    let was_asked = draft.model.seen(next).probe.is_some();
-    let task = draft.model.task(next);
-    let is_up = task.is_some_and(|seen| seen.state == TaskState::Running);
-    if is_up && !was_asked && !stopping::runs_no_etcd(draft.model, &draft.record, next) {
-        return Some(Cause::NotAsked(next));
-    }
+
     if let Some(why) = outgrown_quota(draft, next) {
         return Some(why);
     }

@@ -11,6 +11,7 @@ use etcd_launch::{PodIndex, TrialAnswer, TrialVerdict};
 
 use crate::floor::stopping;
 use crate::model::Model;
+use crate::model::assessment::Downtime;
 use crate::model::effect::Effect;
 use crate::model::observed::{TaskState, Trial};
 use crate::model::overrides::PlanName;
@@ -70,23 +71,15 @@ pub(crate) fn try_recipe(
     let known = known.filter(|known| known.id == request.id).cloned();
     let ask_again_at = match &known {
         None => now,
+        Some(trial) if allows_change(trial, now) => return Tried::GoOn(TrialPermit(())),
         Some(trial) => {
-            let gives_up = now.since(trial.first_asked) >= GO_ON_AFTER;
             let holds = now.since(trial.last_asked) < REFUSAL_HOLDS_FOR;
             match &trial.verdict {
-                Some(TrialVerdict::Taken | TrialVerdict::NotTried { .. }) => {
-                    return Tried::GoOn(TrialPermit(()));
-                }
                 Some(TrialVerdict::Refused { why }) if holds => {
                     return Tried::Refused(why.clone());
                 }
                 Some(TrialVerdict::Refused { .. }) => now,
-                None if gives_up => return Tried::GoOn(TrialPermit(())),
-                // A program that cannot be downloaded now could not be downloaded after
-                // the stop either.
-                Some(TrialVerdict::NotHad { .. }) | None => {
-                    trial.last_asked.plus(ASK_AGAIN_AFTER)
-                }
+                _ => trial.last_asked.plus(ASK_AGAIN_AFTER),
             }
         }
     };
@@ -100,6 +93,46 @@ pub(crate) fn try_recipe(
         draft.effects.push(request.effect);
     }
     Tried::Waits
+}
+
+/// Whether the member's executor may be able to run a trial.
+///
+/// A task state that Mesos has not reported, or cannot know, does not prove a trial impossible. The member may serve,
+/// so an update asks its executor anyway, and goes on only after the timeout.
+fn is_possible(draft: &Draft<'_>, pod: PodIndex, plan: PlanName) -> bool {
+    if stopping::runs_no_etcd(draft.model, &draft.record, pod) {
+        return false;
+    }
+    let state = draft.model.task(pod).map(|task| task.state);
+    if state == Some(TaskState::Running) {
+        return true;
+    }
+    let may_serve = match draft.model.health(pod).downtime {
+        Downtime::Refuted => true,
+        Downtime::Unconfirmed => state.is_none_or(TaskState::is_out_of_reach),
+        Downtime::Witnessed => false,
+    };
+    may_serve && plan == PlanName::Update
+}
+
+/// Whether the update needs a trial on this member that has neither passed nor timed out.
+pub(super) fn is_outstanding(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let recipe = draft.model.target.recipe_for(draft.seat(pod));
+    let Some(request) = request(draft, pod, PlanName::Update, recipe) else {
+        return false;
+    };
+    let trial = draft.model.seen(pod).trial.as_ref();
+    !trial
+        .is_some_and(|trial| trial.id == request.id && allows_change(trial, draft.now()))
+}
+
+fn allows_change(trial: &Trial, now: Timestamp) -> bool {
+    match trial.verdict {
+        Some(TrialVerdict::Taken | TrialVerdict::NotTried { .. }) => true,
+        None => now.since(trial.first_asked) >= GO_ON_AFTER,
+        // A binary that cannot be downloaded now could not be downloaded after the stop either.
+        Some(TrialVerdict::Refused { .. } | TrialVerdict::NotHad { .. }) => false,
+    }
 }
 
 struct Request {
@@ -120,7 +153,7 @@ fn request(
     }
     let running = seat.running();
     let launch = running.filter(|it| it.stop_asked.is_none() && !it.paused)?;
-    let seen = draft.model.task(index)?;
+
     let present = seat.wish.recipe.as_ref();
     let is_same_etcd =
         present.is_some_and(|it| it.program.has_same_etcd(&recipe.program));
@@ -136,10 +169,7 @@ fn request(
     let is_new = plan == PlanName::Update && (!is_same_etcd || !is_same_tuning);
     let is_new = is_new || user.is_some();
     let is_new = is_new || has_files;
-    if !is_new
-        || seen.state != TaskState::Running
-        || stopping::runs_no_etcd(draft.model, &draft.record, index)
-    {
+    if !is_new || !is_possible(draft, index, plan) {
         return None;
     }
     let mut id = format!("{}/{}", draft.model.target_id.0, seat.generation.0);
@@ -162,14 +192,17 @@ fn request(
 pub(crate) fn note_asked(model: &mut Model, index: PodIndex, id: &str, now: Timestamp) {
     let known = model.seen(index).trial.clone();
     let trial = match known.filter(|trial| trial.id == id) {
-        Some(trial) => Trial {
-            last_asked: now,
-            verdict: trial
-                .verdict
-                .filter(|verdict| matches!(verdict, TrialVerdict::NotHad { .. })),
-            ..trial
-        },
-        None => Trial {
+        // After a refusal, this is a new trial. With the old time it would count as timed out before its answer.
+        Some(trial) if !matches!(trial.verdict, Some(TrialVerdict::Refused { .. })) => {
+            Trial {
+                last_asked: now,
+                verdict: trial
+                    .verdict
+                    .filter(|verdict| matches!(verdict, TrialVerdict::NotHad { .. })),
+                ..trial
+            }
+        }
+        _ => Trial {
             id: id.to_owned(),
             first_asked: now,
             last_asked: now,
