@@ -2,6 +2,7 @@
 
 mod escalation;
 mod evidence;
+mod failed_update;
 mod failing;
 mod flapping;
 mod members;
@@ -76,6 +77,7 @@ pub fn all(
         conditions.extend(of_cluster(model));
         conditions.extend(clocks::conditions(model));
         conditions.extend(flapping::conditions(model));
+        conditions.extend(failed_update::condition(model));
         conditions.extend(evidence::disputed_member_list(model));
         conditions.extend(settings::conditions(model));
         conditions.extend(risks::conditions(model));

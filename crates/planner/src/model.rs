@@ -182,7 +182,12 @@ impl Model {
 
     /// Whether a place can be changed to what the target wants, and keep its volume.
     pub(crate) fn suits_place(&self, placement: &Placement) -> bool {
-        let (has, target) = (&placement.needs, &self.target);
+        self.suits_target(placement, &self.target)
+    }
+
+    /// Whether a reservation can be changed to what `target` needs, and keep its volume.
+    pub(crate) fn suits_target(&self, placement: &Placement, target: &Target) -> bool {
+        let has = &placement.needs;
         let is_whole_disk = target.disk.kind() == Some(DiskKind::Mount);
         let holds_enough =
             is_whole_disk && placement.volume_size() >= target.needs.volume;

@@ -64,6 +64,8 @@ pub struct Rollout {
     pub members: Vec<MemberChange>,
     /// In the order in which they arise.
     pub prerequisites: Vec<Prerequisite>,
+    /// The ports of the target that are missing in the resources of every known agent.
+    pub missing_ports: Vec<u16>,
 }
 
 /// Needs only the target, the persisted state and the members' agents, so it also works without a running scheduler.

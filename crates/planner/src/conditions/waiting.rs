@@ -91,7 +91,20 @@ pub(super) fn of_pod(
     let seat = model.record.seats.get(pod);
     match reason.condition_code() {
         // These have checks of their own.
-        Code::DataDeleted | Code::AgentUnreachable | Code::ClockSkew => None,
+        Code::DataDeleted
+        | Code::AgentUnreachable
+        | Code::ClockSkew
+        | Code::UpdateFailed => None,
+        Code::NoRoomToGrow | Code::NoPlaceToMove | Code::CannotMove => {
+            let mut blocked = with_remedies(model, pod, condition(pod, reason));
+            blocked.cause = update::changed_options::append_to(
+                &blocked.cause,
+                &model.record,
+                &model.target,
+                pod,
+            );
+            Some(blocked)
+        }
         Code::TooLittleMemory => lent_memory::condition(seat?),
         Code::Paused => Some(newest_data::paused(seat?, paused_by(seat?)?)),
         Code::EarlierService => earlier_service::found(model, &model.record),
@@ -138,23 +151,7 @@ pub(super) fn with_remedies(
             );
             vec![Remedy::new(text, [reset]).only_if(Precondition::DataNotNeeded)]
         }
-        Code::UpdateFailed => {
-            let retry = std::mem::take(&mut condition.remedies);
-            let text = format!(
-                "To roll them back, run {}; after a change of binaries, go back to the previous package \
-                 version or etcd.uri instead",
-                Action::CancelUpdate
-            );
-            let correct =
-                Remedy::new(format!("Read {logs}, and correct the options"), [logs]);
-            let retry = retry.into_iter().flat_map(|remedy| remedy.actions);
-            [correct, Remedy::new(text, [Action::CancelUpdate])]
-                .into_iter()
-                .chain(retry.map(|action| {
-                    Remedy::command("To try the same options again, run", action)
-                }))
-                .collect()
-        }
+
         Code::BackOff | Code::VolumeUnusable => {
             let restart = Action::RestartPod { pod };
             let logs = Action::executor_logs(index);

@@ -11,7 +11,7 @@ use crate::turn::draft::Draft;
 use crate::words::Cause;
 
 /// After this many failed starts in a row a recipe counts as failed, before its time limit.
-const FAILED_STARTS: u32 = 3;
+pub(crate) const FAILED_STARTS: u32 = 3;
 
 /// Why a pod does not get the present target, because an update to it has failed there.
 pub(crate) fn kept_back<'r>(model: &Model, seat: &'r Seat) -> Option<&'r KeptBack> {
@@ -94,6 +94,19 @@ fn of_same_size(draft: &Draft<'_>, index: PodIndex) -> Option<Recipe> {
     })
 }
 
+/// The recipe for a new member while the update is stopped: the one that the failed member has returned to.
+fn before_failed_update(draft: &Draft<'_>, pod: PodIndex) -> Option<Recipe> {
+    let (failed_pod, _) = failed(draft.model, &draft.record)?;
+    if draft.seat(pod).wish.updating.is_some() || !draft.record.cluster.is_formed() {
+        return None;
+    }
+    let tls = tls_of_new_members(draft.model, &draft.record);
+    Some(Recipe {
+        tls,
+        ..proven(draft.seat(failed_pod))?.clone()
+    })
+}
+
 /// Chooses the recipe for a launch. A member that has run keeps its recipe. A member that
 /// has never run gets the recipe of new members. If the target has failed on another
 /// member, it is not tried on new ones.
@@ -113,6 +126,8 @@ pub(crate) fn choose_recipe(draft: &mut Draft<'_>, index: PodIndex) {
         .cloned();
     let own = if restores {
         first
+    } else if !has_run && let Some(previous) = before_failed_update(draft, index) {
+        Some(previous)
     } else {
         seat.wish.recipe.clone()
     };

@@ -8,7 +8,7 @@
 mod choice;
 mod elsewhere;
 mod old_place;
-mod old_size;
+
 mod refusing;
 
 use std::collections::BTreeMap;
@@ -22,16 +22,18 @@ use crate::model::offer::{Disk, Offer, ReservationId, VolumeId};
 use crate::model::record::{Cluster, Membership, Placement, PlacementStage};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
-use crate::model::target::Needs;
+use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::model::{Model, refusal};
 use crate::places::constraints::Spot;
-use crate::places::{constraints, earlier_service, offers_refused};
+use crate::places::{constraints, earlier_service, fallback, offers_refused};
 use crate::turn::decision::OfferOutcome;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 use choice::Choice;
-pub(crate) use elsewhere::{could_move, could_stay, may_be_elsewhere};
+pub(crate) use elsewhere::{
+    could_move, could_move_with, could_stay, could_stay_with, may_be_elsewhere,
+};
 pub(crate) use refusing::AVOIDED_IS_FORGOTTEN_AFTER;
 use refusing::Rules;
 
@@ -132,20 +134,16 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     let offers: Vec<&Offer> = offers.collect();
     let others = places_of_others(draft, index);
     let spots: Vec<Spot<'_>> = others.values().map(Spot::from).collect();
-    let mut rules = Rules::of(draft, index, &spots);
-    let fits = |rules: &Rules<'_>| {
-        offers
-            .iter()
-            .any(|offer| rules.first_refusal(offer).is_none())
-    };
-    let old_size = old_size::target(draft, index).filter(|_| !fits(&rules));
-    if let Some(target) = &old_size {
-        let wanted = std::mem::replace(&mut rules.target, target);
-        if !fits(&rules) {
-            rules.target = wanted;
-        }
-    }
-    let needs = rules.target.needs;
+    let candidates = fallback::candidates(draft, index);
+    let fitting = candidates.iter().find(|target| {
+        let rules = Rules::of(draft, target, index, &spots);
+        candidates.len() == 1
+            || offers
+                .iter()
+                .any(|offer| rules.first_refusal(offer).is_none())
+    });
+    let target: &Target = fitting.unwrap_or(&candidates[0]);
+    let (rules, needs) = (Rules::of(draft, target, index, &spots), target.needs);
     let staying = others.iter().filter(|(pod, _)| pod.successor() != index);
     let staying: Vec<Spot<'_>> = staying.map(|(_, it)| Spot::from(it)).collect();
     let mut best: Option<Choice<'_>> = None;
@@ -181,7 +179,7 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     draft.judged.note(refusals.iter());
     draft.judged.outcomes.extend(outcomes);
     if let Some((offer, disk)) = chosen {
-        take(draft, offer, disk, index, needs);
+        take(draft, offer, disk, index, target);
         let freeing = freed.get(&offer.id).map(|(_, operation)| operation.clone());
         if let Some(accept) = draft.accepts.get_mut(&index) {
             accept.operations.splice(0..0, freeing);
@@ -252,7 +250,7 @@ fn outcomes(
     outcomes
 }
 
-fn why_no_place(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
+pub(crate) fn why_no_place(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
     let by_agent = draft.refusals.get(&index).filter(|it| !it.is_empty());
     if let Some(why) = impossible(draft.model) {
         let refusals = by_agent.map(refusal::count).unwrap_or_default();
@@ -323,22 +321,22 @@ fn take(
     offer: &Offer,
     disk: Option<Disk>,
     index: PodIndex,
-    needs: Needs,
+    target: &Target,
 ) {
     let placement = Placement {
         agent_id: offer.agent_id.clone(),
         hostname: offer.hostname.clone(),
-        address: draft.model.target.address_of(index, &offer.address),
+        address: target.address_of(index, &offer.address),
         reservation_id: ReservationId(
             draft.names.next_at(draft.model.to_calendar(draft.turn.now)),
         ),
         volume_id: VolumeId(draft.names.next()),
-        needs,
+        needs: target.needs,
         disk,
         role: Some(offer.role.clone()),
         base: offer.base.clone(),
-        user: Some(draft.model.target.user.clone()),
-        network: Some(draft.model.target.network.clone()),
+        user: Some(target.user.clone()),
+        network: Some(target.network.clone()),
         domain: offer.domain.clone(),
         attributes: offer.attributes.clone(),
         stage: PlacementStage::Requested(draft.now()),

@@ -177,5 +177,9 @@ pub(crate) fn looks_for_room(draft: &Draft<'_>, index: PodIndex) -> bool {
                 | WaitingReason::Growing { .. }
         )
     );
-    says_so || is_asked(draft.seat(index))
+    let failure = draft.seat(index).wish.kept_back.as_ref();
+    let lacks_agent = failure.is_some_and(|failure| {
+        failure.target == draft.model.target_id && failure.lacks_agent()
+    });
+    says_so || lacks_agent || is_asked(draft.seat(index))
 }

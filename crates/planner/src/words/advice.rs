@@ -60,7 +60,10 @@ impl WaitingReason {
                 let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);
                 (
                     format!("the update failed: {why}{rollback}"),
-                    vec![Remedy::command("Change the options, or retry with", retry)],
+                    vec![
+                        Remedy::command("Change the options, or retry with", retry),
+                        Remedy::command("To roll the options back, run", Action::CancelUpdate),
+                    ],
                 )
             }
             WaitingReason::NoRoomToGrow { pod, hostname, wanted, lacking } => {

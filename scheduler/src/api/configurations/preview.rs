@@ -29,6 +29,9 @@ pub(super) async fn build(
     let mut warnings: Vec<String> =
         proposal.warnings.iter().map(ToString::to_string).collect();
     warnings.extend(without_place(published, target));
+    warnings.extend(rollout.missing_ports.iter().map(|port| format!(
+"port {port} is missing in the `--resources` of the members' agents. The update stops unless an agent offers it"
+)));
 
     warnings.extend(backup_warnings(state, options, target).await);
     if is_on_dcos {

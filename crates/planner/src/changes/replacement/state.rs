@@ -48,9 +48,11 @@ fn transition(state: &Duty, input: Input) -> Option<Duty> {
         }
         (Duty::Replace(_) | Leave(..), MemberLeft | Cancel)
         | (Leave(_, None), Promoted | GiveUp(_))
+        | (ServeOn(_), Cancel)
         | (_, PauseInstead) => Serve,
         (_, GiveUp(why)) => ServeOn(why),
-        (Serve | ServeOn(_), MemberLeft | Cancel)
+        (Serve | ServeOn(_), MemberLeft)
+        | (Serve, Cancel)
         | (
             Serve | ServeOn(_) | Duty::Replace(_) | Leave(..),
             Reconsider | RestartSearch(_) | SlotAdded(_) | SlotRemoved | Promoted,

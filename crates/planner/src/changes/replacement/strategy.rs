@@ -8,8 +8,8 @@ use super::state::{self, Input};
 use super::validation::may_be_elsewhere;
 use super::{SEARCH_TIMEOUT, give_up, is_up, join_first, obstacle};
 use crate::health::{member_list, quorum, quorum_loss};
-use crate::model::record::{Exchange, NewPlace, Replace};
-use crate::places::{offers_refused, placing};
+use crate::model::record::{Exchange, NewPlace, Replace, ReplaceCause};
+use crate::places::{fallback, offers_refused, placing};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -46,12 +46,18 @@ pub(super) fn choose(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
             draft.wake_in(Duration::from_secs(1));
         }
         Choice::Wait(reason) => draft.wait(pod, reason),
+        Choice::GiveUp(reason) if request.cause == ReplaceCause::Update => {
+            // The update gives its own advice.
+            let (cause, _) = reason.cause_and_remedies();
+            state::apply(draft.seat_mut(pod), Input::GiveUp(cause));
+            draft.poll(pod, reason);
+        }
         Choice::GiveUp(reason) => give_up(draft, pod, &reason.to_string()),
     }
 }
 
 /// The first that is possible: another agent, the same volume, another volume of the same agent.
-fn best(draft: &Draft<'_>, pod: PodIndex, request: Replace, is_down: bool) -> Choice {
+fn best(draft: &mut Draft<'_>, pod: PodIndex, request: Replace, is_down: bool) -> Choice {
     let (model, seat, place) = (draft.model, draft.seat(pod), request.how.place);
     let is_sole_voter = quorum::voters(&draft.record) == [pod];
     let leaves_first = !is_sole_voter && (request.how.force || is_down);
@@ -65,23 +71,27 @@ fn best(draft: &Draft<'_>, pod: PodIndex, request: Replace, is_down: bool) -> Ch
             }
             Some(Ok(())) => return Choice::Use(Exchange::JoinFirst),
             Some(Err(refusals)) => refusals,
-            None => Default::default(),
+            None => draft.refusals.get(&pod).cloned().unwrap_or_default(),
         };
     let mut timeout = may_move.then_some(SEARCH_TIMEOUT);
     let placement = seat.placement.as_ref();
     let on_own_agent = match placing::could_stay(draft, pod) {
         _ if is_sole_voter || place == NewPlace::Elsewhere => None,
-        _ if placement.is_some_and(|own| model.suits_place(own)) => {
+        _ if placement.is_some_and(|own| fallback::accepts(draft, pod, own)) => {
             Some(Exchange::InPlace)
         }
         Ok(()) => Some(Exchange::LeaveFirst),
         Err(refused) => {
-            // Without a refusal, the agent has made no offer in this pass.
-            timeout = Some(SEARCH_TIMEOUT * (1 + u32::from(refused.is_empty())));
             refusals.extend(refused);
+            let has_offered =
+                placement.is_some_and(|own| refusals.contains_key(&own.agent_id));
+            timeout = Some(SEARCH_TIMEOUT * (1 + u32::from(!has_offered)));
             None
         }
     };
+    // An agent's offer is there for one pass, and its refusal has to last.
+    draft.refusals.insert(pod, refusals.clone());
+    let seat = draft.seat(pod);
     let refusals = offers_refused::explained(draft, &refusals);
     if on_own_agent.is_none() && refusals.may_pass() {
         timeout = Some(PORT_TIMEOUT);

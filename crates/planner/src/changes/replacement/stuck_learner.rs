@@ -11,7 +11,7 @@ use crate::model::Model;
 use crate::model::observed::LearnerProgress;
 use crate::model::record::{Exchange, Membership};
 use crate::model::time::Timestamp;
-use crate::places::placing;
+use crate::places::{fallback, placing};
 use crate::turn::draft::Draft;
 
 /// A learner without progress for this long is replaced. k3s uses the same time.
@@ -58,6 +58,20 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
         };
         seen.learner = Some(progress);
     }
+}
+
+/// Whether a learner has made no progress for so long that it is given up, although Mesos reaches its agent.
+pub(crate) fn is_stuck(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let seat = draft.seat(pod);
+    let Some(progress) = draft.model.seen(pod).learner else {
+        return false;
+    };
+    let is_current = seat.membership.is_learner()
+        && seat.membership.member_id() == Some(progress.member_id);
+    is_current
+        && seat.wish.paused.is_none()
+        && draft.is_reachable(pod)
+        && draft.now().since(progress.since) >= STUCK_AFTER
 }
 
 /// Replaces a stuck learner: on another agent if there is one, otherwise on its own
@@ -123,7 +137,7 @@ pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
     for index in draft.seat_names() {
         let seat = draft.seat(index);
         let place = seat.placement.as_ref();
-        let suits = place.is_none_or(|place| draft.model.suits_place(place));
+        let suits = place.is_none_or(|place| fallback::accepts(draft, index, place));
         let is_formed = draft.record.cluster.is_formed();
         if suits || !is_formed || index.is_leaving() || seat.wish.paused.is_some() {
             continue;

@@ -2,8 +2,8 @@
 
 use etcd_launch::PodIndex;
 
-use super::apply;
 use super::state::Input;
+use super::{apply, changed_options, moving};
 use crate::changes::upgrade;
 use crate::members::recipe;
 use crate::model::target::Recipe;
@@ -11,8 +11,12 @@ use crate::turn::draft::Draft;
 
 /// Ends the update of a member that does not work with its new configuration.
 pub(super) fn fail(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
-    let why = cause.to_owned();
-    let input = match (has_target_recipe(draft, pod), can_roll_back(draft, pod)) {
+    let why = changed_options::append_to(cause, &draft.record, &draft.model.target, pod);
+    let is_targets_fault = has_target_recipe(draft, pod);
+    // Keeping an old member that still serves undoes nothing, so `service.update_rollback` does not apply.
+    let rolls_back =
+        moving::keep_old_member(draft, pod.leaving()) || can_roll_back(draft, pod);
+    let input = match (is_targets_fault, rolls_back) {
         (true, true) => Input::RollBack(why),
         (true, false) => Input::Halt(why),
         (false, true) => Input::Revert,
@@ -21,9 +25,29 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
     apply(draft, pod, input);
 }
 
+/// Ends the update of a pod whose old member has left, and whose new one has found no agent.
+pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
+    let why = changed_options::append_to(cause, &draft.record, &draft.model.target, pod);
+    let input = if can_roll_back(draft, pod) {
+        Input::RollBack(why)
+    } else {
+        Input::Halt(why)
+    };
+    apply(draft, pod, input);
+}
+
 /// Stops the update at a member that has nothing to undo.
 pub(super) fn reject(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
-    apply(draft, pod, Input::Reject(cause.to_owned()));
+    apply(
+        draft,
+        pod,
+        Input::Reject(changed_options::append_to(
+            cause,
+            &draft.record,
+            &draft.model.target,
+            pod,
+        )),
+    );
 }
 
 /// Another attempt would stop the member once more, with the same result.
@@ -67,7 +91,12 @@ fn has_target_recipe(draft: &Draft<'_>, pod: PodIndex) -> bool {
         return false;
     };
     let wanted = draft.model.target.recipe_for(seat);
-    if *current == wanted {
+    // A successor may have the other members' configuration. Its reservation is the target's in any case.
+    let is_launched_for_target = seat
+        .launch
+        .as_ref()
+        .is_none_or(|launch| launch.target == draft.model.target_id);
+    if *current == wanted || (!seat.votes() && is_launched_for_target) {
         return true;
     }
     // A member that is down gets the target's options before it may get the target's etcd.

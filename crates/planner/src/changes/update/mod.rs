@@ -6,7 +6,23 @@
 //! 4. `observation.rs` waits until it is healthy. Otherwise `failure.rs` rolls it back, and stops the update.
 //!
 //! `state.rs` has the states and their transitions. `preview.rs` runs the plans on a copy of the persisted state.
+//!
+//! # Guarantees
+//!
+//! * No member is chosen before all have been probed, so the order is that of the preview while the leader stays.
+//! * A member that may serve is stopped or removed only after its trial has passed, proved impossible, or timed out.
+//! * What cannot be tried, such as a network, is proved by a successor before the old member leaves. If the successor
+//!   needs the old member's agent and then fails, the pod gets a member with the old settings (`places/fallback.rs`).
+//! * A member that is down is updated without waiting for the others, since the update may be its repair.
+//! * The first failure stops the update, and is persisted with its cause and the changed options. Members that were
+//!   updated before it keep the new options. Only a failure for lack of an agent ends by itself, when one fits.
+//! * Nothing here kills a task or removes a member: each needs a permit of the quorum guard.
+//!
+//! # Assumptions
+//!
+//! A transition is persisted before its effects are issued. The result of a trial is not, so a new scheduler repeats it.
 
+pub(crate) mod changed_options;
 pub(crate) mod failure;
 mod moving;
 mod observation;
@@ -94,7 +110,8 @@ pub(crate) fn observe(draft: &mut Draft<'_>) {
             State::Restarting => withdraw_cancelled_restart(draft, pod),
             State::Moving => moving::observe(draft, pod),
             State::Observing => observation::observe(draft, pod),
-            State::Idle | State::RolledBack | State::Halted => {}
+            State::RolledBack | State::Halted => moving::resume_if_agent_fits(draft, pod),
+            State::Idle => {}
         }
     }
 }

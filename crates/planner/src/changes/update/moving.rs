@@ -6,10 +6,17 @@ use etcd_launch::PodIndex;
 
 use super::state::Input;
 use super::trial::{self, TrialPermit};
-use super::{apply, is_misplaced};
-use crate::changes::replacement;
-use crate::model::record::{HowToReplace, ReplaceCause};
+use super::{apply, failure, is_misplaced};
+use crate::changes::replacement::{self, stuck_learner};
+use crate::health::quorum;
+use crate::members::recipe;
+use crate::model::record::{HowToReplace, KeptBack, NewPlace, ReplaceCause};
+use crate::places::placing;
 use crate::turn::draft::Draft;
+use crate::words::Cause;
+
+/// A pod whose old member has left looks for this long for an agent that fits the new options.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn begin(draft: &mut Draft<'_>, pod: PodIndex, permit: TrialPermit) {
     apply(draft, pod, Input::Move(permit, draft.now()));
@@ -45,18 +52,118 @@ pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: PodIndex) -> bool {
 }
 
 pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
+    if draft.seat(pod).votes() {
+        observe_old_member(draft, pod);
+    } else {
+        observe_successor(draft, pod);
+    }
+}
+
+fn observe_old_member(draft: &mut Draft<'_>, pod: PodIndex) {
     let seat = draft.seat(pod);
-    if seat.votes() && seat.duty.request().is_none() {
-        return apply(draft, pod, Input::Withdraw);
+    if let Some(why) = seat.duty.given_up() {
+        let cause = format!("{}: {why}", KeptBack::NO_AGENT);
+        replacement::cancel(&mut draft.record, pod);
+        apply(draft, pod, Input::Withdraw);
+        // A member that was only to grow elsewhere waits for capacity again, as before its move.
+        if is_misplaced(draft.model, draft.seat(pod)) {
+            failure::reject(draft, pod, &cause);
+        }
+        return;
     }
+    let is_cancelled = seat.duty.request().is_none();
     // The trial may be that of another target or scheduler, or the member may have been down at the time.
-    let needs_new_start = seat.votes()
-        && !replacement::has_begun(seat)
+    let has_to_begin_again = !replacement::has_begun(seat)
         && (trial::is_outstanding(draft, pod) || is_only_unseen(draft, pod));
-    if needs_new_start && keep_old_member(draft, pod) {
-        return apply(draft, pod, Input::Withdraw);
+    if is_cancelled || (has_to_begin_again && keep_old_member(draft, pod)) {
+        apply(draft, pod, Input::Withdraw);
+    } else {
+        reset_timeout(draft, pod);
     }
-    reset_timeout(draft, pod);
+}
+
+/// The successor is the trial of what no executor can try, such as a network or a disk.
+fn observe_successor(draft: &mut Draft<'_>, pod: PodIndex) {
+    let seat = draft.seat(pod);
+    // Without a quorum no learner gets data, whatever its options.
+    if !draft.model.has_quorum() {
+        return reset_timeout(draft, pod);
+    }
+    if let Some(cause) = successor_failure(draft, pod) {
+        return failure::fail(draft, pod, &cause.to_string());
+    }
+    // Beside its old member, `replacement/` limits the search.
+    let is_searching =
+        placing::wants_place(draft, pod) && !draft.record.seats.has(pod.leaving());
+    let Some(updating) = seat
+        .wish
+        .updating
+        .as_ref()
+        .filter(|updating| updating.moves && is_searching)
+    else {
+        return reset_timeout(draft, pod);
+    };
+    if draft
+        .now()
+        .since(draft.model.measured_since(updating.since))
+        >= PLACEMENT_TIMEOUT
+    {
+        let (why, _) = placing::why_no_place(draft, pod).cause_and_remedies();
+        // An agent has seemed to fit once already. If this failure ended by itself, each round would cost a voter.
+        failure::fail_placement(
+            draft,
+            pod,
+            &format!("the new member could not be placed: {why}"),
+        );
+    }
+}
+
+fn successor_failure(draft: &Draft<'_>, pod: PodIndex) -> Option<Cause> {
+    let seat = draft.seat(pod);
+    let is_of_earlier_target = seat
+        .placement
+        .as_ref()
+        .is_some_and(|placement| !draft.model.suits_place(placement));
+    if is_of_earlier_target || !seat.wish.updating.as_ref()?.moves {
+        return None;
+    }
+    // An executor that refuses its ports or its volume leaves no launch behind, and the pod tries another agent.
+    if seat.launch.is_none() && seat.failures.in_a_row >= recipe::FAILED_STARTS {
+        let (count, last) = (seat.failures.in_a_row, seat.failures.last.as_ref()?);
+        return Some(cause!(
+            "the new member was refused {count} times in a row: {last}"
+        ));
+    }
+    if stuck_learner::is_stuck(draft, pod) {
+        return Some(cause!("the new member has received no data for 5 minutes"));
+    }
+    recipe::failing(draft, pod)
+}
+
+/// Continues an update that has found no agent, once one offers what the target needs.
+pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: PodIndex) {
+    let seat = draft.seat(pod);
+    if !seat
+        .wish
+        .kept_back
+        .as_ref()
+        .is_some_and(KeptBack::lacks_agent)
+        || !seat.votes()
+    {
+        return;
+    }
+    let Ok(place) = replacement::validate(draft.model, pod, HowToReplace::default())
+    else {
+        return;
+    };
+    let target = &draft.model.target;
+    let fits_elsewhere = place == NewPlace::Elsewhere
+        && placing::could_move_with(draft, target, pod, false).is_ok();
+    let fits_own_agent = quorum::voters(&draft.record).len() > 1
+        && placing::could_stay_with(draft, target, pod).is_ok();
+    if fits_elsewhere || fits_own_agent || !is_misplaced(draft.model, seat) {
+        apply(draft, pod, Input::ClearFailure);
+    }
 }
 
 /// Whether the scheduler has lost sight of a member that nobody else misses. Its move would begin with its removal.
@@ -72,6 +179,7 @@ pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: PodIndex) -> bool {
 fn reset_timeout(draft: &mut Draft<'_>, pod: PodIndex) {
     // Coarse steps spare the state store.
     let step = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
+    let step = step.min(PLACEMENT_TIMEOUT / 4);
     let updating = draft.seat(pod).wish.updating.as_ref();
     if updating.is_some_and(|updating| draft.now().since(updating.since) > step) {
         apply(draft, pod, Input::ResetTimeout(draft.now()));

@@ -13,6 +13,8 @@ use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::record::{Cluster, Seat};
+use crate::places::offers_refused;
+use crate::words::PortCause;
 
 /// No member needs more steps in one plan.
 const MAX_STEPS_PER_MEMBER: usize = 8;
@@ -38,7 +40,39 @@ pub(crate) fn dry_run(model: &Model) -> Rollout {
     Rollout {
         members: run.members.into_values().collect(),
         prerequisites: run.prerequisites,
+        missing_ports: missing_ports(model),
     }
+}
+
+fn missing_ports(model: &Model) -> Vec<u16> {
+    let Some(agents) = &model.observed.agents else {
+        return Vec::new();
+    };
+    if agents.is_empty() || !model.target.reserves_ports() {
+        return Vec::new();
+    }
+    let is_missing = |port, agent| {
+        offers_refused::why_no_port(model, &model.record, agent, port)
+            == Some(PortCause::NotThere)
+    };
+    let mut ports = model.target.needs.ports();
+    ports.retain(|port| agents.keys().all(|agent| is_missing(*port, agent)));
+    ports
+}
+
+/// A successor that the target does not accept gives way to its old member.
+fn staying_slot(model: &Model, pod: PodIndex) -> Option<&Seat> {
+    let seat = model.record.seats.get(pod)?;
+    match model.record.seats.get(pod.leaving()) {
+        Some(old) if !has_suitable_placement(model, seat) => Some(old),
+        _ => Some(seat),
+    }
+}
+
+fn has_suitable_placement(model: &Model, seat: &Seat) -> bool {
+    seat.placement
+        .as_ref()
+        .is_some_and(|placement| model.suits_place(placement))
 }
 
 impl DryRun {
@@ -52,11 +86,14 @@ impl DryRun {
         };
         run.model.record.seats = Default::default();
         for pod in (0..target.members).map(PodIndex) {
-            match record.seats.get(pod).filter(|seat| seat.launch.is_some()) {
+            match staying_slot(original, pod).filter(|seat| seat.launch.is_some()) {
                 Some(seat) if seat.votes() => {
                     let mut seat = seat.clone();
                     state::apply(&mut seat, &original.target_id, Input::Finish);
                     run.model.record.seats.insert(pod, seat);
+                }
+                Some(seat) if !has_suitable_placement(original, seat) => {
+                    run.count(pod, Method::Move)
                 }
                 Some(_) => {}
                 None => run.prerequisites.push(Prerequisite::NewMembers),

@@ -35,11 +35,12 @@ impl Wish {
         }
     }
 
-    /// The second seat is given up. Its pause stays with the pod, and so does its update if
+    /// The second seat is given up. Its pause and its failure stay with the pod, and so does its update if
     /// another seat will follow.
     pub(crate) fn take_back(&mut self, second: Wish, another_follows: bool) {
         let updating = second.updating.filter(|_| another_follows);
         self.updating = self.updating.take().or(updating);
+        self.kept_back = second.kept_back.or(self.kept_back.take());
         self.paused = self.paused.take().or(second.paused);
     }
 }

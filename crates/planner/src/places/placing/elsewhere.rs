@@ -9,10 +9,14 @@ use crate::model::Model;
 use crate::model::offer::{AgentId, Offer};
 use crate::model::record::{Placement, Record};
 use crate::model::refusal::OfferRefusal;
+use crate::model::target::Target;
 use crate::places::amounts;
 use crate::places::constraints;
 use crate::places::constraints::Spot;
+use crate::places::fallback;
 use crate::turn::draft::Draft;
+
+type Refusals = BTreeMap<AgentId, OfferRefusal>;
 
 /// The places of the members. If the pod's member leaves first, its own place does not
 /// count.
@@ -33,10 +37,38 @@ pub(crate) fn could_move(
     draft: &Draft<'_>,
     index: PodIndex,
     leaves_first: bool,
-) -> Result<(), BTreeMap<AgentId, OfferRefusal>> {
+) -> Result<(), Refusals> {
+    with_any_candidate(draft, index, |target| {
+        could_move_with(draft, target, index, leaves_first)
+    })
+}
+
+/// The refusals are those for the preferred settings.
+fn with_any_candidate(
+    draft: &Draft<'_>,
+    pod: PodIndex,
+    check: impl Fn(&Target) -> Result<(), Refusals>,
+) -> Result<(), Refusals> {
+    let mut first_refusals = None;
+    for target in fallback::candidates(draft, pod) {
+        match check(&target) {
+            Ok(()) => return Ok(()),
+            Err(refusals) => first_refusals = first_refusals.or(Some(refusals)),
+        }
+    }
+    Err(first_refusals.unwrap_or_default())
+}
+
+/// As [`could_move`], for a successor with exactly the settings of `target`.
+pub(crate) fn could_move_with(
+    draft: &Draft<'_>,
+    target: &Target,
+    index: PodIndex,
+    leaves_first: bool,
+) -> Result<(), Refusals> {
     let places = places(&draft.record, index, leaves_first);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
-    let rules = Rules::of(draft, index, &spots);
+    let rules = Rules::of(draft, target, index, &spots);
     let own = draft.seat(index).placement.as_ref().map(|it| &it.agent_id);
     let mut refusals = draft.refusals.get(&index).cloned().unwrap_or_default();
     let offers = draft.untaken_offers().into_iter();
@@ -58,13 +90,19 @@ pub(crate) fn could_move(
 /// # Errors
 ///
 /// Why not, if the agent has made an offer.
-pub(crate) fn could_stay(
+pub(crate) fn could_stay(draft: &Draft<'_>, index: PodIndex) -> Result<(), Refusals> {
+    with_any_candidate(draft, index, |target| could_stay_with(draft, target, index))
+}
+
+/// As [`could_stay`], for a successor with exactly the settings of `target`.
+pub(crate) fn could_stay_with(
     draft: &Draft<'_>,
+    target: &Target,
     index: PodIndex,
-) -> Result<(), BTreeMap<AgentId, OfferRefusal>> {
+) -> Result<(), Refusals> {
     let places = places(&draft.record, index, true);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
-    let rules = Rules::of(draft, index, &spots);
+    let rules = Rules::of(draft, target, index, &spots);
     let Some(own) = &draft.seat(index).placement else {
         return Ok(());
     };

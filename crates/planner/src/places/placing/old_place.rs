@@ -10,21 +10,22 @@ use crate::model::effect::Operation;
 use crate::model::observed::{RoomSeen, VolumeSeen};
 use crate::model::offer::{AgentId, Offer, OfferId};
 use crate::model::record::{AbandonedPlacement, Fate, Placement, PlacementStage};
+use crate::places::fallback;
 use crate::turn::draft::Draft;
 
 /// How long to look for other agents first.
 const LOOKS_ELSEWHERE_FOR: Duration = Duration::from_secs(60);
 
-/// Gives a pod its newest old place that an offer shows completely. The executor sets the
+/// Gives a pod its newest old place whose volume and resources are offered. The executor sets the
 /// former member's data there aside.
 pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     let offers = draft.untaken_offers();
     let is_shown = |placement: &Placement| {
         offers.iter().any(|offer| {
-            let reserved = offer.reserved.get(&placement.reservation_id);
-            reserved.is_some_and(|reserved| {
-                reserved.volumes.contains_key(&placement.volume_id)
-                    && reserved.resources.covers(&placement.amounts())
+            // A successor that has failed may have taken all but the volume. The launch reserves that again.
+            RoomSeen::of(offer, placement).is_some_and(|seen| {
+                seen.has_volume
+                    && seen.reserved.with(&seen.free).covers(&placement.amounts())
             })
         })
     };
@@ -40,7 +41,7 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         old.pod == index
             && old.fate != Fate::GiveBack
             && knows_data(old)
-            && draft.model.suits_place(&old.placement)
+            && fallback::accepts(draft, index, &old.placement)
             && is_free(&old.placement.agent_id)
             && is_shown(&old.placement)
     });

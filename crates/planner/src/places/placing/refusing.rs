@@ -40,10 +40,10 @@ pub(super) struct Rules<'a> {
 impl<'a> Rules<'a> {
     pub(super) fn of(
         draft: &'a Draft<'_>,
+        target: &'a Target,
         pod: PodIndex,
         others: &'a [Spot<'a>],
     ) -> Self {
-        let target = &draft.model.target;
         let constraints = target.placement.constraints();
         Rules {
             target,

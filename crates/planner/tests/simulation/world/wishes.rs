@@ -24,10 +24,10 @@ fn dropped(model: &Model, before: &Seat, after: &Seat) -> Option<&'static str> {
     let is_rolled =
         same_task.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll));
     let is_operators = old.paused.as_ref().is_some_and(|pause| pause.by == "alice");
-    let has_failed = old
-        .kept_back
-        .as_ref()
-        .is_some_and(|failure| failure.target == model.target_id);
+    // An update that has only found no agent continues once there is one.
+    let has_failed = old.kept_back.as_ref().is_some_and(|failure| {
+        failure.target == model.target_id && !failure.why.starts_with("no agent can hold")
+    });
     let losses = [
         (
             "restart",

@@ -17,7 +17,7 @@ const TABLE: &str = "
     SlotRemoved   -         -         -         -         -           -           Replace     Serve
     MemberLeft    -         -         Serve     Serve     Serve       Serve       -           -
     Promoted      -         -         -         Serve     -           -           -           -
-    Cancel        -         -         Serve     Serve     Serve       Serve       Stay        -
+    Cancel        -         Serve     Serve     Serve     Serve       Serve       Stay        -
     PauseInstead  Serve     Serve     Serve     Serve     Serve       Serve       -           -
     GiveUp        ServeOn   ServeOn   ServeOn   Serve     ServeOn     ServeOn     -           -
 ";

@@ -1,0 +1,158 @@
+//! Which options an update changes for a member, so that its failure can name them.
+
+use etcd_launch::{PodIndex, Tuning};
+
+use crate::members::recipe;
+use crate::model::record::{Fate, Placement, Record};
+use crate::model::target::{Needs, Recipe, Target};
+
+/// Appends the options in which the target differs from what the pod's member last ran with.
+pub(crate) fn append_to(
+    cause: &str,
+    record: &Record,
+    target: &Target,
+    pod: PodIndex,
+) -> String {
+    let Some(seat) = record.seats.get(pod) else {
+        return cause.to_owned();
+    };
+    let mut options = Vec::new();
+    if let Some(previous) = recipe::proven(seat) {
+        options.extend(of_recipe(previous, target));
+    }
+    if let Some(placement) = previous_placement(record, pod) {
+        let needs = seat
+            .wish
+            .updating
+            .as_ref()
+            .and_then(|updating| updating.needs);
+        options.extend(of_needs(needs.unwrap_or(placement.needs), target.needs));
+        options.extend(of_placement(placement, target));
+    }
+    if options.is_empty() {
+        return cause.to_owned();
+    }
+    format!("{cause} (changed: {})", options.join(", "))
+}
+
+fn previous_placement(record: &Record, pod: PodIndex) -> Option<&Placement> {
+    let seat = record.seats.get(pod.leaving()).or(record.seats.get(pod))?;
+    if seat.votes() {
+        return seat.placement.as_ref();
+    }
+    let former = record
+        .abandoned
+        .iter()
+        .rfind(|old| old.pod == pod && old.fate != Fate::GiveBack)?;
+    Some(&former.placement)
+}
+
+fn changed<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static str> {
+    options
+        .into_iter()
+        .filter(|(_, differs)| *differs)
+        .map(|(name, _)| name)
+        .collect()
+}
+
+fn of_recipe(old: &Recipe, target: &Target) -> Vec<&'static str> {
+    // Without `..`, so that a new field needs its option here.
+    let Tuning {
+        heartbeat_interval_ms,
+        election_timeout_ms,
+        snapshot_count,
+        quota_backend_bytes,
+        max_request_bytes,
+        max_txn_ops,
+        auto_compaction,
+        enable_v2,
+        client_cert_auth,
+        certificate,
+        extra_names,
+        extra_flags,
+    } = old.tuning.clone();
+    let new = &target.tuning;
+    changed([
+        (
+            "etcd.heartbeat_interval",
+            heartbeat_interval_ms != new.heartbeat_interval_ms,
+        ),
+        (
+            "etcd.election_timeout",
+            election_timeout_ms != new.election_timeout_ms,
+        ),
+        ("etcd.snapshot_count", snapshot_count != new.snapshot_count),
+        ("etcd.quota", quota_backend_bytes != new.quota_backend_bytes),
+        (
+            "etcd.max_request_bytes",
+            max_request_bytes != new.max_request_bytes,
+        ),
+        ("etcd.max_txn_ops", max_txn_ops != new.max_txn_ops),
+        (
+            "etcd.auto_compaction_*",
+            auto_compaction != new.auto_compaction,
+        ),
+        ("etcd.enable_v2", enable_v2 != new.enable_v2),
+        (
+            "etcd.client_cert_auth",
+            client_cert_auth != new.client_cert_auth,
+        ),
+        (
+            "etcd.tls_certificate or etcd.tls_key",
+            certificate != new.certificate,
+        ),
+        ("etcd.tls_extra_names", extra_names != new.extra_names),
+        ("etcd.extra_flags", extra_flags != new.extra_flags),
+        ("etcd.tls_enabled", old.tls != target.tls),
+        (
+            "etcd.kill_grace_seconds",
+            old.stop_grace_ms != target.stop_grace_ms,
+        ),
+        ("the binaries", old.program != target.program),
+    ])
+}
+
+fn of_needs(old: Needs, new: Needs) -> Vec<&'static str> {
+    changed([
+        ("node.cpus", old.cpus != new.cpus),
+        ("node.mem", old.mem != new.mem),
+        ("node.disk", old.volume != new.volume),
+        (
+            "scheduler.executor_cpus",
+            old.executor_cpus != new.executor_cpus,
+        ),
+        (
+            "scheduler.executor_mem",
+            old.executor_mem != new.executor_mem,
+        ),
+        (
+            "scheduler.executor_disk",
+            old.executor_disk != new.executor_disk,
+        ),
+        ("etcd.client_port", old.client_port != new.client_port),
+        ("etcd.peer_port", old.peer_port != new.peer_port),
+        ("etcd.metrics_port", old.metrics_port != new.metrics_port),
+    ])
+}
+
+fn of_placement(old: &Placement, target: &Target) -> Vec<&'static str> {
+    let disk = old.disk.as_ref().map(|disk| &disk.source);
+    let has_other_kind = disk.map(|disk| disk.kind) != target.disk.kind();
+    changed([
+        ("node.disk_type", has_other_kind),
+        (
+            "node.disk_profiles",
+            !has_other_kind && !target.disk.is_met_by(disk),
+        ),
+        (
+            "service.user",
+            old.user.as_ref().is_some_and(|user| *user != target.user),
+        ),
+        (
+            "service.virtual_network_*",
+            old.network
+                .as_ref()
+                .is_some_and(|network| *network != target.network),
+        ),
+    ])
+}
