@@ -129,6 +129,7 @@ fn replace_members(draft: &mut Draft<'_>) {
     history::record_downtime(draft);
     replacement::policy::replace_failed_member(draft);
     planned_maintenance::leave_agents(draft);
+    replacement::preemption::free_agent_for_repair(draft);
     replacement::advance(draft);
     decommission::remove_decommissioned_pods(draft);
 }

@@ -17,9 +17,11 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::floor::plan_order;
+use crate::floor::priority::Priority;
+use crate::health::quorum_loss;
 use crate::model::effect::Operation;
 use crate::model::offer::{Disk, Offer, ReservationId, VolumeId};
-use crate::model::record::{Cluster, Membership, Placement, PlacementStage};
+use crate::model::record::{Cluster, Membership, NewPlace, Placement, PlacementStage};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
 use crate::model::target::Target;
@@ -42,7 +44,7 @@ const OUTCOMES_IN_FULL: usize = 100;
 
 /// Finds a place for every pod that needs one.
 pub(crate) fn place_pods(draft: &mut Draft<'_>) {
-    let (wanting, settled): (Vec<PodIndex>, Vec<PodIndex>) = draft
+    let (mut wanting, settled): (Vec<PodIndex>, Vec<PodIndex>) = draft
         .wanted_pods()
         .partition(|index| wants_place(draft, *index));
     for index in settled {
@@ -69,6 +71,17 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
         }
         return;
     }
+    wanting.sort_by_key(|pod| Priority::of(draft, *pod));
+    // A repair takes no offer until its old member has been removed.
+    if let Some(busy) =
+        repair_without_agent(draft).filter(|repair| !wanting.contains(repair))
+    {
+        let repairs =
+            wanting.partition_point(|pod| Priority::of(draft, *pod) == Priority::Repair);
+        for pod in wanting.split_off(repairs) {
+            draft.wait(pod, WaitingReason::OneAtATime { busy });
+        }
+    }
     if wanting.is_empty() {
         return;
     }
@@ -92,6 +105,25 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
             place(draft, index);
         }
     }
+}
+
+/// A pod that is being repaired, and needs another agent for that.
+pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<PodIndex> {
+    if !draft.record.cluster.is_formed() {
+        return None;
+    }
+    draft.wanted_pods().find(|pod| {
+        let seat = draft.seat(*pod);
+        let may_move = seat
+            .duty
+            .request()
+            .is_some_and(|request| request.how.place != NewPlace::InPlace);
+        let needs_agent = seat.placement.is_none()
+            || (may_move && quorum_loss::is_host_away(draft.model, *pod));
+        needs_agent
+            && Priority::of(draft, *pod) == Priority::Repair
+            && plan_order::obstacle_to_repair(&draft.record, *pod).is_none()
+    })
 }
 
 /// Whether the pod needs a place now. While the cluster is forming or starts over, places

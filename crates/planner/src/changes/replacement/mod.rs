@@ -2,7 +2,7 @@
 //!
 //! # Guarantees
 //!
-//! * One member is replaced at a time. A replacement that has begun comes first, then members that are down.
+//! * One member is replaced at a time. Members that are down come first, then a replacement that has begun.
 //! * A serving member leaves after its successor has served for 10 s, unless the successor needs its volume or agent,
 //!   or the operator forces it. A member that is down leaves first, since etcd adds no member until then.
 //! * Only an operator's request removes a silent member whose downtime has no witness.
@@ -17,6 +17,7 @@
 mod join_first;
 mod leave_first;
 pub(crate) mod policy;
+pub(crate) mod preemption;
 mod state;
 mod strategy;
 pub(crate) mod stuck_learner;
@@ -31,6 +32,7 @@ pub(crate) use self::leave_first::{has_begun, roll_back_without_quorum};
 use self::state::Input;
 pub(crate) use self::validation::{validate, validate_cancel};
 use crate::changes::{agents, pause};
+use crate::floor::priority::Priority;
 use crate::model::record::{
     Duty, Exchange, HowToReplace, Membership, Record, Replace, ReplaceCause, Seat,
 };
@@ -127,7 +129,13 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     queue.sort_by_key(|pod| {
         let duty = &draft.seat(*pod).duty;
         let since = duty.request().map(|request| request.since);
-        (duty.way().is_none(), is_up(draft, *pod), since, *pod)
+        (
+            Priority::of(draft, *pod),
+            duty.way().is_none(),
+            is_up(draft, *pod),
+            since,
+            *pod,
+        )
     });
     let Some((&busy, others)) = queue.split_first() else {
         return;

@@ -1,8 +1,11 @@
 //! `service.replace_after`.
 
+use etcd_launch::PodIndex;
+
 use std::time::Duration;
 
 use super::{cancel, has_begun, request_now, validate};
+use crate::floor::priority::Priority;
 use crate::health::history;
 use crate::model::Model;
 use crate::model::assessment::Downtime;
@@ -13,7 +16,11 @@ use crate::turn::draft::Draft;
 /// Requests one replacement at a time, and only while the other members have a quorum.
 pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
     keep_returned_members(draft);
-    if draft.record.seats.values().any(Seat::is_to_be_replaced) {
+    // The replacement of a serving member waits for all voters, so a repair must not wait for it.
+    let is_repair = |(pod, seat): (PodIndex, &Seat)| {
+        seat.is_to_be_replaced() && Priority::of(draft, pod) == Priority::Repair
+    };
+    if draft.record.seats.iter().any(is_repair) {
         return;
     }
     for pod in draft.seat_names() {

@@ -73,6 +73,17 @@ fn best(draft: &mut Draft<'_>, pod: PodIndex, request: Replace, is_down: bool) -
             Some(Err(refusals)) => refusals,
             None => draft.refusals.get(&pod).cloned().unwrap_or_default(),
         };
+    // A member that is leaving frees its agent, but is removed only after the one that is down.
+    let frees_agent = draft
+        .record
+        .seats
+        .names()
+        .any(|other| other.is_leaving() || !model.target.wants(other));
+    let needs_other_agent =
+        place != NewPlace::InPlace && quorum_loss::is_host_away(model, pod);
+    if leaves_first && is_down && needs_other_agent && frees_agent {
+        return Choice::Use(Exchange::LeaveFirst);
+    }
     let mut timeout = may_move.then_some(SEARCH_TIMEOUT);
     let placement = seat.placement.as_ref();
     let on_own_agent = match placing::could_stay(draft, pod) {

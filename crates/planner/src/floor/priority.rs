@@ -1,0 +1,34 @@
+//! The order of changes that meet. It holds for the agents that they need, and for their turn at the quorum guard.
+
+use etcd_launch::PodIndex;
+
+use crate::model::record::Membership;
+use crate::turn::draft::Draft;
+
+/// The earlier variant goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    /// The pod has had a voter, which is down or gone. etcd adds no member until that is resolved, so any other change
+    /// that went first could wait forever.
+    Repair,
+    /// A member of the pod is joining or leaving.
+    InProgress,
+    New,
+}
+
+impl Priority {
+    pub(crate) fn of(draft: &Draft<'_>, pod: PodIndex) -> Priority {
+        let seat = draft.seat(pod);
+        let has_old_member = !pod.is_leaving() && draft.record.seats.has(pod.leaving());
+        let is_missing = seat.deployed && !has_old_member && !seat.votes();
+        let is_voter_down = seat.membership.has_vote() && draft.model.health(pod).is_down;
+        let is_joining = !seat.votes() && seat.membership != Membership::Absent;
+        if is_missing || is_voter_down {
+            Priority::Repair
+        } else if has_old_member || is_joining || seat.duty.way().is_some() {
+            Priority::InProgress
+        } else {
+            Priority::New
+        }
+    }
+}
