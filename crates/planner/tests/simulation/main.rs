@@ -14,7 +14,7 @@ use etcd_launch::TlsStage;
 use etcd_planner::Event;
 use etcd_planner::changes::rollout;
 use etcd_planner::record::TargetId;
-use world::{Faults, HiddenFault, Lie, Row, Service, World};
+use world::{Change, Faults, HiddenFault, Lie, Row, Service, ViewFault, World};
 
 /// Each turn copies the record. With glibc, that takes a third of the time.
 #[global_allocator]
@@ -704,6 +704,86 @@ fn rollouts_are_predicted() {
             is_right
                 .then_some(Ending::Well)
                 .ok_or_else(|| format!("predicted {predicted:?}, but saw {observed:?}"))
+        })
+    });
+}
+
+#[test]
+fn each_option_is_rolled_out_or_back() {
+    check_seeds("each_option_is_rolled_out_or_back", seeds(300), |seed| {
+        let (members, spare_agents) = by_seed(
+            seed,
+            &[(3, 1), (3, 0), (3, 0), (3, 2), (3, 0), (5, 0), (1, 1)],
+        );
+        let world = World::new(seed, service(members, spare_agents), Faults::NONE);
+        explained(seed, world, |world| {
+            world.update_option(seed).map(|()| Ending::Well)
+        })
+    });
+}
+
+#[test]
+fn each_pair_of_changes_ends() {
+    check_seeds("each_pair_of_changes_ends", seeds(300), |seed| {
+        let changes = [by_seed(seed, &Change::ALL), by_seed(seed / 5, &Change::ALL)];
+        let host_dies = seed.is_multiple_of(2);
+        let shrinks = changes
+            .iter()
+            .filter(|change| **change == Change::Shrink)
+            .count();
+        let members = 3 + 2 * u16::try_from(shrinks).unwrap();
+        let in_the_end = changes
+            .iter()
+            .fold(members, |count, change| change.members_after(count));
+        // A shrink keeps its last surplus member until the successor of the dead one votes.
+        let for_repair = u16::from(host_dies) + u16::from(host_dies && shrinks > 0);
+        let needed = members.max(in_the_end + for_repair);
+        let service = Service {
+            replace_after_ms: by_seed(seed / 100, &[Some(30_000), None]),
+            ..service(
+                members,
+                usize::from(needed - members) + by_seed(seed / 50, &[0, 1]),
+            )
+        };
+        explained(seed, World::new(seed, service, Faults::NONE), |world| {
+            world
+                .overlap(changes, host_dies)
+                .map(|()| Ending::Well)
+                .map_err(|error| format!("{changes:?}: {error}"))
+        })
+    });
+}
+
+#[test]
+fn a_repair_gets_an_agent_before_a_growth() {
+    check_seeds(
+        "a_repair_gets_an_agent_before_a_growth",
+        seeds(50),
+        |seed| {
+            let world =
+                World::new(seed, service(3, by_seed(seed, &[1, 2])), Faults::NONE);
+            explained(seed, world, |world| {
+                world.repair_during_growth().map(|()| Ending::Well)
+            })
+        },
+    );
+}
+
+#[test]
+fn a_disturbed_view_costs_no_member() {
+    check_seeds("a_disturbed_view_costs_no_member", seeds(300), |seed| {
+        let service = Service {
+            replace_after_ms: Some(by_seed(seed / 5, &[60_000, 10_000])),
+            ..service(by_seed(seed, &[3, 3, 5]), by_seed(seed, &[1, 1, 1, 0]))
+        };
+        let mut world = World::new(seed, service, Faults::NONE);
+        world.model.target.reseed_after_ms = Some(30_000);
+        let fault = by_seed(seed, &ViewFault::ALL);
+        explained(seed, world, |world| {
+            world
+                .outlast_view_fault(fault)
+                .map(|()| Ending::Well)
+                .map_err(|error| format!("{fault:?}: {error}"))
         })
     });
 }

@@ -40,6 +40,7 @@ mod advice;
 mod checks;
 mod deadlines;
 mod delays;
+mod disturbed_view;
 pub(crate) mod earlier_release;
 mod executors;
 mod faults;
@@ -49,6 +50,7 @@ mod host_away;
 mod injected;
 mod lies;
 mod lost_record;
+mod meeting_changes;
 mod mesos;
 mod new_images;
 mod operator;
@@ -63,15 +65,18 @@ mod shut_out;
 mod sources;
 mod status;
 mod symptoms;
+mod updates;
 mod wishes;
 mod year;
 
 use crate::chance::Chance;
 use crate::etcd::{Disk, Etcd, Tls, Wal};
 
+pub(crate) use disturbed_view::ViewFault;
 pub(crate) use hidden_faults::HiddenFault;
 pub(crate) use host_away::Row;
 pub(crate) use lies::Lie;
+pub(crate) use meeting_changes::Change;
 
 /// What members have at first.
 const FIRST_ETCD: EtcdVersion = EtcdVersion::new(3, 5, 30);
@@ -313,6 +318,8 @@ pub(crate) struct World {
     sources: sources::Sources,
     symptoms: symptoms::Symptoms,
     liar: lies::Liar,
+    view: disturbed_view::View,
+    updates: updates::Updates,
     /// Those of the present pass, if each pass is checked.
     reasons: Option<status::Reasons>,
     /// The codes of all passes, if they are collected.
@@ -575,6 +582,8 @@ impl World {
             sources: sources::Sources::default(),
             symptoms: symptoms::Symptoms::default(),
             liar: lies::Liar::default(),
+            view: disturbed_view::View::default(),
+            updates: updates::Updates::default(),
             reasons: None,
             codes: None,
             obeys,
@@ -642,10 +651,12 @@ impl World {
         self.sources_step();
         self.report_health();
         if self.is_stalled() {
+            self.view.paused_since.get_or_insert(self.now.minus(TICK));
             self.symptoms = symptoms::Symptoms::default();
             self.tell_room();
             return Ok(());
         }
+        self.report_pause();
         if self.masters_off_until <= self.tick {
             self.connect();
             if self.tick.is_multiple_of(10) {
@@ -675,6 +686,7 @@ impl World {
             self.check_record_size()?;
         }
         self.scheduler_step()?;
+        self.check_trials()?;
         self.track_symptoms();
         self.check_faults()?;
         self.check_status()
@@ -720,6 +732,9 @@ impl World {
                 break;
             }
             let event = self.inbox.remove(0);
+            let Some(event) = self.transmit(event) else {
+                continue;
+            };
             if self.wants_an_etcd_that_is_refused(&event) || self.is_refused_now(&event) {
                 continue;
             }

@@ -203,6 +203,12 @@ impl World {
                             placement.needs == self.model.target.needs
                                 && placement.user.as_ref()
                                     == Some(&self.model.target.user)
+                                && placement.network.as_ref().is_none_or(|network| {
+                                    *network == self.model.target.network
+                                })
+                                && self.model.target.disk.is_met_by(
+                                    placement.disk.as_ref().map(|disk| &disk.source),
+                                )
                                 && placement.resize.is_none()
                                 && placement.over_since.is_none()
                         })

@@ -76,6 +76,14 @@ impl World {
         let (spec, placement, agent) =
             (task.spec.clone(), task.placement.clone(), task.agent);
         let seen_log = task.seen_log;
+        if self.updates.fails(task) {
+            // Either Mesos cannot start the container, or etcd exits in it.
+            if agent.is_multiple_of(2) {
+                return self.crash_again(id);
+            }
+            self.end_task(id, TaskEnd::Failed, None);
+            return Ok(());
+        }
         // On a virtual network, a member has a name and listens on every address.
         if spec.listen_host.is_none() && spec.advertise_host != self.agents[agent].address
         {
@@ -454,6 +462,11 @@ impl World {
             let answer = self.answer_of(&task.spec.identity);
             let serves = answer.is_some_and(|answer| answer.linearizable);
             let is_news = self.shut_out.told.insert(id.clone(), serves) != Some(serves);
+            if is_news && serves {
+                self.view.serving_since.insert(id.clone(), self.tick);
+            } else if is_news {
+                self.view.serving_since.remove(id);
+            }
             let is_due = is_due || is_news || !serves && self.tick.is_multiple_of(10);
             if !is_due || !self.hears_executor(task.agent) {
                 continue;

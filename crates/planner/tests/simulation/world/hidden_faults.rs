@@ -84,7 +84,7 @@ pub(super) struct HiddenFaults {
     pub(super) known_read_only: BTreeSet<ReservationId>,
     /// The agents whose certificates have expired.
     pub(super) expired: BTreeSet<usize>,
-    stalled_until: u64,
+    pub(super) stalled_until: u64,
     pub(super) injected_at: Option<u64>,
     pub(super) unblocked_at: Option<u64>,
     is_report_requested: bool,
@@ -517,13 +517,17 @@ impl World {
             }
             self.hidden.reported.insert(id.clone(), links.clone());
             if self.connected && self.hears_executor(task.agent) {
+                let mut diagnostics = etcd_launch::health::Diagnostics::default();
+                let serving_since = self.view.serving_since.get(id);
+                diagnostics.serving_for_ms =
+                    serving_since.map(|since| (self.tick - since) * 1000);
                 let report = Event::HealthReported(HealthReport {
                     format: FORMAT,
                     pod: task.spec.pod,
                     generation: task.spec.generation,
                     links,
                     is_data_deleted: self.runs_on_deleted_data(id),
-                    diagnostics: Default::default(),
+                    diagnostics,
                 });
                 self.inbox.extend(self.sources.deliver(
                     Source::Executor,

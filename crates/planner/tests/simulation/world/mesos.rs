@@ -3,6 +3,7 @@
 use etcd_planner::offer;
 use etcd_planner::target::DiskWish;
 
+use super::updates::Value;
 use super::*;
 
 /// etcd refuses to add a member unless all have been connected for so many
@@ -180,6 +181,9 @@ impl World {
 
     /// Every agent has a free disk of the kind and size that the target needs.
     fn wanted_disk(&self, agent: &Agent) -> Option<offer::Disk> {
+        if self.updates.value == Value::FitsNowhere {
+            return None;
+        }
         let target = &self.model.target;
         let source = offer::DiskSource {
             kind: target.disk.kind()?,
@@ -207,6 +211,9 @@ impl World {
             operator::IS_REFUSED => TrialVerdict::Refused {
                 why: "bad flag".into(),
             },
+            _ if self.updates.value == Value::RefusedByTrial => TrialVerdict::Refused {
+                why: "no such user or flag".into(),
+            },
             _ => TrialVerdict::Taken,
         };
         let is_there = |task: &&Task| {
@@ -217,6 +224,7 @@ impl World {
         let Some(task) = self.tasks.values().find(is_there) else {
             return;
         };
+        self.updates.tried.insert(task.spec.pod);
         self.inbox.push(Event::Tried(TrialAnswer {
             format: FORMAT,
             id: id.to_owned(),

@@ -17,7 +17,7 @@ pub(super) const OBEDIENT: &str = "bob";
 #[derive(Default)]
 pub(super) struct ShutOut {
     /// A firewall lets it not reach etcd on these agents, until these ticks.
-    walls: BTreeMap<usize, u64>,
+    pub(super) walls: BTreeMap<usize, u64>,
     /// What executors tell is lost, too, until this tick.
     deaf_until: u64,
     /// Somebody has switched on etcd's users.

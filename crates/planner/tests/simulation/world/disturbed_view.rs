@@ -1,0 +1,251 @@
+//! Faults that only the scheduler has, while every member serves its peers and clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use etcd_conditions::{Action, Code, Verdict};
+use etcd_launch::PodIndex;
+use etcd_planner::health::tolerance;
+use etcd_planner::model::evidence::ClientCheckError;
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::offer::TaskId;
+use etcd_planner::{Event, Timestamp};
+
+use super::World;
+
+/// A source that has worked for so many ticks has told the scheduler what it sees.
+const REPORTED_WITHIN: u64 = 15;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ViewFault {
+    /// The scheduler and the master lose some hosts, which return one after the other.
+    Partition,
+    ClientPortsBlocked,
+    AgentsUnreachable,
+    PacketLoss,
+    Pauses,
+    NoFiles,
+    /// No probe ends.
+    Stale,
+}
+
+impl ViewFault {
+    pub(crate) const ALL: [ViewFault; 7] = [
+        Self::Partition,
+        Self::ClientPortsBlocked,
+        Self::AgentsUnreachable,
+        Self::PacketLoss,
+        Self::Pauses,
+        Self::NoFiles,
+        Self::Stale,
+    ];
+}
+
+/// What happens to events on their way to the scheduler.
+#[derive(Default)]
+pub(super) struct View {
+    fault: Option<ViewFault>,
+    pub(super) paused_since: Option<Timestamp>,
+    /// Since which tick each task's executor has seen its member serve.
+    pub(super) serving_since: BTreeMap<TaskId, u64>,
+    /// The ticks before which these events do not arrive.
+    offers_from: u64,
+    statuses_from: u64,
+    probes_from: BTreeMap<PodIndex, u64>,
+}
+
+fn monotonic(time: Timestamp) -> MonotonicTime {
+    MonotonicTime::new(time, Duration::ZERO)
+}
+
+impl World {
+    /// Restarts the scheduler. Offers, task states and each member's first probe then arrive in any order.
+    pub(super) fn restart_scheduler(&mut self) {
+        self.crash();
+        self.view.offers_from = self.tick + self.chance.below(8);
+        self.view.statuses_from = self.tick + self.chance.below(8);
+        for pod in self.stored.seats.names() {
+            self.view
+                .probes_from
+                .insert(pod, self.tick + self.chance.below(8));
+        }
+    }
+
+    /// As the event loop does when it finds that its clock has run on without it.
+    pub(super) fn report_pause(&mut self) {
+        if let Some(since) = self.view.paused_since.take() {
+            self.model
+                .observe(Observation::Pause, monotonic(since), monotonic(self.now));
+        }
+    }
+
+    /// What reaches the scheduler of an event now.
+    pub(super) fn transmit(&mut self, mut event: Event) -> Option<Event> {
+        let arrives_at = match &event {
+            Event::Offers(_) => self.view.offers_from,
+            Event::TaskStatus(_) => self.view.statuses_from,
+            Event::Probed { pod, .. } | Event::ClientChecked { pod, .. } => {
+                let is_early = self
+                    .view
+                    .probes_from
+                    .get(pod)
+                    .is_some_and(|from| self.tick < *from);
+                if is_early || self.view.fault == Some(ViewFault::Stale) {
+                    return None;
+                }
+                self.fail_request(&mut event);
+                self.tick
+            }
+            _ => self.tick,
+        };
+        if arrives_at > self.tick {
+            self.later.push((arrives_at, event));
+            return None;
+        }
+        Some(event)
+    }
+
+    fn fail_request(&mut self, event: &mut Event) {
+        let error = match self.view.fault {
+            Some(ViewFault::PacketLoss) if self.chance.below(10) < 4 => "timeout",
+            Some(ViewFault::NoFiles) => {
+                let now = monotonic(self.now);
+                self.model
+                    .observe(Observation::HostError("no files".into()), now, now);
+                "Too many open files"
+            }
+            _ => return,
+        };
+        match event {
+            Event::Probed { probe, .. } => probe.answer = Err(error.into()),
+            Event::ClientChecked { result, .. } => {
+                *result = Err(ClientCheckError::Failed(error.into()))
+            }
+            _ => {}
+        }
+    }
+
+    /// Disturbs the scheduler's view for longer than its policies wait. Afterwards, a host really dies.
+    pub(crate) fn outlast_view_fault(&mut self, fault: ViewFault) -> Result<(), String> {
+        self.run_until(300, |world| world.is_well() && world.is_called_healthy())?;
+        let tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
+        let start = self.tick;
+        let end = start + 90 + self.chance.below(60);
+        self.cut_off_hosts(fault, end);
+        let (mut visible_since, mut is_named) = (BTreeMap::new(), false);
+        while self.tick < end + 60 {
+            self.view.fault = (self.tick < end).then_some(fault);
+            if self.view.fault == Some(ViewFault::Pauses) && self.tick.is_multiple_of(20)
+            {
+                self.hidden.stalled_until = self.tick + 13;
+            }
+            self.step()?;
+            let is_touched = self.stored.seats.values().any(|seat| {
+                seat.is_to_be_replaced()
+                    || seat.running().is_none_or(|launch| {
+                        launch.stop_asked.is_some() || !tasks.contains(&launch.task_id)
+                    })
+            });
+            if is_touched {
+                return Err("a member that serves is stopped or replaced".into());
+            }
+            if !self.is_stalled() {
+                let is_stale =
+                    self.view.fault == Some(ViewFault::Stale) && self.tick > start + 10;
+                is_named |= self.check_view(&mut visible_since, is_stale)?;
+            }
+        }
+        if !is_named
+            && matches!(
+                fault,
+                ViewFault::PacketLoss | ViewFault::Pauses | ViewFault::NoFiles
+            )
+        {
+            return Err("no condition names the scheduler's host".into());
+        }
+        self.run_until(120, World::is_called_healthy)?;
+        if self.agents.len() == tasks.len() {
+            return Ok(());
+        }
+        self.kill_any_member_host();
+        self.run_until(400, |world| world.is_well())
+    }
+
+    pub(super) fn is_called_healthy(&mut self) -> bool {
+        Verdict::of(&self.conditions()) == Verdict::Healthy
+    }
+
+    /// Returns the pod that was there.
+    pub(super) fn kill_any_member_host(&mut self) -> PodIndex {
+        let number = self.pick(self.tasks.len() as u64);
+        let task = self.tasks.values().nth(number).unwrap();
+        let pod = task.spec.pod.successor();
+        self.kill_host(task.agent);
+        pod
+    }
+
+    fn cut_off_hosts(&mut self, fault: ViewFault, end: u64) {
+        let mut agents: Vec<usize> = self.tasks.values().map(|task| task.agent).collect();
+        let count = agents.len() as u64;
+        agents.rotate_left(self.pick(count));
+        agents.truncate(1 + self.pick(count));
+        for agent in agents {
+            if matches!(fault, ViewFault::Partition | ViewFault::ClientPortsBlocked) {
+                self.shut_out
+                    .walls
+                    .insert(agent, end + self.chance.below(10));
+            }
+            if matches!(fault, ViewFault::Partition | ViewFault::AgentsUnreachable) {
+                self.agents[agent].down_until = end + self.chance.below(10);
+            }
+        }
+    }
+
+    /// Checks what `status` says, and returns whether it names the scheduler's host.
+    fn check_view(
+        &mut self,
+        visible_since: &mut BTreeMap<PodIndex, u64>,
+        is_stale: bool,
+    ) -> Result<bool, String> {
+        let leader = self.current_cluster().unwrap().leader;
+        for task in self.tasks.values() {
+            let is_followed = Some(task.spec.identity.member_id) == leader
+                && self.reaches_the_cluster();
+            if self.why_unheard(task.agent).is_none()
+                || self.hears_executor(task.agent)
+                || is_followed
+            {
+                visible_since.entry(task.spec.pod).or_insert(self.tick);
+            } else {
+                visible_since.remove(&task.spec.pod);
+            }
+        }
+        let conditions = self.conditions();
+        let is_visible = |pod| {
+            visible_since
+                .get(&pod)
+                .is_some_and(|since| self.tick >= since + REPORTED_WITHIN)
+        };
+        for condition in &conditions {
+            let mut actions =
+                condition.remedies.iter().flat_map(|remedy| &remedy.actions);
+            let advises_replacement = actions.any(|action| matches!(action, Action::ReplacePod { pod, .. } if is_visible(pod.0)));
+            if advises_replacement || condition.code == Code::Flapping {
+                return Err(format!("a member that serves is blamed: {condition}"));
+            }
+        }
+        let verdict = Verdict::of(&conditions);
+        if verdict == Verdict::Down && self.stored.seats.names().any(is_visible) {
+            return Err(format!("the verdict is down: {conditions:?}"));
+        }
+        if is_stale
+            && (verdict == Verdict::Healthy
+                || tolerance::tolerated_failures(&self.model) > 0)
+        {
+            return Err("a stale view is called healthy".into());
+        }
+        Ok(conditions
+            .iter()
+            .any(|condition| condition.code == Code::SchedulerHost))
+    }
+}

@@ -1,0 +1,142 @@
+//! Two changes that overlap, on no more agents than they need.
+
+use etcd_launch::PodIndex;
+use etcd_planner::changes::replace;
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::PlanVerb;
+use etcd_planner::record::HowToReplace;
+use etcd_planner::{Event, quorum};
+
+use super::World;
+
+/// Each of nine members can move in this time.
+const ENDS_WITHIN: u64 = 2_500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Replace,
+    Grow,
+    Shrink,
+    /// An update that restarts the members.
+    Restart,
+    /// An update that replaces the members.
+    Move,
+}
+
+impl Change {
+    pub(crate) const ALL: [Change; 5] = [
+        Self::Replace,
+        Self::Grow,
+        Self::Shrink,
+        Self::Restart,
+        Self::Move,
+    ];
+
+    pub(crate) fn members_after(self, members: u16) -> u16 {
+        match self {
+            Self::Grow => members + 2,
+            Self::Shrink => members - 2,
+            Self::Replace | Self::Restart | Self::Move => members,
+        }
+    }
+}
+
+impl World {
+    /// Begins both changes. If `host_dies`, that happens before one of them or after both.
+    pub(crate) fn overlap(
+        &mut self,
+        changes: [Change; 2],
+        host_dies: bool,
+    ) -> Result<(), String> {
+        self.only_obeys = true;
+        self.roll_out()?;
+        let mut dies_before = host_dies.then(|| self.pick(3));
+        for step in 0..3 {
+            // While a member is out for a change, a second failure may cost the quorum.
+            if dies_before.take_if(|before| *before == step).is_some() {
+                self.run_until(ENDS_WITHIN, |world| world.tolerates_a_failure())?;
+                self.kill_any_member_host();
+            }
+            if let Some(change) = changes.get(step) {
+                self.begin(*change);
+            }
+            for _ in 0..=self.chance.below(30) {
+                self.step()?;
+            }
+        }
+        self.run_until(ENDS_WITHIN, |world| {
+            if world.tick.is_multiple_of(10) {
+                world.tell_plan(
+                    PlanVerb::Continue,
+                    PlanPart::plan(PlanName::Decommission),
+                );
+                world.replace_dead_members();
+            }
+            world.is_well()
+        })
+    }
+
+    /// A host dies, and a growth then reserves all spare agents.
+    pub(crate) fn repair_during_growth(&mut self) -> Result<(), String> {
+        self.only_obeys = true;
+        self.roll_out()?;
+        let pod = self.kill_any_member_host();
+        self.begin(Change::Grow);
+        for _ in 0..15 + self.chance.below(30) {
+            self.step()?;
+        }
+        self.run_until(600, |world| {
+            world.replace_dead_members();
+            quorum::is_healthy_voter_seen(&world.model, pod)
+        })
+    }
+
+    fn tolerates_a_failure(&self) -> bool {
+        let is_stopping = self.stored.seats.values().any(|seat| {
+            seat.running()
+                .is_some_and(|launch| launch.stop_asked.is_some())
+        });
+        !is_stopping && self.current_cluster().unwrap().tolerates(1, &[], self.tick)
+    }
+
+    fn begin(&mut self, change: Change) {
+        self.note(|| format!("the operator begins: {change:?}"));
+        let mut target = self.model.target.clone();
+        match change {
+            Change::Replace => {
+                let pod =
+                    PodIndex(u16::try_from(self.pick(target.members.into())).unwrap());
+                return self.request_replacement(pod);
+            }
+            Change::Grow | Change::Shrink => {
+                target.members = change.members_after(target.members)
+            }
+            Change::Restart => target.tuning.snapshot_count += 1,
+            Change::Move => target.needs.peer_port += 1,
+        }
+        self.start_with(target);
+    }
+
+    /// What `status` advises, unless `service.replace_after` does it.
+    fn replace_dead_members(&mut self) {
+        if self.model.target.replace_after_ms.is_some() {
+            return;
+        }
+        for (pod, seat) in self.stored.seats.clone().iter() {
+            let agent = seat
+                .placement
+                .as_ref()
+                .and_then(|placement| self.agent_number(&placement.agent_id));
+            if agent.is_some_and(|agent| self.agents[agent].is_dead) {
+                self.request_replacement(pod);
+            }
+        }
+    }
+
+    fn request_replacement(&mut self, pod: PodIndex) {
+        let how = HowToReplace::default();
+        if replace::judge(&self.model, pod, how).is_ok() {
+            self.inbox.push(Event::ReplaceAsked { pod, how });
+        }
+    }
+}
