@@ -3,6 +3,7 @@
 
 pub mod aside_removal;
 pub mod data_gate;
+pub(crate) mod directories;
 pub(crate) mod files;
 pub(crate) mod kept_data;
 pub(crate) mod wal_reserve;

@@ -12,9 +12,7 @@ use std::process::ExitStatus;
 use anyhow::{Context, anyhow, ensure};
 use etcd_admin::pages::{Contents, Pages, in_place};
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, largest_staged};
-use etcd_launch::{
-    DATA_DIRECTORY, EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE,
-};
+use etcd_launch::{EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE};
 use rustix::process::Signal;
 use tokio::task::spawn_blocking;
 
@@ -23,6 +21,7 @@ use crate::jobs::download::download_snapshot;
 use crate::jobs::lone_etcd::LoneEtcd;
 use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::etcd_process::EtcdProcess;
+use crate::volume::directories::Directories;
 use crate::volume::files::{self, PathContext};
 use crate::volume::wal_reserve;
 use crate::volume::{self, UNFINISHED};
@@ -47,8 +46,9 @@ pub async fn restore(
     version: Option<EtcdVersion>,
     sandbox: &Path,
 ) -> Result<(), String> {
-    let data = sandbox.join(DATA_DIRECTORY);
-    let prepared = prepare(spec, version, sandbox).await;
+    let directories = Directories::resolve(sandbox);
+    let prepared = prepare(spec, version, &directories).await;
+    let data = directories.data;
     prepared
         .and_then(|()| Ok(volume::put_in_place(&data, &data.join(UNFINISHED))?))
         .map_err(|error| error.to_string())
@@ -80,16 +80,16 @@ pub(crate) fn fits_on_volume(spec: &LaunchSpec, data: &Path) -> io::Result<bool>
 pub(crate) async fn prepare(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
-    sandbox: &Path,
+    directories: &Directories,
 ) -> Result<(), JobError> {
-    let data = sandbox.join(DATA_DIRECTORY);
+    let Directories { sandbox, data } = directories;
     if let Some(owner) = &spec.reseed_from {
-        let former = volume::data_of(&data, owner)
+        let former = volume::data_of(data, owner)
             .context("the volume has no data of the former member")?;
-        return reseed(spec, version, sandbox, &former).await;
+        return reseed(spec, version, directories, &former).await;
     }
     // An agent that enforces disk limits allows the sandbox only `scheduler.executor_disk`.
-    let snapshot = TemporaryFile(if fits_on_volume(spec, &data)? {
+    let snapshot = TemporaryFile(if fits_on_volume(spec, data)? {
         data.join(volume::DOWNLOAD)
     } else {
         sandbox.join(SNAPSHOT_FILE)
@@ -102,7 +102,7 @@ pub(crate) async fn prepare(
         // The scheduler has not seen it.
         None => judge(spec, &snapshot.0).await?,
     }
-    build(spec, version, sandbox, &snapshot.0).await
+    build(spec, version, directories, &snapshot.0).await
 }
 
 /// Marks a former data directory whose database has all of its WAL, and may have other members by now.
@@ -113,20 +113,21 @@ const REUSED: &str = "reused";
 async fn reseed(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
-    sandbox: &Path,
+    directories: &Directories,
     former: &Path,
 ) -> Result<(), JobError> {
-    let (data, database) = (sandbox.join(DATA_DIRECTORY), former.join(volume::DATABASE));
+    let Directories { sandbox, data } = directories;
+    let database = former.join(volume::DATABASE);
     let reused = former.join(REUSED);
     if !files::exists(&reused)? {
         let finished = finish(spec, former, sandbox).await;
         wal_reserve::remove_spare_files(former);
         finished?;
     }
-    if volume::free_space(&data, spec.history.volume_bytes, 1)?
+    if volume::free_space(data, spec.history.volume_bytes, 1)?
         >= files::metadata(&database)?.len() + NEW_WAL_BYTES
     {
-        return build(spec, version, sandbox, &database).await;
+        return build(spec, version, directories, &database).await;
     }
     tracing::warn!("the volume has no space for a copy; reusing the former database");
     let original = File::options()
@@ -149,7 +150,7 @@ async fn reseed(
     for file in files::read_dir(&reused)? {
         files::remove_file(&file.path())?;
     }
-    build(spec, version, sandbox, &skeleton.0).await?;
+    build(spec, version, directories, &skeleton.0).await?;
     let restored = data.join(UNFINISHED).join(volume::DATABASE);
     in_place::merge_skeleton(&original, &files::open(&restored)?)
         .with_path(&format!("merge {} into", restored.display()), &database)?;
@@ -163,11 +164,12 @@ async fn reseed(
 pub(crate) async fn build(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
-    sandbox: &Path,
+    directories: &Directories,
     snapshot: &Path,
 ) -> Result<(), JobError> {
+    let Directories { sandbox, data } = directories;
     let programs = sandbox.join(&spec.etcd.directory);
-    let unfinished = sandbox.join(DATA_DIRECTORY).join(UNFINISHED);
+    let unfinished = data.join(UNFINISHED);
     // An executor that ended in the middle has left it.
     let _ = fs::remove_dir_all(&unfinished);
     let mut arguments = ["snapshot", "restore"].map(str::to_owned).to_vec();
@@ -176,7 +178,7 @@ pub(crate) async fn build(
         // Only snapshots have a checksum. That of a download was compared.
         arguments.push("--skip-hash-check".to_owned());
     }
-    let directory = format!("--data-dir={DATA_DIRECTORY}/{UNFINISHED}");
+    let directory = format!("--data-dir={}", unfinished.display());
     arguments.push(directory.clone());
     let for_etcd = etcd_arguments(spec, None, "", false).into_iter();
     arguments.extend(for_etcd.filter(|it| is_for_both(it)));

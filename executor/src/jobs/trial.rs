@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_launch::{
-    ClusterStart, ClusterToken, DATA_DIRECTORY, Founder, LaunchSpec, TlsStage,
-    TrialProgram, TrialRecipe, TrialRequest, TrialVerdict,
+    ClusterStart, ClusterToken, Founder, LaunchSpec, TlsStage, TrialProgram, TrialRecipe,
+    TrialRequest, TrialVerdict,
 };
 use tokio::io::{AsyncRead, BufReader};
 use tokio::process::{Child, Command};
@@ -23,6 +23,7 @@ use crate::log::messages::Finding;
 use crate::log::pipeline;
 use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::{etcd_process, program_check};
+use crate::volume::directories::Directories;
 
 /// The directory for the check, below the sandbox. Only one check runs at a time.
 const TRIAL_DIRECTORY: &str = "trial";
@@ -51,11 +52,19 @@ pub async fn try_options(
     spec: &LaunchSpec,
     sandbox: &Path,
 ) -> TrialVerdict {
-    let directory = sandbox.join(TRIAL_DIRECTORY);
+    run_trial(request, spec, &Directories::resolve(sandbox)).await
+}
+
+async fn run_trial(
+    request: &TrialRequest,
+    spec: &LaunchSpec,
+    directories: &Directories,
+) -> TrialVerdict {
+    let directory = directories.sandbox.join(TRIAL_DIRECTORY);
     // An earlier executor may have left this directory.
     let _ = std::fs::remove_dir_all(&directory);
     let verdict = match std::fs::create_dir(&directory) {
-        Ok(()) => try_in(&directory, &request.recipe, spec, sandbox).await,
+        Ok(()) => try_in(&directory, &request.recipe, spec, directories).await,
         Err(error) => Err(format!("{}: {error}", directory.display())),
     };
     if let Err(error) = std::fs::remove_dir_all(&directory) {
@@ -68,7 +77,7 @@ async fn try_in(
     directory: &Path,
     recipe: &TrialRecipe,
     spec: &LaunchSpec,
-    sandbox: &Path,
+    directories: &Directories,
 ) -> Result<TrialVerdict, String> {
     if let Some(user) = &recipe.user
         && is_unknown(user).await
@@ -89,7 +98,7 @@ async fn try_in(
             spec.etcd.checksums.clear();
             directory
         }
-        None => sandbox,
+        None => &directories.sandbox,
     };
     let checked = program_check::check_programs(&spec, programs).await;
     let version = match checked {
@@ -99,7 +108,9 @@ async fn try_in(
     if let Err(refusal) = program_check::check_options(&spec, version) {
         return Ok(refused(refusal.to_string()));
     }
-    if version.is_some_and(|it| !it.accepts_enable_v2()) && has_v2_data(sandbox).await {
+    if version.is_some_and(|it| !it.accepts_enable_v2())
+        && has_v2_data(directories.data.clone()).await
+    {
         return Ok(refused(HAS_V2_DATA.to_owned()));
     }
     let program = programs.join(&spec.etcd.directory).join("etcd");
@@ -117,8 +128,7 @@ async fn is_unknown(user: &str) -> bool {
 }
 
 /// Whether the member has data with which the new etcd does not start.
-async fn has_v2_data(sandbox: &Path) -> bool {
-    let data = sandbox.join(DATA_DIRECTORY);
+async fn has_v2_data(data: PathBuf) -> bool {
     let looked = tokio::task::spawn_blocking(move || etcd_admin::has_v2_data(&data));
     match looked.await {
         Ok(Ok(found)) => found,
@@ -243,15 +253,19 @@ async fn unpack(archive: &Path, directory: &Path) -> Result<(), String> {
 /// check does not run twice.
 #[derive(Debug)]
 pub struct Trials {
-    sandbox: PathBuf,
+    directories: Directories,
     last: Option<(TrialRequest, TrialVerdict)>,
 }
 
 impl Trials {
     /// Starts without a result.
     pub fn new(sandbox: PathBuf) -> Self {
+        Trials::with_directories(Directories::resolve(&sandbox))
+    }
+
+    pub(crate) fn with_directories(directories: Directories) -> Self {
         Trials {
-            sandbox,
+            directories,
             last: None,
         }
     }
@@ -265,7 +279,7 @@ impl Trials {
         match &self.last {
             Some((last, verdict)) if last.id == request.id => verdict.clone(),
             _ => {
-                let verdict = try_options(&request, spec, &self.sandbox).await;
+                let verdict = run_trial(&request, spec, &self.directories).await;
                 tracing::info!(id = request.id, ?verdict, "checked new options");
                 // Other results may change the next time, so they are not kept.
                 // Files of certificates may change.

@@ -9,7 +9,7 @@ use etcd_launch::room::TOLD_EVERY;
 use etcd_launch::volume_jobs::{
     Export, Job, JobState, KeptData, Stage, VolumeReport, VolumeRequest, largest_staged,
 };
-use etcd_launch::{DATA_DIRECTORY, ExecutorMessage, FORMAT, LaunchSpec};
+use etcd_launch::{ExecutorMessage, FORMAT, LaunchSpec};
 use mesos_v1::ExecutorHandle;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -19,6 +19,7 @@ use crate::jobs::upload::upload;
 use crate::jobs::{download, headroom, restoring};
 use crate::process::container_limits::ContainerLimits;
 use crate::process::program_check;
+use crate::volume::directories::Directories;
 use crate::volume::files::PathContext;
 use crate::volume::{self, kept_data, wal_reserve};
 
@@ -42,8 +43,7 @@ impl Progress {
 
 struct Worker<'a> {
     spec: &'a LaunchSpec,
-    sandbox: &'a Path,
-    data: PathBuf,
+    directories: &'a Directories,
     stage: Progress,
     export: Progress,
     /// The revision of kept data whose WAL is applied, so that another attempt only uploads.
@@ -54,7 +54,7 @@ struct Worker<'a> {
 pub(crate) async fn run(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
-    sandbox: &Path,
+    directories: &Directories,
     requests: watch::Receiver<VolumeRequest>,
 ) -> Infallible {
     let Some(spec) = spec else {
@@ -62,8 +62,7 @@ pub(crate) async fn run(
     };
     let worker = Worker {
         spec,
-        sandbox,
-        data: sandbox.join(DATA_DIRECTORY),
+        directories,
         stage: Progress::default(),
         export: Progress::default(),
         applied: Cell::default(),
@@ -142,43 +141,53 @@ impl Worker<'_> {
             first_raft_index: job.first_raft_index,
             ..self.spec.clone()
         });
-        if volume::staged(&self.data, &next.identity).is_dir() {
+        if volume::staged(&self.directories.data, &next.identity).is_dir() {
             return Ok(());
         }
         self.remove_staged().await;
         let limit = self.spec.history.volume_bytes;
-        let free = volume::free_space(&self.data, limit, 1)
+        let free = volume::free_space(&self.directories.data, limit, 1)
             .map_err(|error| headroom::failed(error.into()))?;
         if largest_staged(free) < job.bytes {
             return Err(JobState::NoCapacity(
                 "the volume has no space for two more copies".to_owned(),
             ));
         }
-        let file = self.data.join(volume::DOWNLOAD);
-        let mut growing = vec![self.data.join(volume::UNFINISHED).join(volume::DATABASE)];
+        let file = self.directories.data.join(volume::DOWNLOAD);
+        let mut growing = vec![
+            self.directories
+                .data
+                .join(volume::UNFINISHED)
+                .join(volume::DATABASE),
+        ];
         // Without a limit, the download may be deleted before it ever reaches the disk.
         growing.extend(ContainerLimits::read().memory.map(|_| file.clone()));
         let staging = async {
-            let version = program_check::check_programs(self.spec, self.sandbox).await?;
+            let version =
+                program_check::check_programs(self.spec, &self.directories.sandbox)
+                    .await?;
             download::download_snapshot(&job.url, &file, |bytes| {
                 self.stage.transferred(bytes, job.bytes)
             })
             .await?;
             self.stage.set(JobState::Processing);
-            restoring::build(&next, version, self.sandbox, &file).await?;
+            restoring::build(&next, version, self.directories, &file).await?;
             tokio::fs::remove_file(&file)
                 .await
                 .with_path("delete", &file)?;
-            Ok(volume::finish_staging(&self.data, &next.identity)?)
+            Ok(volume::finish_staging(
+                &self.directories.data,
+                &next.identity,
+            )?)
         };
         tokio::select! {
-            ended = headroom::guarded(Box::pin(staging), &self.data, limit) => ended,
+            ended = headroom::guarded(Box::pin(staging), &self.directories.data, limit) => ended,
             never = headroom::keep_flushing(&growing) => match never {},
         }
     }
 
     async fn remove_staged(&self) {
-        let data = self.data.clone();
+        let data = self.directories.data.clone();
         if let Ok(Err(error)) = spawn_blocking(move || volume::remove_staged(&data)).await
         {
             warn!(%error, "cannot delete staged data");
@@ -187,13 +196,13 @@ impl Worker<'_> {
 
     async fn export(&self, job: Export) -> Result<(), JobState> {
         let former = match &job.copy {
-            Some(copy) => kept_data::find(&self.data, copy),
-            None => volume::data_of(&self.data, &job.owner),
+            Some(copy) => kept_data::find(&self.directories.data, copy),
+            None => volume::data_of(&self.directories.data, &job.owner),
         };
         let former = former.ok_or_else(|| {
             JobState::Failed("the volume no longer has the data".to_owned())
         })?;
-        if volume::shares_live_database(&self.data, &former) {
+        if volume::shares_live_database(&self.directories.data, &former) {
             let why = "a reseed has reused its database for the running member";
             return Err(JobState::Failed(why.to_owned()));
         }
@@ -202,10 +211,11 @@ impl Worker<'_> {
             // There is nothing to apply. With revision 0, the scheduler reads it from the database.
             _ if kept_data::is_database_only(&former) => 0,
             _ => {
-                let applying = restoring::finish(self.spec, &former, self.sandbox);
+                let applying =
+                    restoring::finish(self.spec, &former, &self.directories.sandbox);
                 let applied = headroom::guarded(
                     Box::pin(applying),
-                    &self.data,
+                    &self.directories.data,
                     self.spec.history.volume_bytes,
                 )
                 .await;
@@ -239,7 +249,8 @@ impl Worker<'_> {
                 Ok(()) = exports.changed() => false,
                 () = tokio::time::sleep(TOLD_EVERY) => true,
             };
-            let (data, request) = (self.data.clone(), requests.borrow().clone());
+            let (data, request) =
+                (self.directories.data.clone(), requests.borrow().clone());
             let own = self.spec.identity.clone();
             let kept = spawn_blocking(move || {
                 // The guard file is ours once all former data is set aside.

@@ -1,7 +1,7 @@
 //! All runs of the member in one container: start, watch, restart, stop.
 
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use etcd_admin::EtcdError;
@@ -28,6 +28,7 @@ use crate::process::reuse::Inventory;
 use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
+use crate::volume::directories::Directories;
 use crate::volume::{self, aside_removal, wal_reserve};
 use error::MemberError;
 
@@ -77,17 +78,19 @@ pub async fn run(
     reporter: &impl Reporter,
     stop: watch::Receiver<Option<StopAsked>>,
 ) {
-    run_with_findings(spec, sandbox, reporter, stop, LogFindings::default()).await;
+    let directories = Directories::resolve(sandbox);
+    run_with_findings(spec, &directories, reporter, stop, LogFindings::default()).await;
 }
 
 /// As [`run`], and collects etcd's errors in `findings`.
 pub(crate) async fn run_with_findings(
     spec: &LaunchSpec,
-    sandbox: &Path,
+    directories: &Directories,
     reporter: &impl Reporter,
     stop: watch::Receiver<Option<StopAsked>>,
     findings: LogFindings,
 ) {
+    let Directories { sandbox, data } = directories;
     reporter.report(Phase::Preparing);
     program_check::link_tools(spec, sandbox);
     let refuse = |error: MemberError| {
@@ -97,7 +100,7 @@ pub(crate) async fn run_with_findings(
     let named;
     let (spec, unknown) = match spec.identity.is_unknown() {
         false => (spec, None),
-        true => match guard_of_volume(sandbox) {
+        true => match guard_of_volume(data) {
             Ok(guard) => {
                 // On the heap, since it would be part of every outer future.
                 named = Box::new(LaunchSpec {
@@ -111,8 +114,7 @@ pub(crate) async fn run_with_findings(
     };
     let mut member = Member {
         spec,
-        sandbox,
-        data: sandbox.join(DATA_DIRECTORY),
+        directories,
         reporter,
         stop,
         findings,
@@ -139,16 +141,15 @@ pub(crate) async fn run_with_findings(
 }
 
 /// The scheduler has lost its state, and only the volume tells which member has to go on there.
-fn guard_of_volume(sandbox: &Path) -> Result<Guard, MemberError> {
-    let guard = volume::read_guard(&sandbox.join(DATA_DIRECTORY))?;
+fn guard_of_volume(data: &Path) -> Result<Guard, MemberError> {
+    let guard = volume::read_guard(data)?;
     let what = "no member has ever started there".to_owned();
     Ok(guard.ok_or(Refusal::DataMissing { what })?)
 }
 
 struct Member<'a, R> {
     spec: &'a LaunchSpec,
-    sandbox: &'a Path,
-    data: PathBuf,
+    directories: &'a Directories,
     reporter: &'a R,
     stop: watch::Receiver<Option<StopAsked>>,
     findings: LogFindings,
@@ -181,11 +182,15 @@ enum LifeEnd {
 }
 
 impl<R: Reporter> Member<'_, R> {
+    fn data(&self) -> &Path {
+        &self.directories.data
+    }
+
     /// Runs until a stop is requested. Returns `Err` if etcd must not run.
     async fn live(&mut self) -> Result<String, MemberError> {
         if self.spec.paused {
             self.reporter.report(match &self.unknown {
-                Some(guard) => volume::held(&self.data, guard)?,
+                Some(guard) => volume::held(self.data(), guard)?,
                 None => Phase::Paused,
             });
             self.stop_asked().await;
@@ -199,7 +204,7 @@ impl<R: Reporter> Member<'_, R> {
         {
             needed.etcd.checksums.retain(|name, _| name == "etcd");
         }
-        let programs = program_check::check_programs(&needed, self.sandbox);
+        let programs = program_check::check_programs(&needed, &self.directories.sandbox);
         let Some(version) = self.unless_stopped(programs).await else {
             return Ok(NOT_STARTED.to_owned());
         };
@@ -284,21 +289,34 @@ impl<R: Reporter> Member<'_, R> {
     /// How etcd is called now, and how many entries of its log that lets it keep.
     fn arguments(&self) -> (KeptEntries, Vec<String>) {
         let mut spec = self.spec.clone();
-        let kept = KeptEntries::of(&self.data, self.version, &spec.tuning);
+        let kept = KeptEntries::of(self.data(), self.version, &spec.tuning);
         spec.tuning.snapshot_count = kept.until_snapshot;
-        let mut arguments =
-            etcd_arguments(&spec, self.version, DATA_DIRECTORY, self.compares);
+        let mut arguments = etcd_arguments(
+            &spec,
+            self.version,
+            &self.data().to_string_lossy(),
+            self.compares,
+        );
         arguments.extend(kept.flags(self.version));
         (kept, arguments)
     }
 
     async fn one_life(&mut self) -> Result<LifeEnd, MemberError> {
-        let program = self.sandbox.join(&self.spec.etcd.directory).join("etcd");
+        let program = self
+            .directories
+            .sandbox
+            .join(&self.spec.etcd.directory)
+            .join("etcd");
+        // After a clean-up of the sandbox, only a new task gets the binary again.
+        if matches!(program.try_exists(), Ok(false)) {
+            let path = program.display().to_string();
+            return Err(Refusal::ProgramMissing { path }.into());
+        }
         let (kept, arguments) = self.arguments();
         let mut etcd = EtcdProcess::start_with_links(
             &program,
             &arguments,
-            self.sandbox,
+            &self.directories.sandbox,
             self.reporter.links(),
             self.findings.clone(),
         )
@@ -328,18 +346,18 @@ impl<R: Reporter> Member<'_, R> {
                 return Err(refusal);
             }
         };
-        if let Err(error) = volume::mark_initialized(&self.data) {
+        if let Err(error) = volume::mark_initialized(self.data()) {
             tracing::warn!(%error, "the data directory could not be marked as initialized");
         }
         // The cluster has formed, so there is no rollback any more.
-        wal_reserve::release(&self.data);
+        wal_reserve::release(self.data());
         self.reporter.report(answering);
         let answering_since = Instant::now();
         let mut reached = self.reached;
         let follow_log =
             Box::pin(progress::follow(|| self.connect(), note, &mut reached));
         let tidy_up = async {
-            aside_removal::once_it_votes(&self.data, &client).await;
+            aside_removal::once_it_votes(self.data(), &client).await;
             std::future::pending::<Infallible>().await
         };
         let end = tokio::select! {
@@ -374,7 +392,7 @@ impl<R: Reporter> Member<'_, R> {
         let mut wishes = self.stop.clone();
         let mut deadline = Instant::now() + grace;
         // On another thread, since a disk that hangs must not delay the stop.
-        let data = self.data.clone();
+        let data = self.data().to_owned();
         let held = tokio::task::spawn_blocking(move || wal_reserve::hold(&data));
         let _ = tokio::time::timeout(RESERVED_WITHIN, held).await;
         etcd.terminate();
@@ -412,7 +430,8 @@ impl<R: Reporter> Member<'_, R> {
         let started = Instant::now();
         let mut wal_seen = false;
         loop {
-            if !wal_seen && matches!(data_dir::inspect(&self.data), Ok(DataDir::Wal(_))) {
+            if !wal_seen && matches!(data_dir::inspect(self.data()), Ok(DataDir::Wal(_)))
+            {
                 self.write_guard(true)?;
                 wal_seen = true;
             }
@@ -449,12 +468,15 @@ impl<R: Reporter> Member<'_, R> {
             return None;
         }
         let Some(directory) = &self.spec.certificate_directory else {
+            let on_volume = Path::new(SELF_SIGNED_FILE)
+                .strip_prefix(DATA_DIRECTORY)
+                .ok()?;
             return Some(TlsFiles {
-                ca: self.sandbox.join(SELF_SIGNED_FILE),
+                ca: self.data().join(on_volume),
                 identity: None,
             });
         };
-        let file = |name: &str| self.sandbox.join(directory).join(name);
+        let file = |name: &str| self.directories.sandbox.join(directory).join(name);
         Some(TlsFiles {
             ca: file(SERVER_CA_FILE),
             identity: Some(ClientIdentity {

@@ -9,8 +9,7 @@ use std::time::{Duration, SystemTime};
 use etcd_admin::LogEnd;
 use etcd_launch::room::{TOLD_EVERY, TOLD_WITHOUT_QUORUM_EVERY};
 use etcd_launch::{
-    DATA_DIRECTORY, EtcdSigns, ExecutorMessage, FORMAT, LaunchSpec, LogPosition,
-    OpenFiles, RoomReport,
+    EtcdSigns, ExecutorMessage, FORMAT, LaunchSpec, LogPosition, OpenFiles, RoomReport,
 };
 use mesos_v1::ExecutorHandle;
 use tokio::sync::watch;
@@ -18,6 +17,7 @@ use tracing::{debug, warn};
 
 use crate::supervisor::reporter::EtcdSeen;
 use crate::volume;
+use crate::volume::directories::Directories;
 use crate::volume::files::{self, PathContext};
 
 /// A member with a quorum writes more often, unless it has nothing to do.
@@ -28,6 +28,16 @@ pub async fn tell(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
     sandbox: &Path,
+    seen: watch::Receiver<EtcdSeen>,
+) {
+    send_reports(handle, spec, &Directories::resolve(sandbox), seen).await;
+}
+
+/// Sends the reports for a volume whose path is resolved already, and never returns.
+pub(crate) async fn send_reports(
+    handle: ExecutorHandle,
+    spec: Option<&LaunchSpec>,
+    directories: &Directories,
     mut seen: watch::Receiver<EtcdSeen>,
 ) {
     let Some(spec) = spec else {
@@ -45,7 +55,7 @@ pub async fn tell(
             () = tokio::time::sleep(TOLD_WITHOUT_QUORUM_EVERY), if !has_quorum => {}
         }
         let now = *seen.borrow_and_update();
-        let looked = look(sandbox, log, now).await;
+        let looked = look(directories, log, now).await;
         let looked = match looked {
             Ok(looked) => {
                 log = looked.log;
@@ -89,14 +99,14 @@ struct Looked {
 
 /// Looks on another thread, so that a hanging disk does not block this one.
 async fn look(
-    sandbox: &Path,
+    directories: &Directories,
     log: Option<QuietLog>,
     seen: EtcdSeen,
 ) -> io::Result<Looked> {
-    let sandbox = sandbox.to_owned();
+    let directories = directories.clone();
     let asked = tokio::task::spawn_blocking(move || {
-        let copies = copies_of_snapshot(&sandbox)?;
-        let data = sandbox.join(DATA_DIRECTORY);
+        let copies = copies_of_snapshot(&directories)?;
+        let Directories { sandbox, data } = directories;
         let free = files::available_bytes(&data)?;
         Ok(Looked {
             free_bytes: free,
@@ -155,13 +165,13 @@ fn quiet_log(data: &Path, last: Option<QuietLog>) -> Option<QuietLog> {
 
 /// How many copies of a snapshot are on the volume's disk while it is restored: the new data, and the
 /// download if the sandbox is on the same disk.
-pub(crate) fn copies_of_snapshot(sandbox: &Path) -> io::Result<u64> {
+pub(crate) fn copies_of_snapshot(directories: &Directories) -> io::Result<u64> {
     let disk = |path: &Path| {
         rustix::fs::stat(path)
             .with_path("stat", path)
             .map(|it| it.st_dev)
     };
-    let is_shared = disk(sandbox)? == disk(&sandbox.join(DATA_DIRECTORY))?;
+    let is_shared = disk(&directories.sandbox)? == disk(&directories.data)?;
     Ok(1 + u64::from(is_shared))
 }
 
@@ -172,13 +182,14 @@ mod tests {
     #[tokio::test]
     async fn a_file_system_tells() {
         let sandbox = tempfile::tempdir().unwrap();
+        let directories = Directories::resolve(sandbox.path());
         let seen = EtcdSeen {
             process: Some(std::process::id()),
             serves: true,
         };
-        assert!(look(sandbox.path(), None, seen).await.is_err());
-        std::fs::create_dir(sandbox.path().join(DATA_DIRECTORY)).unwrap();
-        let looked = look(sandbox.path(), None, seen).await.unwrap();
+        assert!(look(&directories, None, seen).await.is_err());
+        std::fs::create_dir(&directories.data).unwrap();
+        let looked = look(&directories, None, seen).await.unwrap();
         let files = looked.etcd.open_files.unwrap();
         assert!(
             looked.etcd.serves && (1..files.limit).contains(&files.used),
@@ -191,10 +202,10 @@ mod tests {
         // The download and the new data are on one disk.
         assert!(looked.snapshot_bytes <= looked.free_bytes / 2);
 
-        let received = sandbox.path().join(DATA_DIRECTORY).join("member/snap");
+        let received = directories.data.join("member/snap");
         std::fs::create_dir_all(&received).unwrap();
         std::fs::write(received.join("tmp1"), "a part").unwrap();
-        let looked = look(sandbox.path(), None, seen).await.unwrap();
+        let looked = look(&directories, None, seen).await.unwrap();
         assert_eq!(looked.data_bytes, Some(6));
     }
 }

@@ -9,7 +9,7 @@ use etcd_launch::Identity;
 use etcd_launch::health::{
     CertificateError, Diagnostics, HealthReport, LinkState, REPORT_INTERVAL,
 };
-use etcd_launch::{DATA_DIRECTORY, ExecutorMessage, FORMAT, LaunchSpec};
+use etcd_launch::{ExecutorMessage, FORMAT, LaunchSpec};
 use tokio::time::{sleep, timeout};
 
 use crate::log::log_findings::LogFindings;
@@ -25,12 +25,11 @@ const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn run(
     reporter: &MesosReporter,
     spec: Option<&LaunchSpec>,
-    sandbox: &Path,
+    data: &Path,
     findings: &LogFindings,
 ) -> Infallible {
     let mut changes = reporter.links.subscribe();
     changes.mark_changed();
-    let data = sandbox.join(DATA_DIRECTORY);
     let identity = spec.map(|spec| &spec.identity);
     let mut certificate_error = None;
     loop {
@@ -42,7 +41,7 @@ pub(crate) async fn run(
         let has_started =
             reporter.seen.borrow().serves || !changes.borrow().outgoing.is_empty();
         let is_data_deleted = has_started
-            && (is_data_deleted(&data).await || has_other_owner(&data, identity).await);
+            && (is_data_deleted(data).await || has_other_owner(data, identity).await);
         let process = reporter.seen.borrow().process;
         let mut diagnostics = diagnostics(process, findings).await;
         diagnostics.certificate_error.clone_from(&certificate_error);

@@ -23,6 +23,7 @@ use crate::supervisor::reporter::{EtcdSeen, MesosReporter, Reporter};
 use crate::supervisor::volume_room;
 use crate::task::health_report;
 use crate::task::spec_reading::read_spec;
+use crate::volume::directories::Directories;
 
 /// How long to wait until the agent has the last report. If the agent is away for longer,
 /// Mesos itself reports the end of the task.
@@ -87,6 +88,7 @@ async fn run_member(
     shutdown_grace: Duration,
     agent_host: &str,
 ) -> anyhow::Result<()> {
+    let directories = &Directories::resolve(sandbox);
     let mut spec = read_spec(task.data.as_deref().unwrap_or_default(), &task.name);
     if let Ok(spec) = &mut spec
         && spec.listen_host.is_none()
@@ -114,10 +116,12 @@ async fn run_member(
         Ok(spec) => keeper(spec, sandbox, handle.clone(), certificates)?,
         Err(_) => None,
     };
-    let room = volume_room::tell(handle.clone(), spec.as_ref().ok(), sandbox, seen);
-    let answers = answer_requests(handle.clone(), spec.as_ref().ok(), sandbox, requests);
+    let room =
+        volume_room::send_reports(handle.clone(), spec.as_ref().ok(), directories, seen);
+    let answers =
+        answer_requests(handle.clone(), spec.as_ref().ok(), directories, requests);
     let (job_sender, jobs) = watch::channel(VolumeRequest::default());
-    let jobs = volume_jobs::run(handle.clone(), spec.as_ref().ok(), sandbox, jobs);
+    let jobs = volume_jobs::run(handle.clone(), spec.as_ref().ok(), directories, jobs);
     let listener = Listener {
         handle,
         reporter: &reporter,
@@ -134,7 +138,7 @@ async fn run_member(
             Ok(spec) => {
                 let renewal = first_certificates(keeper, stop.clone()).await;
                 tokio::select! {
-                    () = member::run_with_findings(spec, sandbox, &reporter, stop, findings.clone()) => {}
+                    () = member::run_with_findings(spec, directories, &reporter, stop, findings.clone()) => {}
                     () = keep(renewal) => {}
                 }
             }
@@ -151,7 +155,7 @@ async fn run_member(
         () = life => Ok(()),
         () = answers => Ok(()),
         () = room => Ok(()),
-        never = Box::pin(health_report::run(&reporter, spec.as_ref().ok(), sandbox, &findings)) => match never {},
+        never = Box::pin(health_report::run(&reporter, spec.as_ref().ok(), &directories.data, &findings)) => match never {},
         never = Box::pin(jobs) => match never {},
         // The listener runs until the last report is sent, since the session ends with
         // it.
@@ -206,10 +210,10 @@ async fn keep(renewal: Renewal) {
 async fn answer_requests(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
-    sandbox: &Path,
+    directories: &Directories,
     mut requests: mpsc::Receiver<TrialRequest>,
 ) {
-    let mut trials = Trials::new(sandbox.to_owned());
+    let mut trials = Trials::with_directories(directories.clone());
     while let Some(request) = requests.recv().await {
         let Some(spec) = spec else {
             continue;

@@ -72,6 +72,32 @@ fn a_volume_that_is_emptied_while_the_executor_lives() {
     }
 }
 
+#[test]
+fn a_member_does_not_depend_on_the_link_to_its_volume() {
+    let sandbox = Sandbox::new();
+    let volume = sandbox.path().join("volume");
+    fs::rename(sandbox.data(), &volume).unwrap();
+    std::os::unix::fs::symlink(&volume, sandbox.data()).unwrap();
+    let spec = sandbox.spec("data-link");
+    let mut executor = Executor::answering(&sandbox, &spec);
+    sandbox.put("owner", "data-link");
+
+    fs::remove_file(sandbox.data()).unwrap();
+    executor.etcd().kill();
+    executor.wait_until_answering();
+    assert_eq!(sandbox.get("owner"), "data-link");
+    assert!(!sandbox.data().exists());
+
+    // Without the binary, restarts in this sandbox would fail for ever.
+    fs::remove_file(sandbox.replace_program("etcd", b"")).unwrap();
+    executor.etcd().kill();
+    let refusal = executor.wait_for("the task ends", refused);
+    assert!(
+        matches!(refusal, Refusal::ProgramMissing { .. }),
+        "{refusal:?}"
+    );
+}
+
 /// The log as etcd makes it, before it stores anything in it: a record each for a checksum,
 /// for its owner, and for a snapshot that is none.
 fn empty_the_log(sandbox: &Sandbox) {

@@ -26,10 +26,10 @@ impl<R: Reporter> Member<'_, R> {
     ) -> Duration {
         let in_turn = async {
             let why = tokio::select! {
-                () = kept.are_too_many(&self.data, self.version, &self.spec.tuning) => {
+                () = kept.are_too_many(self.data(), self.version, &self.spec.tuning) => {
                     "clients write large values; starting etcd again with fewer entries in memory"
                 }
-                () = fills_the_memory(&self.data) => {
+                () = fills_the_memory(self.data()) => {
                     "the raft log fills the memory; starting etcd again while the others serve"
                 }
             };
@@ -48,7 +48,7 @@ impl<R: Reporter> Member<'_, R> {
                 announce(why);
                 self.default_grace()
             }
-            () = no_time_is_left(&self.data) => {
+            () = no_time_is_left(self.data()) => {
                 announce("the raft log fills the memory; starting etcd again before the kernel kills it");
                 GRACE_WITHOUT_MEMORY
             }

@@ -41,7 +41,7 @@ impl<R: Reporter> Member<'_, R> {
         let history = self.history();
         // The restore of a backup leaves the reserve to its rollback.
         if self.spec.restore_from.is_none() {
-            wal_reserve::release(&self.data);
+            wal_reserve::release(self.data());
         }
         let may_start = self.judge_volume(&history).await?;
         self.has_started |= may_start;
@@ -50,8 +50,8 @@ impl<R: Reporter> Member<'_, R> {
 
     async fn judge_volume(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
         for _ in 0..GATE_ROUNDS {
-            let guard = volume::read_guard(&self.data)?;
-            let found = data_dir::inspect(&self.data)?;
+            let guard = volume::read_guard(self.data())?;
+            let found = data_dir::inspect(self.data())?;
             let identity = &self.spec.identity;
             match data_gate::decide(identity, history, guard.as_ref(), &found) {
                 Gate::Refuse(refusal) => return Err(refusal.into()),
@@ -59,8 +59,8 @@ impl<R: Reporter> Member<'_, R> {
                     if !self.stage_backup().await? {
                         return Ok(false);
                     }
-                    let kept = kept_data::wanted(self.spec, &self.data, owner)?;
-                    let aside = volume::set_aside_marked(&self.data, &owner, kept)?;
+                    let kept = kept_data::wanted(self.spec, self.data(), owner)?;
+                    let aside = volume::set_aside_marked(self.data(), &owner, kept)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
                     wal_reserve::remove_spare_files(&aside);
                     let is_failed_restore = self.spec.reseed_from.is_some_and(|source| {
@@ -88,22 +88,22 @@ impl<R: Reporter> Member<'_, R> {
     /// Where the volume can hold both, former data stays in place until the backup has passed its check. Returns false if
     /// a stop was requested first.
     async fn stage_backup(&self) -> Result<bool, MemberError> {
-        if self.has_started || volume::staged(&self.data, &self.spec.identity).is_dir() {
+        if self.has_started || volume::staged(self.data(), &self.spec.identity).is_dir() {
             return Ok(true);
         }
         self.remove_leftovers();
         if self.spec.restore_from.is_none()
-            || !restoring::fits_on_volume(self.spec, &self.data)?
+            || !restoring::fits_on_volume(self.spec, self.data())?
         {
             return Ok(true);
         }
         self.reporter.report(Phase::Restoring);
-        let prepared = restoring::prepare(self.spec, self.version, self.sandbox);
+        let prepared = restoring::prepare(self.spec, self.version, self.directories);
         let Some(prepared) = self.unless_stopped(Box::pin(prepared)).await else {
             return Ok(false);
         };
         prepared.map_err(|why| self.fail_restore(why))?;
-        volume::finish_staging(&self.data, &self.spec.identity)?;
+        volume::finish_staging(self.data(), &self.spec.identity)?;
         Ok(true)
     }
 
@@ -117,11 +117,11 @@ impl<R: Reporter> Member<'_, R> {
             tracing::warn!("etcd exited during its first start; bootstrapping it again");
             // First: a guard that has seen a log takes an empty volume for a loss.
             self.write_guard(false)?;
-            volume::remove_member(&self.data)?;
+            volume::remove_member(self.data())?;
             return self.start_fresh(history).await;
         };
         self.reached = Some(reached);
-        let compares = peer_comparison::is_possible(self.spec, &self.data);
+        let compares = peer_comparison::is_possible(self.spec, self.data());
         let Some(compares) = self.unless_stopped(compares).await else {
             return Ok(false);
         };
@@ -136,26 +136,27 @@ impl<R: Reporter> Member<'_, R> {
         let is_restored =
             self.spec.restore_from.is_some() || self.spec.reseed_from.is_some();
         let is_staged =
-            is_restored && volume::staged(&self.data, &self.spec.identity).is_dir();
+            is_restored && volume::staged(self.data(), &self.spec.identity).is_dir();
         if !is_staged {
             self.remove_leftovers();
             self.make_room(history)?;
         }
         self.write_guard(false)?;
-        if is_restored && !volume::use_staged(&self.data, &self.spec.identity)? {
+        if is_restored && !volume::use_staged(self.data(), &self.spec.identity)? {
             self.reporter.report(Phase::Restoring);
             let restored = async {
                 while self.make_room(history)? {
                     tokio::time::sleep(LOOK_FOR_SPACE_EVERY).await;
                 }
-                let restored = restoring::prepare(self.spec, self.version, self.sandbox);
+                let restored =
+                    restoring::prepare(self.spec, self.version, self.directories);
                 restored.await.map_err(|why| self.fail_restore(why))
             };
             let Some(restored) = self.unless_stopped(restored).await else {
                 return Ok(false);
             };
             restored?;
-            volume::put_in_place(&self.data, &self.data.join(volume::UNFINISHED))?;
+            volume::put_in_place(self.data(), &self.data().join(volume::UNFINISHED))?;
         }
         // All have the same data, and none answers before the others.
         self.compares &= !is_restored;
@@ -169,7 +170,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Frees the temporary files of an attempt, and names a full disk as its cause.
     fn fail_restore(&self, source: JobError) -> MemberError {
         self.remove_leftovers();
-        match volume::free_space(&self.data, 0, 1) {
+        match volume::free_space(self.data(), 0, 1) {
             Ok(free) if free < NEW_WAL_BYTES => MemberError::DiskFull { free, source },
             _ => MemberError::Restore(source),
         }
@@ -181,7 +182,7 @@ impl<R: Reporter> Member<'_, R> {
         if !history.superseded_can_go {
             return Ok(false);
         }
-        let (data, limit) = (&self.data, history.volume_bytes);
+        let (data, limit) = (self.data(), history.volume_bytes);
         let needed = match self.spec.restored_bytes {
             0 => 0,
             database => restore_bytes(database, 1, true),
@@ -189,7 +190,7 @@ impl<R: Reporter> Member<'_, R> {
 
         let copies = match needed {
             0 => 1,
-            _ => volume_room::copies_of_snapshot(self.sandbox)?,
+            _ => volume_room::copies_of_snapshot(self.directories)?,
         };
         let is_kept = volume::directories_set_aside(data)?
             .iter()
@@ -207,7 +208,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Deletes what an earlier executor has staged. Later starts may run beside this executor's staging.
     fn remove_leftovers(&self) {
         if !self.has_started
-            && let Err(error) = volume::remove_staged(&self.data)
+            && let Err(error) = volume::remove_staged(self.data())
         {
             tracing::warn!(%error, "cannot delete staged data");
         }
@@ -216,7 +217,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Checks that the log on the volume has everything that the member had. Returns the
     /// newest known position, or `None` if the log was never used.
     async fn check_log(&self) -> Result<Option<LogPosition>, MemberError> {
-        let data = self.data.clone();
+        let data = self.data().to_owned();
         // This reads some 64 MiB. It runs on another thread, so that a stop does not have
         // to wait.
         let read = tokio::task::spawn_blocking(move || etcd_admin::log_end(&data));
@@ -226,11 +227,11 @@ impl<R: Reporter> Member<'_, R> {
             tracing::warn!(%file, problem, "etcd's WAL cannot be read to its end");
         }
         data_gate::check_age(self.reached, &end)?;
-        let has_answered = volume::is_marked_initialized(&self.data);
+        let has_answered = volume::is_marked_initialized(self.data());
         if data_gate::is_unused(self.spec.start, has_answered, &end)? {
             return Ok(None);
         }
-        let data = self.data.clone();
+        let data = self.data().to_owned();
         let fits = tokio::task::spawn_blocking(move || log_in_memory::check_start(&data));
         fits.await.map_err(io::Error::from)??;
         let proven = data_gate::proven_by(&end);
@@ -244,6 +245,6 @@ impl<R: Reporter> Member<'_, R> {
             wal_seen,
             members: Some(self.spec.peers.len()),
         };
-        volume::write_guard(&self.data, &guard)
+        volume::write_guard(self.data(), &guard)
     }
 }
