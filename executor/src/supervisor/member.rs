@@ -29,7 +29,7 @@ use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
 use crate::volume::directories::Directories;
-use crate::volume::{self, aside_removal, wal_reserve};
+use crate::volume::{self, aside_removal, data_gate, files, wal_reserve};
 use error::MemberError;
 
 mod error;
@@ -143,6 +143,9 @@ pub(crate) async fn run_with_findings(
 /// The scheduler has lost its state, and only the volume tells which member has to go on there.
 fn guard_of_volume(data: &Path) -> Result<Guard, MemberError> {
     let guard = volume::read_guard(data)?;
+    if !files::exists(data)? {
+        return Err(data_gate::missing_directory().into());
+    }
     let what = "no member has ever started there".to_owned();
     Ok(guard.ok_or(Refusal::DataMissing { what })?)
 }

@@ -114,6 +114,7 @@ async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostic
 /// etcd replaces its database by a rename, so the file is never absent.
 async fn is_data_deleted(data: &Path) -> bool {
     let (database, wal) = (data.join(volume::DATABASE), data.join("member/wal"));
+    let data = data.to_owned();
     let check = tokio::task::spawn_blocking(move || {
         let lacks_wal = match wal.read_dir() {
             Ok(files) => files
@@ -124,7 +125,9 @@ async fn is_data_deleted(data: &Path) -> bool {
                 .is_none_or(|newest| is_emptied(&newest)),
             Err(error) => error.kind() == std::io::ErrorKind::NotFound,
         };
-        lacks_wal || matches!(database.try_exists(), Ok(false))
+        let lacks_database = matches!(database.try_exists(), Ok(false));
+        // A volume that is no longer mounted may still have all its files.
+        (lacks_wal || lacks_database) && data.is_dir()
     });
     check.await.unwrap_or(false)
 }
@@ -197,5 +200,11 @@ mod tests {
             fs::write(&files[1], emptied).unwrap();
             assert!(is_data_deleted(volume.path()).await);
         }
+    }
+
+    #[tokio::test]
+    async fn a_missing_directory_is_not_deleted_data() {
+        let sandbox = tempfile::tempdir().unwrap();
+        assert!(!is_data_deleted(&sandbox.path().join("missing")).await);
     }
 }

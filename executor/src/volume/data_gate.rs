@@ -41,7 +41,8 @@ pub fn decide(
     guard: Option<&Guard>,
     found: &DataDir,
 ) -> Gate {
-    match guard {
+    // The directory may have vanished after its guard file was read.
+    match guard.filter(|_| *found != DataDir::Absent) {
         None => without_guard(identity, history, found),
         // The ids are made from the token. A scheduler that has lost its state does not know the
         // token.
@@ -49,6 +50,18 @@ pub fn decide(
             behind_own_guard(identity, guard, found)
         }
         Some(guard) => behind_other_guard(identity, history, guard, found),
+    }
+}
+
+/// The refusal for a data directory that does not exist.
+///
+/// The volume may be intact, so this must not count as lost data: the scheduler would remove the member. Nor is the
+/// directory created, since data in the sandbox itself would be deleted with the sandbox.
+pub(crate) fn missing_directory() -> Refusal {
+    Refusal::VolumeUnusable {
+        why: format!(
+            "the directory {DATA_DIRECTORY} is missing, so the volume is not mounted"
+        ),
     }
 }
 
@@ -132,16 +145,11 @@ fn without_guard(identity: &Identity, history: &DataHistory, found: &DataDir) ->
         DataDir::Wal(log) if owner_of_log(*log) == owner(identity) => Gate::Resume,
         DataDir::Wal(log) => set_aside_or_refuse(identity, history, owner_of_log(*log)),
         DataDir::Damaged(damage) => damaged(damage),
-        DataDir::Absent | DataDir::Empty | DataDir::NoWal if history.was_started => {
+        DataDir::Empty | DataDir::NoWal if history.was_started => {
             missing("etcd was started here before, and the volume is empty")
         }
         DataDir::NoWal => foreign("etcd's files without a WAL and without a guard file"),
-        // A member in the sandbox itself would be deleted with the sandbox.
-        DataDir::Absent => Gate::Refuse(Refusal::VolumeUnusable {
-            why: format!(
-                "the directory {DATA_DIRECTORY} is missing, so the volume is not mounted"
-            ),
-        }),
+        DataDir::Absent => Gate::Refuse(missing_directory()),
         DataDir::Empty => Gate::StartFresh,
     }
 }
@@ -333,7 +341,7 @@ mod tests {
     #[test]
     fn no_guard() {
         for (found, new_member, started_member) in [
-            (DataDir::Absent, "unusable", "data missing"),
+            (DataDir::Absent, "unusable", "unusable"),
             (DataDir::Empty, "fresh", "data missing"),
             (CUT_SHORT, "foreign data", "data missing"),
             (log(OURS), "resume", "resume"),

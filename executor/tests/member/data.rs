@@ -40,11 +40,11 @@ fn an_emptied_volume_of_a_started_member() {
             (etcd was started here before, and the volume is empty)",
     );
     assert!(!sandbox.data().join("member").exists());
-    // Even the volume itself may be missing.
+    // A missing directory says nothing about the data.
     fs::remove_dir(sandbox.data()).unwrap();
     let refusal = Executor::start(&sandbox, &spec).refusal();
     assert!(
-        matches!(refusal, Refusal::DataMissing { .. }),
+        matches!(refusal, Refusal::VolumeUnusable { .. }),
         "{refusal:?}"
     );
 }
@@ -64,8 +64,9 @@ fn a_volume_that_is_emptied_while_the_executor_lives() {
         }
         executor.etcd().kill();
         let refusal = executor.wait_for("the volume is refused", refused);
-        assert!(
+        assert_eq!(
             matches!(refusal, Refusal::DataMissing { .. }),
+            data_directory_stays,
             "{refusal:?}"
         );
         assert!(!sandbox.data().join("member").exists());
