@@ -322,6 +322,15 @@ fn a_scheduler_that_was_restarted_begins_it_again() {
 }
 
 #[test]
+fn a_failed_defragmentation_is_not_a_failed_launch() {
+    let mut cared = Cared::asked();
+    cared.turn();
+    cared.failed();
+    let said = cared.turn();
+    assert!(said.contains("etcd-1: maintenance"), "{said}");
+}
+
+#[test]
 fn it_is_tried_three_times() {
     let mut cared = Cared::asked();
     for _ in 0..3 {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
+use super::obstacles::retry_reason;
 use super::{end, has_to_wait, say, step, wait_for};
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::alarm::AlarmKind;
@@ -12,7 +13,7 @@ use crate::model::effect::Effect;
 use crate::model::record::Stage;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::words::Cause;
 
 /// The size of live data must not change for this long before a compaction counts as
 /// done. etcd confirms a compaction at once and removes the data later.
@@ -47,11 +48,7 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: PodIndex) {
     }
     let failures = space.failures;
     if let Some(until) = failures.retry_at.filter(|at| draft.now() < *at) {
-        let reason = WaitingReason::BackOff {
-            until,
-            failures: failures.in_a_row,
-            last: failures.last.unwrap_or_default(),
-        };
+        let reason = retry_reason("compaction", first, &failures);
         draft.wait(first, reason);
         draft.wake_at(until);
     } else if !has_to_wait(draft, first, None) {

@@ -1,15 +1,16 @@
 //! What a defragmentation waits for: recovery, updates, restarts, membership changes, and
 //! the member before.
 
+use etcd_conditions::Action;
 use etcd_launch::PodIndex;
 
-use super::step;
+use super::{ATTEMPTS, step};
 use crate::changes::update::rolling;
 use crate::changes::{self, decommission, upgrade};
 use crate::health::{alarms, defragmenting, member_list};
 use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
-use crate::model::record::Stage;
+use crate::model::record::{Failures, Stage};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -21,12 +22,7 @@ pub(super) fn has_to_wait(
     retry_at: Option<Timestamp>,
 ) -> bool {
     if let Some(until) = retry_at.filter(|at| draft.now() < *at) {
-        let failures = &step(draft, index).failures;
-        let reason = WaitingReason::BackOff {
-            until,
-            failures: failures.in_a_row,
-            last: failures.last.clone().unwrap_or_default(),
-        };
+        let reason = retry_reason("defragmentation", index, &step(draft, index).failures);
         draft.wait(index, reason);
         draft.wake_at(until);
         return true;
@@ -36,6 +32,23 @@ pub(super) fn has_to_wait(
         return true;
     }
     false
+}
+
+/// The waiting reason between two attempts of a request. The member still runs, so a restart would not help.
+pub(super) fn retry_reason(
+    request: &str,
+    pod: PodIndex,
+    failures: &Failures,
+) -> WaitingReason {
+    let attempt = failures.in_a_row;
+    let error = failures.last.as_deref().unwrap_or_default();
+    let seconds = defragmenting::DEFRAGMENT_AGAIN_AFTER.as_secs();
+    let logs = Action::logs(pod);
+    waits!(
+        Maintenance,
+        "the {request} has failed (attempt {attempt} of {ATTEMPTS}), and is retried within {seconds} s: {error}. \
+         If it fails again, check the scheduler's connection to the member, and read {logs}"
+    )
 }
 
 /// Why a member may not be defragmented yet.
