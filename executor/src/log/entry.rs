@@ -17,6 +17,9 @@ const FATAL_PREFIXES: [&str; 6] = [
     "etcd-executor: ",
 ];
 
+/// etcd logs this only as a warning before it exits (`startEtcdOrProxyV2` in etcdmain).
+const INVALID_FLAGS: &str = "failed to verify flags";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     Debug,
@@ -72,6 +75,7 @@ impl Entry {
             line: line.to_owned(),
             level,
             is_fatal: level >= Some(Level::Panic)
+                || message == INVALID_FLAGS
                 || FATAL_PREFIXES.iter().any(|start| line.starts_with(start)),
             finding: messages::classify(&format!("{message}: {error}")),
             message,

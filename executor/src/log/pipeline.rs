@@ -41,9 +41,9 @@ pub(crate) async fn run(
     while let Some(entry) = next_entry(&mut log).await {
         let has_lost_peer = findings.record(&entry, Instant::now());
         links.send_if_modified(|links| peer_links::apply(links, &entry) || has_lost_peer);
-        if entry.level.is_none_or(|level| level >= min_level)
-            && !refused.is_repeat(&entry)
-        {
+        let is_wanted =
+            entry.is_fatal || entry.level.is_none_or(|level| level >= min_level);
+        if is_wanted && !refused.is_repeat(&entry) {
             let _ = io::stderr().write_all(format!("{}\n", entry.line).as_bytes());
             tail.push(entry);
         }
@@ -81,6 +81,10 @@ panic: failed to open database"#;
             (
                 crash,
                 Some("failed to open database: open db: permission denied"),
+            ),
+            (
+                r#"{"level":"warn","msg":"failed to verify flags","error":"a conflict"}"#,
+                Some("failed to verify flags: a conflict"),
             ),
             ("", None),
         ] {
