@@ -197,7 +197,8 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
     if waits_for_majority(model, pod) {
         return Vec::new();
     }
-    let mut remedies = Vec::from_iter(on_host(model, pod));
+    let mut remedies = Vec::from_iter(correct_extra_flags(model, pod));
+    remedies.extend(on_host(model, pod));
     let phase = model.phase(pod);
     if matches!(phase, None | Some(Phase::Answering { .. })) {
         // It would not be reached after a restart either.
@@ -224,6 +225,24 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
             .only_if(Precondition::NoProgress { pod: Pod(pod) }),
     );
     remedies
+}
+
+/// An installation has no trial of its options, so a bad flag first shows as a crash.
+fn correct_extra_flags(model: &Model, pod: PodIndex) -> Option<Remedy> {
+    let record = &model.record;
+    let is_installation = !record.cluster.is_formed() && !record.is_restoring();
+    let flags = &record.seats[pod].wish.recipe.as_ref()?.tuning.extra_flags;
+    if !is_installation || flags.is_empty() || !has_not_served_since_crash(model, pod) {
+        return None;
+    }
+    let text = format!(
+        "{pod} does not start: {}. If etcd.extra_flags is the cause, correct it with",
+        last_crash(model, pod)
+    );
+    Some(Remedy::command(
+        text,
+        Action::set(&[("etcd.extra_flags", "FLAGS")]),
+    ))
 }
 
 /// A member cannot have a leader while most voters are away, so the advice is theirs.

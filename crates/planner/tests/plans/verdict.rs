@@ -304,6 +304,41 @@ fn the_source_is_quoted() {
 }
 
 #[test]
+fn a_crash_at_the_installation_names_the_extra_flags() {
+    let mut service = Service::healthy(3);
+    let flags = vec!["--unknown=true".to_owned()];
+    let record = &mut service.model.record;
+    let mut incarnation = record.cluster.incarnation().unwrap().clone();
+    incarnation.since = service.now;
+    record.cluster = Cluster::Forming(incarnation);
+    for seat in record.seats.values_mut() {
+        seat.wish
+            .recipe
+            .as_mut()
+            .unwrap()
+            .tuning
+            .extra_flags
+            .clone_from(&flags);
+    }
+    service.model.target.tuning.extra_flags = flags;
+    for pod in (0..3).map(PodIndex) {
+        service.report(pod, crashed(8));
+    }
+    service.pass(31, |_, sources| {
+        refused(sources);
+        sources.executor.as_mut().unwrap().exit_reason =
+            Some("not defined: -unknown".into());
+    });
+    let step = etcd_api::next_step::most_urgent(&service.conditions).unwrap();
+    assert!(
+        step.remedies[0]
+            .text
+            .contains("-unknown\". If etcd.extra_flags"),
+        "{step}"
+    );
+}
+
+#[test]
 fn repeated_crashes_leave_a_warning_for_five_minutes() {
     let mut service = Service::healthy(3);
     for (crash, between) in [
