@@ -3,7 +3,8 @@
 //!
 //! Sources: etcd's changelogs of 3.4 to 3.7, its post-mortem on 3.5 data inconsistency,
 //! and the named issues. Not listed: bugs of versions before 3.4, bugs that only stop or
-//! slow etcd, and bugs that no version is free of yet (etcd#21178 and etcd#21610: a member
+//! slow etcd unless our own requests can trigger them,
+//! and bugs that no version is free of yet (etcd#21178 and etcd#21610: a member
 //! that joins anew at an old address can stop or remove itself; etcd#22376: a compaction can
 //! drop keys, which `etcd_keys::compaction` avoids).
 
@@ -120,6 +121,24 @@ pub fn triggered_by_entries_without_writes(
         .find(|bug| bug.id == BY_ENTRIES_WITHOUT_WRITES)
 }
 
+const BY_AUTH_CHANGES: &str = "etcd#11651";
+
+/// A bug of `version` that a change of users, roles or passwords triggers at a member's next restart.
+pub fn triggered_by_auth_changes(version: EtcdVersion) -> Option<&'static DataBug> {
+    known_data_bugs(version)
+        .into_iter()
+        .find(|bug| bug.id == BY_AUTH_CHANGES)
+}
+
+const BY_LOGIN: &str = "etcd#11405";
+
+/// A bug of `version` that a login as an existing user triggers, whatever the password.
+pub fn triggered_by_login(version: EtcdVersion) -> Option<&'static DataBug> {
+    known_data_bugs(version)
+        .into_iter()
+        .find(|bug| bug.id == BY_LOGIN)
+}
+
 /// The versions from `3.minor.first` up to, but without, `3.minor.fixed_in`.
 const fn line(minor: u16, first: u16, fixed_in: u16) -> AffectedLine {
     AffectedLine {
@@ -146,6 +165,12 @@ pub const DATA_BUGS: &[DataBug] = &[
         id: "etcd#14370",
         text: "a cluster of one member can lose acknowledged writes in a crash",
         affected: &[line(4, 0, 21), line(5, 0, 5)],
+    },
+    DataBug {
+        id: BY_AUTH_CHANGES,
+        text: "with authentication on, a member that restarts after a change of users \
+               or roles can silently drop acknowledged writes",
+        affected: &[line(4, 0, 8)],
     },
     DataBug {
         id: BY_ENTRIES_WITHOUT_WRITES,
@@ -268,6 +293,11 @@ pub const DATA_BUGS: &[DataBug] = &[
         text: "a restart during a compaction can raise a false alarm of \
                corruption",
         affected: &[line(5, 5, 10)],
+    },
+    DataBug {
+        id: BY_LOGIN,
+        text: "a login as a user that etcd 3.3 has created crashes the member",
+        affected: &[line(4, 0, 4)],
     },
     DataBug {
         id: "etcd#22386",

@@ -8,6 +8,10 @@ use crate::member::MemberClient;
 /// The user and the role that may do everything.
 const ROOT: &str = "root";
 
+/// A user that does not exist. etcd refuses it before it reads a user's record, on which 3.4.0 to 3.4.3 can panic
+/// (etcd#11405).
+const PROBE_USER: &str = "etcd-mesos-auth-probe";
+
 /// What became of a login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Login {
@@ -24,7 +28,7 @@ impl MemberClient {
     ///
     /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
     pub async fn requires_login(&self) -> Result<bool, EtcdError> {
-        Ok(self.log_in("").await? != Login::UsersAreOff)
+        Ok(self.log_in(PROBE_USER, "").await? != Login::UsersAreOff)
     }
 
     /// Whether etcd refuses this password of `root`. With authentication disabled, it refuses none.
@@ -33,7 +37,7 @@ impl MemberClient {
     ///
     /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
     pub async fn refuses_root_password(&self, password: &str) -> Result<bool, EtcdError> {
-        Ok(self.log_in(password).await? == Login::Refused)
+        Ok(self.log_in(ROOT, password).await? == Login::Refused)
     }
 
     /// Switches etcd's own users off.
@@ -59,11 +63,11 @@ impl MemberClient {
     ) -> Result<(), EtcdError> {
         let mut auth = self.client.auth_client();
         if let Some(password) = password {
-            let mut login = self.log_in(password).await?;
+            let mut login = self.log_in(ROOT, password).await?;
             if login == Login::Refused {
                 let change = auth.user_change_password(ROOT, password);
                 self.change("user passwd", change).await?;
-                login = self.log_in(password).await?;
+                login = self.log_in(ROOT, password).await?;
             }
             match login {
                 Login::Works => return Ok(()),
@@ -113,10 +117,10 @@ impl MemberClient {
         Ok(users)
     }
 
-    /// Logs in as `root`, which changes nothing.
-    async fn log_in(&self, password: &str) -> Result<Login, EtcdError> {
+    /// Logs in, which changes nothing.
+    async fn log_in(&self, user: &str, password: &str) -> Result<Login, EtcdError> {
         let mut auth = self.client.auth_client();
-        let login = auth.authenticate(ROOT.to_owned(), password.to_owned());
+        let login = auth.authenticate(user.to_owned(), password.to_owned());
         let login = self.bounded("authenticate", self.limits.quorum, login);
         let Err(error) = login.await else {
             return Ok(Login::Works);

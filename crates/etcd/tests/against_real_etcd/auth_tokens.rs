@@ -31,6 +31,7 @@ async fn an_old_token_is_rejected_at_once_after_a_restore() {
             .enable_authentication(Some("password"))
             .await
             .unwrap();
+        assert!(member.requires_login().await.unwrap());
         let options = ConnectOptions::new().with_user("root", "password");
         Client::connect([&url], Some(options)).await.unwrap()
     };

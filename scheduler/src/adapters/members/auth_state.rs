@@ -84,10 +84,11 @@ impl AuthReader {
         {
             return Ok(login.state);
         }
-        let state = if client.refuses_root_password(password).await? {
-            AuthState::RootPasswordDiffers
-        } else {
-            AuthState::Enabled
+        let state = match client.refuses_root_password(password).await {
+            Ok(true) => AuthState::RootPasswordDiffers,
+            Ok(false) => AuthState::Enabled,
+            Err(EtcdError::NotSent { .. }) => return Ok(AuthState::Enabled),
+            Err(error) => return Err(error),
         };
         self.last_login = revision.map(|auth_revision| Login {
             cluster_id,

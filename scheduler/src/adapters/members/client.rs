@@ -24,6 +24,7 @@ use tokio::sync::{OnceCell, mpsc};
 
 use self::requests::{Access, Cost, Rule};
 use self::versions::Versions;
+pub(super) use self::versions::is_password_change_unsafe;
 pub(crate) use self::without_grpc::{certificate_of, metrics};
 use super::breaker::{Breaker, Permit};
 use super::host_errors;

@@ -5,7 +5,7 @@ use etcd_planner::model::observation::Observation;
 use tokio::sync::mpsc;
 
 use super::auth_state::AuthReader;
-use super::client::Client;
+use super::client::{Client, is_password_change_unsafe};
 use super::snapshots;
 use crate::adapters::credential_file;
 use crate::adapters::secrets;
@@ -37,6 +37,7 @@ pub(crate) async fn watch_password_with(
     results: mpsc::Sender<Event>,
 ) {
     let mut known = None::<(String, String)>;
+    let mut is_pending = false;
     let mut reader = AuthReader::default();
     let mut changes = credential_file::Changes::subscribe();
     while !results.is_closed() {
@@ -44,15 +45,22 @@ pub(crate) async fn watch_password_with(
         let place = now.target.root_password.as_deref();
         let place = place.filter(|_| now.record.authentication);
         let known_of = |it: &str| known.as_ref().is_some_and(|(place, _)| place == it);
+        let mut has_changed = false;
         if let Some(place) = place.filter(|it| it.starts_with('/') || !known_of(it))
             && let Ok(password) = secrets::root_password_to_set(Some(place)).await
         {
             let read = password.map(|password| (place.to_owned(), password));
             if read != known {
+                has_changed = known.is_some();
+                is_pending = true;
                 known = read;
-                // Fails only when the event loop is gone.
-                let _ = results.send(Event::RootPasswordRead).await;
             }
+        }
+        // Nobody has asked for a change when the password is first read, so that waits for a safe etcd version.
+        if is_pending && (has_changed || !is_password_change_unsafe(&now)) {
+            is_pending = false;
+            // Fails only when the event loop is gone.
+            let _ = results.send(Event::RootPasswordRead).await;
         }
         let at = clock::monotonic_time();
         let password = known.as_ref().filter(|(known, _)| place == Some(known));

@@ -80,7 +80,7 @@ requests! {
     Commit, versions::for_auth_status, Constant    => auth_status() -> AuthStatus;
     Commit, always,                    Constant    => users() -> Vec<(String, bool)>;
     Commit, always,                    Constant    => requires_login() -> bool;
-    Commit, always,                    Constant    => refuses_root_password(password: &str) -> bool;
+    Commit, versions::for_login,       Constant    => refuses_root_password(password: &str) -> bool;
 
     Commit, always,                    Constant    => add_learner(peer_url: &str) -> Member;
     Commit, always,                    Constant    => promote(member_id: u64) -> ();

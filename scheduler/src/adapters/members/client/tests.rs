@@ -252,6 +252,48 @@ async fn the_checks_commit_nothing_where_that_is_unsafe_and_members_still_change
     member.add_learner("http://127.0.0.1:1").await.unwrap();
 }
 
+#[tokio::test]
+async fn root_does_not_log_in_where_that_can_crash_a_member() {
+    let site = Site::new().await;
+    let member = site.connect().await;
+    for (version, is_sent) in [("3.4.3", false), ("3.4.4", true)] {
+        site.published.send_modify(|published| {
+            Arc::make_mut(published).target.program.version = EtcdVersion::parse(version);
+        });
+        assert_eq!(
+            member.refuses_root_password("secret").await.is_ok(),
+            is_sent
+        );
+        assert!(!member.authentication().await.unwrap().is_enabled);
+    }
+}
+
+#[tokio::test]
+async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "the password of a start").unwrap();
+    for (version, is_set, seconds) in [("3.4.8", true, 30), ("3.4.7", false, 1)] {
+        let mut published = with_versions([version; 3]);
+        published.healthy.clear();
+        published.record.authentication = true;
+        published.target.root_password = Some(file.path().display().to_string());
+        let published = tokio::sync::watch::Sender::new(Arc::new(published));
+        let (results, mut events) = mpsc::channel(1);
+        let watcher = tokio::spawn(crate::adapters::members::users::watch_password(
+            published.subscribe(),
+            results,
+        ));
+        let event =
+            tokio::time::timeout(Duration::from_secs(seconds), events.recv()).await;
+        watcher.abort();
+        assert_eq!(
+            matches!(event, Ok(Some(Event::RootPasswordRead))),
+            is_set,
+            "{version}"
+        );
+    }
+}
+
 /// Three members that run these versions, and are launched with them.
 fn with_versions(versions: [&str; 3]) -> Published {
     let mut published = samples::published(&samples::healthy_model());

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use etcd_admin::known_bugs::{
-    triggered_by_defragmentation, triggered_by_entries_without_writes,
+    triggered_by_auth_changes, triggered_by_defragmentation,
+    triggered_by_entries_without_writes, triggered_by_login,
 };
 use etcd_admin::{DataBug, MemberStatus};
 use etcd_launch::EtcdVersion;
@@ -117,6 +118,32 @@ pub(super) fn for_auth_status(
         }
         _ => for_alarm_list(member, versions),
     }
+}
+
+/// Every member reads the user's record when it applies a login.
+pub(super) fn for_login(
+    member: &MemberStatus,
+    versions: &Versions,
+) -> Result<(), UnsafeRequest> {
+    let own = EtcdVersion::parse(&member.version);
+    for version in versions.known.iter().copied().chain(own) {
+        if let Some(bug) = triggered_by_login(version) {
+            return Err(UnsafeRequest::Bug {
+                request: "a login",
+                version,
+                bug,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Whether a member may run a version that loses writes after a password change.
+pub(crate) fn is_password_change_unsafe(published: &Published) -> bool {
+    let versions = Versions::of(published).known;
+    versions
+        .into_iter()
+        .any(|version| triggered_by_auth_changes(version).is_some())
 }
 
 /// All versions understand a password that a member of 3.4 commits.
