@@ -94,6 +94,16 @@ pub fn hazards(items: &[String], running: &[String]) -> Vec<String> {
         .collect()
 }
 
+/// Whether `--cipher-suites` leaves no TLS 1.2 suite for a key of this type: `ECDSA` or `RSA`.
+#[must_use]
+pub fn excludes_key_type(flags: &[Flag], key_type: &str) -> bool {
+    // Of two equal flags, etcd takes the later one.
+    let suites = flags.iter().rfind(|flag| flag.name == "cipher-suites");
+    suites.is_some_and(|suites| {
+        !suites.value.is_empty() && !suites.value.contains(&format!("_{key_type}_"))
+    })
+}
+
 impl Flag {
     /// What the flag reveals, as a sentence. `--debug` is the form of etcd 3.4.
     #[must_use]
@@ -104,6 +114,12 @@ impl Flag {
             ("log-level", "debug") | ("debug", "true" | "t" | "1")
         );
         is_debug.then(|| format!("{self} makes etcd serve recent values at /debug/requests, without authentication"))
+    }
+
+    /// Whether it names a safeguard that the executor enables, as a feature gate from etcd 3.6 on.
+    #[must_use]
+    pub fn is_safeguard(&self) -> bool {
+        SAFEGUARDS.contains(&self.name.trim_start_matches("experimental-"))
     }
 
     fn hazard(&self) -> Option<&'static str> {

@@ -40,6 +40,16 @@ impl Findings<'_> {
                 self.warn("etcd.extra_flags", disclosure);
             }
         }
+        // A pre-issued key is on the agents, so its type is not known here.
+        #[cfg(feature = "load")]
+        if etcd.tls_enabled && etcd.tls_certificate.is_some() {
+            let flags = crate::extra_flags::parse(&etcd.extra_flags);
+            for key_type in ["ECDSA", "RSA"] {
+                if crate::extra_flags::excludes_key_type(&flags, key_type) {
+                    self.warn("etcd.extra_flags", format!("--cipher-suites has no {key_type} suite, so TLS 1.2 clients fail if etcd.tls_key is an {key_type} key"));
+                }
+            }
+        }
         if etcd.defragment_every.0 > 0 && !etcd.defragment_schedule.is_empty() {
             self.refuse(
                 "etcd.defragment_schedule",

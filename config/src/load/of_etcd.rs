@@ -20,9 +20,8 @@ pub struct OfEtcd {
 const VARIABLE: &str = "ETCD_";
 /// For flags that the scheduler leaves to the operator.
 const PASSED_ON: &str = "set etcd.extra_flags";
-/// For flags of which `extra_flags::hazards` refuses the unsafe values.
-const LEFT_ALONE: &str =
-    "leave it out: node.mem and node.disk count on the settings that members get";
+/// For flags that are refused only when a change introduces an unsafe use.
+const LEFT_ALONE: &str = "leave it out: the scheduler enables the safeguards, and sizes the memory and the volume";
 
 const QUOTA: &str = "quota-backend-bytes";
 const RETENTION: &str = "auto-compaction-retention";
@@ -152,11 +151,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
         here: "members always fsync, so that no acknowledged write is lost",
     },
     OfEtcd {
-        flags: &[
-            "initial-corrupt-check",
-            "corrupt-check-time",
-            "compact-hash-check-*",
-        ],
+        flags: &["corrupt-check-time", "compact-hash-check-*"],
         here: PASSED_ON,
     },
     OfEtcd {
@@ -165,6 +160,8 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &[
+            "initial-corrupt-check",
+            "stop-grpc-service-on-defrag",
             "max-snapshots",
             "max-wals",
             "snapshot-catchup-entries",

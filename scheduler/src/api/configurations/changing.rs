@@ -133,7 +133,10 @@ pub(crate) async fn change(
         if !matches(headers, &published.target_id) {
             return Err(other_target(&published.target_id));
         }
-        let mut proposal = propose(state, &published, sent.wanted).await?;
+        let id = published.target_id.clone();
+        let present = from_store(state, move |store| store.target(&id)).await?;
+        let present = present.ok_or(NotProposed::PresentUnknown)?;
+        let mut proposal = propose(state, &published, &present, sent.wanted).await?;
         binaries::change_etcd(
             &mut proposal,
             &state.artifacts,
@@ -141,6 +144,7 @@ pub(crate) async fn change(
             dry_run,
         )
         .await?;
+        options_in_use::validate_hazards(&present, &proposal)?;
         let options = proposal.options()?;
         let change = Box::pin(preview::build(
             state, &published, &proposal, &options, dry_run,
@@ -201,11 +205,9 @@ fn other_target(present: &TargetId) -> Refused {
 async fn propose(
     state: &ApiState,
     published: &Published,
+    present: &StoredTarget,
     wanted: Wanted<'_>,
 ) -> Result<Proposal, Refused> {
-    let id = published.target_id.clone();
-    let present = from_store(state, move |store| store.target(&id)).await?;
-    let present = present.ok_or(NotProposed::PresentUnknown)?;
     let before;
     let mut started = Started::clone(&state.started);
     let (sent, replace) = match wanted {
@@ -219,7 +221,7 @@ async fn propose(
             (before.as_bytes(), true)
         }
     };
-    let mut proposal = options_in_use::propose(&started, &present, sent, replace)?;
+    let mut proposal = options_in_use::propose(&started, present, sent, replace)?;
     if started.marathon.app.is_some() {
         let current = state_location::CurrentState {
             options: &started.options,
@@ -230,7 +232,7 @@ async fn propose(
             .map_err(|refusal| NotProposed::Refused(vec![*refusal]))?;
         proposal.warnings.extend(warning);
     }
-    options_in_use::validate_signer(&present, sent, &published.record)?;
+    options_in_use::validate_signer(present, sent, &published.record)?;
     options_in_use::judge_quota(&proposal, largest_database(published))?;
     if brought::is_touched(&proposal.changes)
         && let Ok(options) = Options::from_json(proposal.wanted.options.clone())

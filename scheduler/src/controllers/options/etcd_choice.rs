@@ -8,6 +8,7 @@ use etcd_planner::programs::{EtcdVersion, Programs};
 use etcd_planner::{Record, versions};
 use tracing::warn;
 
+use super::hazards::{self, Setup};
 use crate::adapters::artifacts::{Artifacts, ETCD_FILES};
 
 /// The program that restores backups.
@@ -95,6 +96,7 @@ pub fn judge_first(served: &Served, options: &Options) -> Vec<Refusal> {
     reasons.extend(dangers(programs, options));
     let mut refusals = refusals(None, programs, reasons, options);
     refusals.extend(validate_continuous_backup(programs, options));
+    refusals.extend(hazards::introduced(None, Setup::new(options, programs)));
     refusals.extend(served.unusable.iter().cloned());
     let flags = &options.etcd.extra_flags;
     refusals.extend(

@@ -4,6 +4,7 @@ pub(crate) mod binaries;
 pub mod brought;
 pub(crate) mod client_impact;
 pub mod etcd_choice;
+mod hazards;
 pub mod marathon;
 pub mod options_in_use;
 pub mod target;

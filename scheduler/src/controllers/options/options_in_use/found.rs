@@ -12,6 +12,7 @@ use super::{Started, signer};
 use crate::adapters::store::{Store, StoreError, StoredRecord, StoredTarget};
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::{self, Served};
+use crate::controllers::options::hazards::{self, Setup};
 
 /// What becomes of the options of a start.
 #[derive(PartialEq)]
@@ -115,6 +116,10 @@ impl Found {
                 &options,
             ));
         }
+        refusals.extend(hazards::introduced(
+            Some(Setup::new(old, programs)),
+            Setup::new(&options, &served.programs),
+        ));
         refusals.extend(signer::judge(old, &options, record));
         Judged {
             options,

@@ -13,6 +13,7 @@ use super::stored::{
 use super::{Started, etcd_source, lines, signer};
 use crate::adapters::store::StoredTarget;
 use crate::controllers::options::etcd_choice;
+use crate::controllers::options::hazards::{self, Setup};
 
 /// A requested change that is allowed.
 #[derive(Clone, Debug)]
@@ -118,6 +119,23 @@ pub fn propose(
         changes,
         warnings,
     })
+}
+
+/// Refuses the hazards that a proposal introduces. It must have the etcd that its options name.
+pub(crate) fn validate_hazards(
+    present: &StoredTarget,
+    proposal: &Proposal,
+) -> Result<(), NotProposed> {
+    let (old, _) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
+    let refusals = hazards::introduced(
+        Some(Setup::new(&old, &present.target.program)),
+        Setup::new(&proposal.options()?, &proposal.wanted.target.program),
+    );
+    if refusals.is_empty() {
+        Ok(())
+    } else {
+        Err(NotProposed::Refused(refusals))
+    }
 }
 
 /// Refuses another signer of certificates, as the start would that DC/OS makes of the request.

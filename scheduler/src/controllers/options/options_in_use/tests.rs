@@ -13,6 +13,8 @@ use crate::adapters::store::StoredTarget;
 use crate::controllers::options::target::target;
 use crate::samples;
 
+mod hazardous;
+
 /// A service whose scheduler is started again and again.
 struct Service {
     store: Store,
@@ -87,6 +89,7 @@ impl Service {
         let sent = sent.to_string();
         let proposal = propose(&started, &present, sent.as_bytes(), replace)
             .map_err(|why| why.to_string())?;
+        validate_hazards(&present, &proposal).map_err(|why| why.to_string())?;
         let mut record = stored.record;
         record.target = proposal.wanted.id();
         let wanted = &proposal.wanted;
