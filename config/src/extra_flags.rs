@@ -49,7 +49,8 @@ pub fn parse(items: &[String]) -> Vec<Flag> {
         if let Some(last) = flags.last_mut()
             && last.continues_with(item)
         {
-            last.value = format!("{},{item}", last.value);
+            last.value.push(',');
+            last.value.push_str(item);
             continue;
         }
         let (name, value) = item.split_once(['=', ' ']).unwrap_or_else(|| {

@@ -15,6 +15,9 @@ pub(crate) use resources::{MIN_DISK, small_disk_advice};
 use crate::Options;
 use crate::table::{Value, find_option, option_table};
 
+/// Each item of a list can be a problem, and each problem has a copy of the list.
+const MAX_PROBLEMS_PER_OPTION: usize = 20;
+
 /// Why a configuration is refused: one option, or one beside others.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Problem {
@@ -111,6 +114,13 @@ impl Findings<'_> {
     ) {
         if self.bad.contains(option) || beside.iter().any(|name| self.bad.contains(name))
         {
+            return;
+        }
+        let known = self
+            .problems
+            .iter()
+            .filter(|problem| problem.option == option);
+        if known.count() >= MAX_PROBLEMS_PER_OPTION {
             return;
         }
         let value =

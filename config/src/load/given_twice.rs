@@ -10,6 +10,24 @@ use std::marker::PhantomData;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::limits::{MAX_QUOTED_CHARS, abbreviate};
+
+/// The number of sections and options in `text`, repeated ones included.
+pub(super) fn count_entries(text: &str) -> usize {
+    let Ok(Entries(sections)) = serde_json::from_str::<Entries<&RawValue>>(text) else {
+        return 0;
+    };
+    let mut count = sections.len();
+    for (_, body) in sections {
+        if let Ok(Entries(options)) =
+            serde_json::from_str::<Entries<IgnoredAny>>(body.get())
+        {
+            count += options.len();
+        }
+    }
+    count
+}
+
 /// The names, dotted, of sections and options that stand twice in `text`, which is
 /// known to be an object in good JSON.
 pub(super) fn given_twice(text: &[u8]) -> Vec<String> {
@@ -22,6 +40,7 @@ pub(super) fn given_twice(text: &[u8]) -> Vec<String> {
         if let Ok(Entries(options)) =
             serde_json::from_str::<Entries<IgnoredAny>>(body.get())
         {
+            let section = abbreviate(section, MAX_QUOTED_CHARS);
             let names = options
                 .into_iter()
                 .map(|(key, _)| format!("{section}.{key}"));
@@ -45,7 +64,7 @@ pub fn duplicate_warnings(text: &str) -> Vec<String> {
         let dropped: Vec<_> = earlier
             .filter_map(|(_, body)| body.as_object())
             .flat_map(|body| body.keys())
-            .map(|key| format!("{name}.{key}"))
+            .map(|key| format!("{name}.{}", abbreviate(key, MAX_QUOTED_CHARS)))
             .collect();
         let dropped = if dropped.is_empty() {
             "the earlier value".to_owned()
@@ -59,7 +78,10 @@ pub fn duplicate_warnings(text: &str) -> Vec<String> {
 
 fn doubles(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    names.filter(|name| !seen.insert(name.clone())).collect()
+    names
+        .filter(|name| !seen.insert(name.clone()))
+        .map(|name| abbreviate(&name, MAX_QUOTED_CHARS))
+        .collect()
 }
 
 /// All entries of a JSON object, doubles included.

@@ -9,7 +9,8 @@ use figment::providers::Serialized;
 use serde_json::{Value as Json, json};
 
 use super::errors::{LoadError, Origin, did_you_mean};
-use super::given_twice::given_twice;
+use super::given_twice::{count_entries, given_twice};
+use super::limits::{MAX_QUOTED_CHARS, abbreviate};
 use super::suggest::{in_unit, nearest_option, nearest_word};
 use super::{
     CLI_VARIABLES, ENVIRONMENT_PREFIX, OPTIONS_FILE_VARIABLE, Override, json_text,
@@ -63,6 +64,8 @@ enum Spelling {
 pub const DOCUMENT_LIMIT_BYTES: usize = 1 << 20;
 /// Several times the number of options. Each unknown key costs a search for a similar one.
 const KEY_LIMIT: usize = 300;
+/// A parser's error may quote the whole value.
+const MAX_REASON_CHARS: usize = 1000;
 
 /// Reads just enough for [`read_document`] to accept or refuse it.
 ///
@@ -116,7 +119,7 @@ pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), Lo
     })?;
     let text = super::comments::strip(&text);
     match json_text::parse(&text) {
-        Ok(json) if count_keys(&json) > KEY_LIMIT => {
+        Ok(json) if count_keys(&json).max(count_entries(&text)) > KEY_LIMIT => {
             Err(too_large(format!("{KEY_LIMIT} keys")))
         }
         Ok(json) => Ok((text, json)),
@@ -184,7 +187,7 @@ impl Reading {
                     });
                 let of_etcd = of_etcd::meant(&section, &options);
                 self.errors.push(LoadError::Unknown {
-                    option: section,
+                    option: abbreviate(&section, MAX_QUOTED_CHARS),
                     origin,
                     suggestion: nested.or(of_etcd).or(meant),
                 });
@@ -240,7 +243,7 @@ impl Reading {
         let Some(row) = find_option(name) else {
             let near = || Some(did_you_mean(&spell_like(&origin, nearest_option(name)?)));
             return self.errors.push(LoadError::Unknown {
-                option: name.to_owned(),
+                option: abbreviate(name, MAX_QUOTED_CHARS),
                 suggestion: of_etcd::meant(name, json)
                     .or_else(|| of_backup_tools(name))
                     .or_else(near),
@@ -271,6 +274,7 @@ impl Reading {
             reason: mistake
                 .map(str::to_owned)
                 .or_else(|| why_not(row.name, json))
+                .map(|reason| abbreviate(&reason, MAX_REASON_CHARS))
                 .or_else(|| small_disk(row.name, json))
                 .unwrap_or_else(allowed),
         });
@@ -369,7 +373,7 @@ fn whole(number: f64) -> Option<u64> {
 }
 
 /// Reads a list of texts, or one text with commas. The last one may have a comma, too.
-fn read_list(json: &Json) -> Option<Vec<String>> {
+pub(super) fn read_list(json: &Json) -> Option<Vec<String>> {
     match json {
         Json::Array(items) => items.iter().map(text_of).collect(),
         Json::String(text) if text.trim().is_empty() => Some(Vec::new()),
@@ -386,14 +390,15 @@ fn read_list(json: &Json) -> Option<Vec<String>> {
 }
 
 /// A value as a message shows it, cut where it gets long.
-fn shown(json: &Json) -> String {
-    /// Enough to recognise a value by.
-    const LONGEST: usize = 120;
+pub(super) fn shown(json: &Json) -> String {
     let text = hide_url_passwords(&json.to_string());
-    if text.chars().count() <= LONGEST {
+    if text.chars().count() <= MAX_QUOTED_CHARS {
         return text;
     }
-    text.chars().take(LONGEST).chain("...".chars()).collect()
+    text.chars()
+        .take(MAX_QUOTED_CHARS)
+        .chain("...".chars())
+        .collect()
 }
 
 /// The lower bound of `node.disk` alone would name a value that the default quota refuses.

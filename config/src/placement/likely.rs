@@ -3,7 +3,7 @@
 use regex_lite::Regex;
 
 use super::parse::{FIELDS, OPERATORS};
-use super::{BadConstraint, PlacementConstraints};
+use super::{BadConstraint, PlacementConstraints, limits};
 use crate::load::nearest_word;
 
 /// Mistakes, and what stands in their place. They are corrected one after the other, until the text
@@ -34,6 +34,8 @@ const OPERATOR_WORDS: [&str; 8] = [
 const FIELD_WORDS: [&str; 3] = ["hostname", "@zone", "@region"];
 /// So many words of a text may be misspelled.
 const MISSPELLED: usize = 4;
+/// Each correction parses the text again, so longer ones get no suggestion.
+const MAX_CORRECTED_BYTES: usize = 1000;
 
 impl PlacementConstraints {
     /// Why a text is refused. `None` if it is understood.
@@ -45,6 +47,9 @@ impl PlacementConstraints {
 }
 
 fn likely(text: &str) -> Option<PlacementConstraints> {
+    if text.len() > MAX_CORRECTED_BYTES {
+        return None;
+    }
     let mut text = text.to_owned();
     let mut found = spelled_right(&text);
     for (mistake, right) in CORRECTIONS {
@@ -62,6 +67,9 @@ fn likely(text: &str) -> Option<PlacementConstraints> {
 fn spelled_right(text: &str) -> Option<PlacementConstraints> {
     let mut text = text.to_owned();
     for _ in 0..MISSPELLED {
+        if limits::exceeded(&text, &PlacementConstraints::default()).is_some() {
+            return None;
+        }
         let why: BadConstraint = match text.parse() {
             Ok(found) => return Some(found),
             Err(why) => why,

@@ -9,6 +9,8 @@ mod colons;
 mod json;
 #[cfg(feature = "load")]
 mod likely;
+#[cfg(feature = "load")]
+pub(crate) mod limits;
 mod parse;
 mod pattern;
 

@@ -49,17 +49,22 @@ impl FromStr for PlacementConstraints {
 
     /// Reads Marathon's JSON list, a single constraint of it, or the colon form.
     fn from_str(text: &str) -> Result<Self, BadConstraint> {
-        let rows = if text.trim().is_empty() {
-            Vec::new()
-        } else if text.trim_start().starts_with('[') {
-            json::rows(text)?
-        } else {
-            colons::rows(text)
-        };
-        rows.iter()
+        rows(text)?
+            .iter()
             .enumerate()
             .map(|(place, row)| RowReader { place, row }.constraint())
             .collect()
+    }
+}
+
+/// Splits a text into constraints and words, and compiles no pattern.
+pub(super) fn rows(text: &str) -> Result<Vec<Row>, BadConstraint> {
+    if text.trim().is_empty() {
+        Ok(Vec::new())
+    } else if text.trim_start().starts_with('[') {
+        json::rows(text)
+    } else {
+        Ok(colons::rows(text))
     }
 }
 

@@ -10,7 +10,7 @@ use etcd_api::configurations::{
     ChangePreview, ChangeReason, ChangeRefused, ConfigurationDiff, ConfigurationOptions,
     OptionChange,
 };
-use etcd_config::load::LoadError;
+use etcd_config::load::{LoadError, abbreviate};
 use etcd_config::{Change, GivenOptions, Options, Schedule, Value, changes};
 
 use etcd_planner::record::TargetId;
@@ -31,6 +31,9 @@ use crate::told::history::largest_database;
 /// How often a change without `If-Match` is tried again because another client changed
 /// the target first.
 const ATTEMPTS: u32 = 3;
+
+/// The limit for a value, and for the reason against it, in a refusal.
+const MAX_REFUSAL_CHARS: usize = 1000;
 
 /// The query of a change.
 #[derive(Debug, Deserialize)]
@@ -332,10 +335,12 @@ fn refused_value(
     value: &impl std::fmt::Display,
     why: &str,
 ) -> ChangeReason {
+    let value = abbreviate(&value.to_string(), MAX_REFUSAL_CHARS);
+    let why = abbreviate(why, MAX_REFUSAL_CHARS);
     ChangeReason {
         option: Some(option.to_owned()),
         reason: format!("{option} = {value} is refused; {why}"),
-        detail: Some(why.to_owned()),
+        detail: Some(why),
     }
 }
 

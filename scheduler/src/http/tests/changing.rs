@@ -409,3 +409,29 @@ async fn readers_change_nothing() {
         assert_eq!(answer.status, status);
     }
 }
+
+#[tokio::test]
+async fn costly_options_get_a_short_refusal() {
+    let service = Changing::new();
+    let pattern = "hostname:LIKE:((a{1000}){1000}){1000}";
+    let long_flag = format!("--name={}", "a".repeat(50_000));
+    for (options, reason) in [
+        (
+            json!({"node": {"placement_constraint": pattern}}),
+            "at most",
+        ),
+        (
+            json!({"etcd": {"extra_flags": vec!["--a"; 60_000]}}),
+            "at most",
+        ),
+        (
+            json!({"etcd": {"extra_flags": long_flag}}),
+            "cannot be passed on",
+        ),
+    ] {
+        let Answer { status, body, .. } =
+            service.put("?dry_run=true", None, &options).await;
+        assert_eq!(status, 400);
+        assert!(body.contains(reason) && body.len() < 5000, "{body}");
+    }
+}

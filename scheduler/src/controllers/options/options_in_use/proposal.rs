@@ -1,6 +1,6 @@
 //! Options that an operator asks for while the scheduler runs.
 
-use etcd_config::load::{LoadErrors, Origin};
+use etcd_config::load::{LoadErrors, Origin, validate_limits};
 use etcd_config::{
     Asked, Change, GivenOptions, OptionRow, Options, Refusal, Warning, judge_change,
 };
@@ -62,9 +62,10 @@ pub fn propose(
     sent: &[u8],
     replace: bool,
 ) -> Result<Proposal, NotProposed> {
+    let (old, old_given) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
+    validate_limits(sent, &old).map_err(NotProposed::NotUnderstood)?;
     let sent = GivenOptions::parse(sent, &Origin::Request)
         .map_err(NotProposed::NotUnderstood)?;
-    let (old, old_given) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
     let old = without_new_programs(&old, &started.options);
     let programs = present.target.program.clone();
     let source = etcd_source::resolve(started, &old_given, &sent, replace)

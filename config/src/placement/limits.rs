@@ -1,0 +1,53 @@
+//! Limits for new constraints. A short pattern with nested repetitions can compile to many megabytes.
+
+use regex_lite::RegexBuilder;
+
+use super::parse::{self, Row};
+use super::{PlacementConstraints, Rule};
+
+const MAX_CONSTRAINTS: usize = 100;
+
+/// The compiled size that the new patterns of one text share.
+const MAX_COMPILED_BYTES: usize = 1 << 20;
+
+/// The limit that `text` exceeds with what it adds to `current`. Syntax errors are left to the parser.
+pub(crate) fn exceeded(text: &str, current: &PlacementConstraints) -> Option<String> {
+    let rows = parse::rows(text).ok()?;
+    if rows.len() > MAX_CONSTRAINTS.max(current.0.len()) {
+        return Some(format!(
+            "it has {} constraints, and may have at most {MAX_CONSTRAINTS}",
+            rows.len()
+        ));
+    }
+    let mut patterns: Vec<&str> = rows.iter().filter_map(pattern_of).collect();
+    for constraint in &current.0 {
+        if let Rule::Like(known) | Rule::Unlike(known) = &constraint.rule {
+            let known = known.to_string();
+            if let Some(index) = patterns.iter().position(|pattern| *pattern == known) {
+                patterns.swap_remove(index);
+            }
+        }
+    }
+    let share = MAX_COMPILED_BYTES.checked_div(patterns.len())?;
+    for pattern in patterns {
+        let compiled = RegexBuilder::new(pattern).size_limit(share).build();
+        // The errors of regex-lite have no kind.
+        if compiled.is_err_and(|error| error.to_string().contains("size limit")) {
+            return Some(format!(
+                "each of its patterns may compile to at most {} kB. Use fewer patterns or smaller repetition counts",
+                share >> 10
+            ));
+        }
+    }
+    None
+}
+
+fn pattern_of(row: &Row) -> Option<&str> {
+    let [_, operator, parameter, ..] = row.words.as_slice() else {
+        return None;
+    };
+    match operator.text.trim().to_ascii_uppercase().as_str() {
+        "LIKE" | "UNLIKE" => Some(&parameter.text),
+        _ => None,
+    }
+}
