@@ -224,7 +224,14 @@ async fn propose(
             (before.as_bytes(), true)
         }
     };
-    let mut proposal = options_in_use::propose(&started, present, sent, replace)?;
+    let (present, sent, record) =
+        (present.clone(), sent.to_vec(), published.record.clone());
+    let mut proposal = run_validation(move || {
+        let proposal = options_in_use::propose(&started, &present, &sent, replace)?;
+        options_in_use::validate_signer(&present, &sent, &record).map(|()| proposal)
+    })
+    .await?;
+    let started = &state.started;
     if started.marathon.app.is_some() {
         let current = state_location::CurrentState {
             options: &started.options,
@@ -235,7 +242,6 @@ async fn propose(
             .map_err(|refusal| NotProposed::Refused(vec![*refusal]))?;
         proposal.warnings.extend(warning);
     }
-    options_in_use::validate_signer(present, sent, &published.record)?;
     options_in_use::judge_quota(&proposal, largest_database(published))?;
     if brought::is_touched(&proposal.changes)
         && let Ok(options) = Options::from_json(proposal.wanted.options.clone())
@@ -246,6 +252,26 @@ async fn propose(
         }
     }
     Ok(proposal)
+}
+
+/// Runs one validation at a time, on a blocking thread. The runtime has only two worker threads, which the probes and
+/// `/v1/livez` need.
+async fn run_validation<T: Send + 'static>(
+    validate: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let guard = RUNNING.lock().await;
+    let task = tokio::task::spawn_blocking(move || {
+        // The thread holds the lock, since it goes on if the client disconnects.
+        let _guard = guard;
+        validate()
+    });
+    match task.await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and drops this task too.
+        Err(_) => std::future::pending().await,
+    }
 }
 
 /// What a step back would bring, as an options file has it.
@@ -487,5 +513,15 @@ mod tests {
         let meaning = option_change(&change("0 3 * * *")).meaning;
         assert_eq!(meaning.matches("03:00").count(), 3, "{meaning}");
         assert!(!option_change(&change("")).meaning.contains("next"));
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_during_a_validation() {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        tokio::spawn(async move { sender.send(()) });
+        let limit = std::time::Duration::from_secs(10);
+        run_validation(move || receiver.recv_timeout(limit))
+            .await
+            .unwrap();
     }
 }
