@@ -386,6 +386,7 @@ codes! {
 
     // Since 1.6.0.
     SchedulerHost before Overdue = "scheduler_host", Some(Warning), Attention, Health, "The scheduler pauses, lacks file descriptors or loses packets, so it cannot check the members reliably";
+    OptionsIgnored before OptionsOverridden = "options_ignored", Some(Info), Healthy, Notice, "The stored options have keys that this release does not know";
 }
 
 #[cfg(test)]

@@ -73,6 +73,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let notice = |code, cause: Option<String>| {
         cause.map(|cause| Condition::of_service(code, cause))
     };
+    let unknown_options = backups.context.findings.borrow().unknown_options.clone();
     let reported = [
         state.certificates.expiry(&published.record.authority),
         state.tls.as_ref().and_then(|tls| tls.expiry()),
@@ -105,6 +106,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         backups::newer_data(state, published),
         super::migration::condition(state),
         backups.repository.config().settings.condition(),
+        scheduler::ignored_options(&unknown_options),
         notice(Code::TokensUnchecked, state.access.warning()),
         notice(Code::DatabaseFillsUp, backups.usage_warning()),
         notice(

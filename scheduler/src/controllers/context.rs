@@ -36,6 +36,8 @@ pub(crate) const STAYS_FREE_BYTES: u64 = 128 << 20;
 pub(crate) struct Findings {
     pub(crate) outdated_files: Vec<Condition>,
     pub(crate) role: RoleFacts,
+    /// The stored options that this release does not know.
+    pub(crate) unknown_options: Vec<String>,
     /// The options whose files have changed since the operator copied them.
     pub(crate) changed_since_kept: Vec<String>,
     /// Why the backup store may lack the current CAs and options.

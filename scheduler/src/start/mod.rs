@@ -316,6 +316,9 @@ async fn prepare(
         tls: None,
         started: Arc::new(started),
     };
+    if let Some(target) = api.store.target(&beginning.model.target_id)? {
+        api.note_unknown_options(&target);
+    }
     Ok((api, pictures, beginning))
 }
 

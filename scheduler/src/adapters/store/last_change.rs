@@ -5,7 +5,7 @@ use etcd_planner::record::TargetId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Store, StoreError, TARGET_LIMIT_BYTES};
+use super::{Store, StoreError, TARGET_LIMIT_BYTES, option_keys};
 
 const LAST_CHANGE_KEY: &str = "last-change";
 const WHAT: &str = "the last change of options";
@@ -21,7 +21,9 @@ struct LastChange {
 }
 
 /// Each host may keep etcd elsewhere, and no step back changes the binaries.
-fn without_etcd_dir(mut options: Value) -> Value {
+/// Nor does it change options that this release does not know.
+fn revertible(options: &Value) -> Value {
+    let mut options = option_keys::known(options);
     if let Some(Value::Object(scheduler)) = options.get_mut("scheduler") {
         scheduler.remove("etcd_dir");
     }
@@ -64,11 +66,14 @@ impl Store {
             return Ok(None);
         };
         // A crash, or an earlier release, may have left another change unnoted.
-        let is_present = self.given(present)? == Some(without_etcd_dir(last.after));
+        let is_present = self.given(present)? == Some(revertible(&last.after));
         Ok(is_present.then(|| {
             last.before_start
                 .iter()
-                .fold(without_etcd_dir(last.before), merged)
+                .map(option_keys::known)
+                .fold(revertible(&last.before), |options, at_start| {
+                    merged(options, &at_start)
+                })
         }))
     }
 
@@ -127,13 +132,13 @@ impl Store {
     pub(crate) fn options(&self, id: &TargetId) -> Result<Option<Options>, StoreError> {
         Ok(self
             .target(id)?
-            .and_then(|it| Options::from_json(it.options).ok()))
+            .and_then(|stored| option_keys::read(&stored.options).ok()))
     }
 
     fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
         Ok(self
             .target(id)?
-            .and_then(|it| Some(without_etcd_dir(it.completing(it.given.as_ref()?)))))
+            .and_then(|it| Some(revertible(&it.completing(it.given.as_ref()?)))))
     }
 }
 

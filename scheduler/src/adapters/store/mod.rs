@@ -31,6 +31,7 @@ mod guarded;
 mod last_change;
 mod lock;
 mod migration;
+pub(crate) mod option_keys;
 mod partial_restore;
 mod past;
 mod sealed;

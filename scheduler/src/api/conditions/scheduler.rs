@@ -18,6 +18,17 @@ pub(super) fn authorities(facts: &Facts<'_>) -> Vec<Condition> {
         .collect()
 }
 
+pub(super) fn ignored_options(unknown: &[String]) -> Option<Condition> {
+    if unknown.is_empty() {
+        return None;
+    }
+    let cause = format!(
+        "Another release has stored options that this one does not know: {}. They have no effect, and are kept for that release",
+        unknown.join(", ")
+    );
+    Some(Condition::of_service(Code::OptionsIgnored, cause))
+}
+
 pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
     let options = &facts.options.scheduler;
     let is_exposed = !options.listen.ip().is_loopback() || options.insecure_api;

@@ -16,7 +16,7 @@ use etcd_config::{Change, GivenOptions, Options, Schedule, Value, changes};
 use etcd_planner::record::TargetId;
 
 use super::preview;
-use crate::adapters::store::{Store, StoredTarget};
+use crate::adapters::store::{Store, StoredTarget, option_keys};
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, answer, asking, from_store};
 use crate::controllers::options::options_in_use::{
@@ -244,7 +244,7 @@ async fn propose(
     }
     options_in_use::judge_quota(&proposal, largest_database(published))?;
     if brought::is_touched(&proposal.changes)
-        && let Ok(options) = Options::from_json(proposal.wanted.options.clone())
+        && let Ok(options) = proposal.options()
     {
         let refusals = brought::judge(&options).await;
         if !refusals.is_empty() {
@@ -412,6 +412,7 @@ pub(crate) async fn take(
         .events
         .note_options(&proposal.changes, Some(by.clone()), clock::now());
     state.backups.reconfigure(&proposal.options()?).await;
+    state.note_unknown_options(&proposal.wanted);
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();
     let note = move |store: &Store| {
@@ -468,7 +469,7 @@ pub(crate) async fn stored_target(
 
 async fn stored_options(state: &ApiState, id: &TargetId) -> Result<Options, Refused> {
     let stored = stored_target(state, id).await?;
-    let options = Options::from_json(stored.options);
+    let options = option_keys::read(&stored.options);
     options.map_err(|error| Refusal::OtherRelease(id.0.clone(), error.to_string()).into())
 }
 

@@ -10,7 +10,7 @@ use etcd_api::configurations::{
     CommandSpec, PlacementRule, PodSpec, ResourceSet, ResourceSpec, TaskSpec, VolumeSpec,
 };
 use etcd_api::pods::ResourceValue;
-use etcd_config::{Options, ServiceOptions};
+use etcd_config::ServiceOptions;
 use etcd_launch::DATA_DIRECTORY;
 use etcd_planner::Target;
 use etcd_planner::target::{DiskWish, Network};
@@ -34,7 +34,7 @@ struct Owner {
 /// for.
 pub(crate) fn service_spec(target: &Target, options: &Value) -> ServiceSpec {
     // Options of a newer release may hold what this one does not know.
-    let options = Options::from_json(options.clone()).ok();
+    let options = crate::adapters::store::option_keys::read(options).ok();
     let service = options.map(|it| it.service);
     let pre_reserved_role = service.as_ref().and_then(|it| it.pre_reserved_role.clone());
     let owner = Owner {

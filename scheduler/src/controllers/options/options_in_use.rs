@@ -118,7 +118,13 @@ pub fn begin(
     let is_as_before = (!found.is_new || matches!(held.verdict, Verdict::Refused(_)))
         && so_far.is_some()
         && found.programs == held.programs;
-    let (id, wanted) = store_target(store, &held.options, &held.given, held.programs)?;
+    let (id, wanted) = store_target(
+        store,
+        &held.options,
+        &held.given,
+        held.programs,
+        so_far.as_ref(),
+    )?;
     store.note_change(&record.target, &id)?;
     if is_as_before {
         record.rename_target(&id);
@@ -185,7 +191,8 @@ fn begin_first(
         return Err(BeginError::Refused(refusals));
     }
     let programs = served.programs.clone();
-    let (id, first) = store_target(store, &started.options, &started.given, programs)?;
+    let (id, first) =
+        store_target(store, &started.options, &started.given, programs, None)?;
     store.put_start_options(&started.given.to_json())?;
     let mut record = Record::new(id.clone());
     let (service, network) = (&started.options.service, &first.target.network);

@@ -116,7 +116,7 @@ pub fn propose(
         });
     }
     Ok(Proposal {
-        wanted: stored_target(&new, &given, programs),
+        wanted: stored_target(&new, &given, programs).with_unknown_options_of(present),
         changes,
         warnings,
     })

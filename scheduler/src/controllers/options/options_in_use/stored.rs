@@ -7,7 +7,7 @@ use etcd_planner::programs::Programs;
 use etcd_planner::record::TargetId;
 use serde_json::Value;
 
-use crate::adapters::store::{Store, StoreError, StoredTarget};
+use crate::adapters::store::{Store, StoreError, StoredTarget, option_keys};
 use crate::controllers::options::target::target;
 
 /// The others are about the process, and always come from its start.
@@ -55,8 +55,7 @@ pub(super) fn without_new_programs(stored: &Options, started: &Options) -> Optio
 /// The options of a stored target, and which of them were given. None if this release
 /// cannot read them.
 pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions)> {
-    let options = under_new_names(stored.options.clone());
-    let options = Options::from_json(options).ok()?;
+    let options = option_keys::read(&stored.options).ok()?;
     let given = match &stored.given {
         Some(given) => read_given(&stored.completing(given)).ok()?,
         None => GivenOptions::beside_defaults(&options).only(is_about_the_service),
@@ -65,30 +64,15 @@ pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions
     Some(without_permission(options, &given))
 }
 
-/// Options that had other names in the release before.
-const RENAMED: [(&str, &str, &str); 2] = [
-    ("etcd_uri", "etcd", "uri"),
-    ("etcd_sha256", "etcd", "sha256"),
-];
-
-/// Stored options, as this release names them.
-pub(super) fn under_new_names(mut options: Value) -> Value {
-    for (old, section, new) in RENAMED {
-        let scheduler = options.get_mut("scheduler").and_then(Value::as_object_mut);
-        let value = scheduler.and_then(|scheduler| scheduler.remove(old));
-        let section = options.get_mut(section).and_then(Value::as_object_mut);
-        if let (Some(value), Some(section)) = (value, section) {
-            section.entry(new).or_insert(value);
-        }
-    }
-    options
-}
-
+/// Reads the keys that this release knows.
 pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
-    GivenOptions::parse(given.to_string().as_bytes(), &Origin::Stored)
+    GivenOptions::parse(
+        option_keys::known(given).to_string().as_bytes(),
+        &Origin::Stored,
+    )
 }
 
-/// Options that the release before does not know. If it finds one of them, it drops all stored options.
+/// Options that earlier releases do not know. One before 1.6.0 drops all stored options if it finds one of them.
 const NEW: [(&str, &str); 16] = [
     ("scheduler", "mesos_certificate"),
     ("scheduler", "mesos_key"),
@@ -145,8 +129,12 @@ pub(super) fn store_target(
     options: &Options,
     given: &GivenOptions,
     programs: Programs,
+    previous: Option<&StoredTarget>,
 ) -> Result<(TargetId, StoredTarget), StoreError> {
-    let stored = stored_target(options, given, programs);
+    let mut stored = stored_target(options, given, programs);
+    if let Some(previous) = previous {
+        stored = stored.with_unknown_options_of(previous);
+    }
     let id = stored.id();
     store.put_target(&id, &stored)?;
     Ok((id, stored))

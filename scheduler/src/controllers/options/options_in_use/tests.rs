@@ -7,13 +7,14 @@ use etcd_planner::record::TargetId;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::stored::under_new_names;
 use super::*;
 use crate::adapters::store::StoredTarget;
+use crate::adapters::store::option_keys::under_new_names;
 use crate::controllers::options::target::target;
 use crate::samples;
 
 mod hazardous;
+mod other_release;
 
 /// A service whose scheduler is started again and again.
 struct Service {

@@ -1,0 +1,68 @@
+//! Stored options that another release has written.
+
+use etcd_config::merged;
+
+use super::*;
+
+impl Service {
+    fn current(&self) -> StoredTarget {
+        let id = self.store.load().unwrap().unwrap().record.target;
+        self.store.target(&id).unwrap().unwrap()
+    }
+
+    /// Merges `patch` into the stored options, and into those of the last start.
+    fn patch(&self, patch: &Value) {
+        let mut target = self.current();
+        target.options = merged(target.options, patch);
+        target.given = target.given.map(|given| merged(given, patch));
+        self.store.put_target(&target.id(), &target).unwrap();
+        let mut stored = self.store.load().unwrap().unwrap();
+        stored.record.target = target.id();
+        self.store.save(&stored.record, stored.version).unwrap();
+        let last = self.store.start_options().unwrap().unwrap();
+        self.store.put_start_options(&merged(last, patch)).unwrap();
+    }
+}
+
+fn with_tls(count: u64) -> Value {
+    merged(file(count, 100), &json!({"etcd": {"tls_enabled": true}}))
+}
+
+#[test]
+fn known_keys_stay_in_force_and_unknown_ones_are_kept() {
+    let service = Service::new();
+    service.start(&with_tls(5));
+    service.put(&with_tls(5), &file(5, 150), false).unwrap();
+    service.patch(&json!({"etcd": {"later": 1}, "proxy": {"count": 2}}));
+
+    check(
+        &service.start(&with_tls(3)),
+        (5, 150),
+        &["Field: 'node.count'"],
+    );
+    check(
+        &service.start(&file(5, 100)),
+        (5, 150),
+        &["Field: 'etcd.tls_enabled'"],
+    );
+    let unsafe_etcd = served("b", "3.5.1", "e");
+    check(
+        &service.start_with(&with_tls(5), &unsafe_etcd),
+        (5, 150),
+        &["Field: 'etcd.version'"],
+    );
+    check(&service.start(&with_tls(5)), (5, 150), &[]);
+
+    let before = service.current().id();
+    service.put(&with_tls(5), &file(5, 200), false).unwrap();
+    let after = service.current().id();
+    service.store.note_change(&before, &after).unwrap();
+    let previous = service.store.options_before(&after).unwrap().unwrap();
+    service.put(&with_tls(5), &previous, true).unwrap();
+    check(&service.start(&with_tls(7)), (7, 150), &[]);
+
+    let stored = service.current();
+    assert_eq!(stored.unknown_options(), ["etcd.later", "proxy.count"]);
+    assert_eq!(stored.options["etcd"]["later"], 1);
+    assert_eq!(stored.given.unwrap()["proxy"]["count"], 2);
+}
