@@ -286,6 +286,10 @@ pub struct ChangePreview {
     /// Whether DC/OS restarts the scheduler for the change. Absent otherwise, and before 1.6.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_scheduler: bool,
+    /// Whether it replaces stored options that cannot be read. On DC/OS, the scheduler then accepts the request itself,
+    /// and has to get it before Cosmos does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_unreadable: bool,
 }
 
 impl From<TargetChange> for ChangePreview {
@@ -296,6 +300,7 @@ impl From<TargetChange> for ChangePreview {
             restart_rounds: 0,
             waits_for: Vec::new(),
             restarts_scheduler: false,
+            replaces_unreadable: false,
         }
     }
 }

@@ -218,10 +218,8 @@ impl Update<'_> {
         }
         let started = update::started(self.given, self.typed);
         let differences = present.differences(&whole);
-        let mut preview = match self
-            .preview(&present.with_restored_defaults(&whole))
-            .await
-        {
+        let for_scheduler = present.with_restored_defaults(&whole);
+        let mut preview = match self.preview(&for_scheduler).await {
             Ok(preview) => preview,
             // New options may be what a scheduler needs that does not start.
             Err(failure) if failure.may_pass() && !self.given.is_set(arg::DRY_RUN) => {
@@ -242,6 +240,11 @@ impl Update<'_> {
             }
             Err(failure) => return Err(failure),
         };
+        if preview.replaces_unreadable && !self.given.is_set(arg::DRY_RUN) {
+            // Until it has this request, the scheduler refuses the options of every start.
+            let request = update::request_with(self.given, for_scheduler.to_string());
+            self.client.ask(&request).await?;
+        }
         confirm_protections(&preview.change, options);
         let is_in_force = keeps_version
             && preview.change.changes.is_empty()

@@ -148,7 +148,9 @@ pub(crate) fn read(path: &Path) -> Result<(String, Value), Failure> {
 pub(crate) fn told(preview: &ChangePreview, started: &str, paint: Paint) -> String {
     let change = &preview.change;
     let mut text = String::new();
-    if change.changes.is_empty() {
+    if change.changes.is_empty() && preview.replaces_unreadable {
+        text.push_str("These options replace the stored ones, which cannot be read.");
+    } else if change.changes.is_empty() {
         text.push_str("Nothing changes: the service already has these options.");
     } else {
         text.push_str(&changes(&change.changes, paint));

@@ -225,3 +225,27 @@ fn a_command_waits_for_the_route_of_an_app_that_marathon_has() {
         ended.error
     );
 }
+
+#[test]
+fn a_replacement_of_unreadable_options_goes_to_the_scheduler_first() {
+    let (changed, file) = change();
+    let (_, body) = changed.split_once("\r\n\r\n").unwrap();
+    let changed = ok(&body.replacen('{', r#"{"replaces_unreadable": true,"#, 1));
+    let answers = [
+        &app(CURRENT, true),
+        &described(),
+        &changed,
+        &changed,
+        &ok("{}"),
+    ];
+    let words = format!("update start --replace --options {}", file.path().display());
+    let (ended, asked) = through_dcos(&words, &answers);
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(asked[3].contains("target?replace=true "), "{asked:#?}");
+    assert!(
+        asked[4].starts_with("POST /cosmos/service/update"),
+        "{asked:#?}"
+    );
+    let (ended, _) = through_dcos(&format!("{words} --dry-run"), &answers[..3]);
+    assert_eq!(ended.code, 0, "{}", ended.error);
+}

@@ -119,26 +119,27 @@ pub(crate) async fn change(
     sent: &Sent<'_>,
 ) -> Result<ChangePreview, Refused> {
     let (headers, dry_run) = (sent.headers, sent.dry_run);
-    if let Some(app) = &state.started.marathon.app
-        && !dry_run
-    {
-        let reason = format!(
-            "DC/OS keeps the options of this service, because Marathon runs its scheduler as \
-             {app}. Use `dcos etcd update start --options=FILE`."
-        );
-        let code = "managed_elsewhere";
-        return Err(refused(StatusCode::CONFLICT, code, about_all(reason)));
-    }
     freshness::wait_for_probes(&state.published).await;
     state.agent_list.renew().await;
     for _ in 0..ATTEMPTS {
         let published = state.published();
+        let id = published.target_id.clone();
+        let stored = from_store(state, move |store| store.target(&id)).await?;
+        let estimated = match (&stored, sent.wanted) {
+            (Some(stored), Wanted::Only(_)) => {
+                options_in_use::with_estimated_options(stored, &state.started)
+            }
+            _ => None,
+        };
+        let replaces_unreadable = estimated.is_some();
+        // A start on DC/OS cannot tell a replacement from any other update, so the CLI sends it here too.
+        if !dry_run && !replaces_unreadable {
+            refuse_on_dcos(state)?;
+        }
         if !matches(headers, &published.target_id) {
             return Err(other_target(&published.target_id));
         }
-        let id = published.target_id.clone();
-        let present = from_store(state, move |store| store.target(&id)).await?;
-        let present = present.ok_or(NotProposed::PresentUnknown)?;
+        let present = estimated.or(stored).ok_or(NotProposed::PresentUnknown)?;
         let mut proposal = propose(state, &published, &present, sent.wanted).await?;
         binaries::change_etcd(
             &mut proposal,
@@ -149,10 +150,11 @@ pub(crate) async fn change(
         .await?;
         options_in_use::validate_hazards(&present, &proposal)?;
         let options = proposal.options()?;
-        let change = Box::pin(preview::build(
+        let mut change = Box::pin(preview::build(
             state, &published, &proposal, &options, dry_run,
         ))
         .await;
+        change.replaces_unreadable = replaces_unreadable;
         let names: Vec<&str> = proposal
             .changes
             .iter()
@@ -186,6 +188,21 @@ pub(crate) async fn change(
         }
     }
     Err(Refusal::TargetContested.into())
+}
+
+fn refuse_on_dcos(state: &ApiState) -> Result<(), Refused> {
+    let Some(app) = &state.started.marathon.app else {
+        return Ok(());
+    };
+    let reason = format!(
+        "DC/OS keeps the options of this service, because Marathon runs its scheduler as \
+         {app}. Use `dcos etcd update start --options=FILE`."
+    );
+    Err(refused(
+        StatusCode::CONFLICT,
+        "managed_elsewhere",
+        about_all(reason),
+    ))
 }
 
 /// Whether `If-Match`, if it is there, names this target.

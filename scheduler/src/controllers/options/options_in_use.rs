@@ -14,6 +14,7 @@
 //! | what would a start change? | `preview.rs` |
 //! | what does a request change, and may it? | `proposal.rs`, `etcd_source.rs`, `state_location.rs` |
 //! | how are options stored, also by earlier releases? | `stored.rs` |
+//! | what applies if the stored options cannot be read? | `unreadable.rs` |
 
 use etcd_config::load::Loaded;
 use etcd_config::{GivenOptions, Options, Refusal};
@@ -22,7 +23,7 @@ use etcd_planner::record::TargetId;
 use etcd_planner::{Model, Record};
 
 use crate::adapters::mesos::framework;
-use crate::adapters::store::{Store, StoreError};
+use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::controllers::options::etcd_choice::{self, Served};
 use crate::controllers::options::marathon::Marathon;
 
@@ -34,6 +35,7 @@ mod restored;
 mod signer;
 pub(crate) mod state_location;
 mod stored;
+mod unreadable;
 
 pub(crate) use found::effective;
 use found::{Found, Verdict};
@@ -43,6 +45,7 @@ pub(crate) use proposal::{validate_hazards, validate_signer};
 pub(crate) use restored::propose_restored;
 pub use stored::in_full;
 use stored::{PERMISSION, is_about_the_service, options_of, store_target};
+pub(crate) use unreadable::with_estimated_options;
 
 /// How this scheduler was started.
 #[derive(Clone, Debug)]
@@ -106,6 +109,11 @@ pub fn begin(
     let Some(found) = Found::read(store, started, served)? else {
         return begin_first(store, started, served);
     };
+    if let Some(stored) = &found.target
+        && options_of(stored).is_none()
+    {
+        return begin_without_options(store, &found, stored);
+    }
     let held = found.hold(served);
     let (mut record, so_far) = (found.record, found.target);
     if let Some(so_far) = &so_far
@@ -178,6 +186,34 @@ fn set_since(started: &Started, held: &Options) -> Vec<String> {
         )
     });
     told.collect()
+}
+
+/// Keeps the stored target, whose options cannot be read, and refuses those of this start.
+fn begin_without_options(
+    store: &Store,
+    found: &Found,
+    stored: &StoredTarget,
+) -> Result<Beginning, BeginError> {
+    let mut record = found.record.clone();
+    tracing::warn!(target = record.target.0, "{}", unreadable::ADVICE);
+    // This writes only a target that was lost.
+    store.put_target(&record.target, stored)?;
+    let options = unreadable::estimate(stored, &found.started);
+    framework::name_roles(&mut record, &options.service);
+    framework::name_users(&mut record, &options.service, &stored.target.network);
+    let mut version = found.stored.version;
+    if record != found.stored.record {
+        version = store.save(&record, version)?;
+    }
+    let mut target = stored.target.clone();
+    target.program = found.programs.clone();
+    let mut model = new_model(record.target.clone(), target, record);
+    model.observed.target_errors = vec![unreadable::ADVICE.to_owned()];
+    Ok(Beginning {
+        model,
+        version,
+        options,
+    })
 }
 
 fn begin_first(

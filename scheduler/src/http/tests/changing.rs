@@ -37,6 +37,10 @@ impl Changing {
     }
 
     fn started_by(marathon_app: Option<&str>) -> Self {
+        Changing::with_target(marathon_app, |_| {})
+    }
+
+    fn with_target(marathon_app: Option<&str>, change: fn(&mut StoredTarget)) -> Self {
         let mut model = samples::healthy_model();
         let Service {
             mut state,
@@ -44,7 +48,8 @@ impl Changing {
             _published: sender,
             _directory,
         } = Service::of(&model);
-        let wanted = first_target(state.artifacts.served().clone());
+        let mut wanted = first_target(state.artifacts.served().clone());
+        change(&mut wanted);
         state.store.put_target(&wanted.id(), &wanted).unwrap();
         model.target_id = wanted.id();
         model.target = wanted.target;
@@ -433,5 +438,31 @@ async fn costly_options_get_a_short_refusal() {
             service.put("?dry_run=true", None, &options).await;
         assert_eq!(status, 400);
         assert!(body.contains(reason) && body.len() < 5000, "{body}");
+    }
+}
+
+#[tokio::test]
+async fn unreadable_options_can_only_be_replaced() {
+    for (app, later_status) in [(None, 200), (Some("/etcd"), 409)] {
+        let service = Changing::with_target(app, |stored| {
+            stored.options = json!("of another release");
+            stored.target.members = 5;
+        });
+        let merged = service.put("?dry_run=true", None, &count(7)).await;
+        assert!(merged.body.contains("--replace"), "{}", merged.body);
+        let smaller = service.put("?replace=true", None, &count(3)).await;
+        assert!(smaller.body.contains("allow_scale_in"), "{}", smaller.body);
+        assert_eq!(service.members(), 5);
+
+        let replaced = service.put("?replace=true", None, &count(7)).await;
+        assert_eq!(
+            replaced.json()["replaces_unreadable"],
+            true,
+            "{}",
+            replaced.body
+        );
+        assert_eq!(service.members(), 7);
+        let later = service.put("?replace=true", None, &count(7)).await;
+        assert_eq!(later.status, later_status);
     }
 }

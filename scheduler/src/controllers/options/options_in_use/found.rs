@@ -8,7 +8,7 @@ use serde_json::Value;
 use tracing::{info, warn};
 
 use super::stored::{name_recipes, options_of, read_given, without_new_programs};
-use super::{Started, signer};
+use super::{Started, signer, unreadable};
 use crate::adapters::store::{Store, StoreError, StoredRecord, StoredTarget};
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::{self, Served};
@@ -42,7 +42,7 @@ pub(super) struct Found {
     pub(super) stored: StoredRecord,
     /// The same record, with what earlier releases did not write down.
     pub(super) record: Record,
-    /// None if it is lost.
+    /// None if it is lost, and no member was ever launched.
     pub(super) target: Option<StoredTarget>,
     /// The programs of the target.
     pub(super) programs: Programs,
@@ -72,7 +72,9 @@ impl Found {
         for recipe in record.recipes_mut() {
             recipe.program.adopt(&served.programs);
         }
-        let target = store.target(&record.target)?;
+        let target = store
+            .target(&record.target)?
+            .or_else(|| unreadable::target_of_members(&record, &started));
         let programs = target.as_ref().map(|it| it.target.program.clone());
         let mut programs = programs.unwrap_or_else(|| served.programs.clone());
         programs.adopt(&served.programs);
@@ -141,7 +143,7 @@ impl Found {
         let Some((old, old_given)) = self.target.as_ref().and_then(options_of) else {
             warn!(
                 target = self.record.target.0,
-                "the stored options are missing or from another release; the scheduler uses \
+                "the stored options are missing and there is no member yet; the scheduler uses \
                  the options of this start"
             );
             return as_started;

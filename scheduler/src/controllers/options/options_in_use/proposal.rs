@@ -44,10 +44,8 @@ pub enum NotProposed {
     /// It is understood, and refused.
     #[error("{}", lines(.0))]
     Refused(Vec<Refusal>),
-    /// The present options are of another release.
-    #[error(
-        "Another release stored the current options. Restart the scheduler with the new options."
-    )]
+    /// The stored options cannot be read.
+    #[error("{}", super::unreadable::ADVICE)]
     PresentUnknown,
 }
 

@@ -66,3 +66,34 @@ fn known_keys_stay_in_force_and_unknown_ones_are_kept() {
     assert_eq!(stored.options["etcd"]["later"], 1);
     assert_eq!(stored.given.unwrap()["proxy"]["count"], 2);
 }
+
+#[test]
+fn no_start_changes_a_target_whose_options_are_unreadable() {
+    let unknown_value = json!({"node": {"disk_type": "LATER"}});
+    let tuned = json!({
+        "node": {"cpus": 1.5, "mem": 3000, "disk_type": "PATH"},
+        "etcd": {"quota": 512, "kill_grace_seconds": 77, "extra_flags": "--metrics=basic"},
+    });
+    for patch in [Value::Null, json!([]), json!({"node": 1}), unknown_value] {
+        let service = Service::new();
+        let before = service.start(&merged(with_tls(5), &tuned)).model.target;
+        service.patch(&patch);
+        let stored = service.current();
+        let beginning = service.start_with(&file(3, 200), &served("b", "3.6.17", "f"));
+        check(&beginning, (5, 100), &[unreadable::ADVICE]);
+        assert_eq!(beginning.model.target, before);
+        assert_eq!(service.current(), stored);
+        assert_eq!(target(&beginning.options, usual().programs), before);
+    }
+}
+
+#[test]
+fn members_stay_as_they_are_if_their_target_is_lost() {
+    let service = Service::new();
+    service.store.save(&samples::formed_record(), 0).unwrap();
+    for _ in 0..2 {
+        let beginning = service.start(&file(1, 200));
+        check(&beginning, (3, 100), &[unreadable::ADVICE]);
+        assert!(beginning.options.backup.kept().starts_with("all backups"));
+    }
+}

@@ -1,0 +1,159 @@
+//! What applies while the stored options cannot be read.
+//!
+//! The options of a start may be outdated, and applying them could remove members or switch TLS off. So the planner keeps
+//! the stored target, which is all that repairs need, until an operator gives the complete options again. Those are
+//! validated against an estimate of the lost ones.
+
+use etcd_config::{GivenOptions, Options, Signer, option_table};
+use etcd_launch::{AutoCompaction, TlsStage};
+use etcd_planner::target::{DiskWish, Network};
+use etcd_planner::{Record, Target};
+use serde_json::{Value, json};
+
+use super::stored::{
+    is_about_the_service, options_of, read_given, stored_target, without_new_programs,
+};
+use super::{Started, signer};
+use crate::adapters::store::StoredTarget;
+use crate::controllers::options::target::target;
+
+pub(super) const ADVICE: &str = "The stored options cannot be read, so updates and scaling wait, while repairs go on. \
+                                 Give the complete options with `update start --replace --options FILE`.";
+
+/// Estimates the options of a target. Each has its stored value if that can be read, or else the one that the target
+/// implies, or else that of this start.
+pub(super) fn estimate(stored: &StoredTarget, started: &Started) -> Options {
+    let target = &stored.target;
+    let mut options = started.options.clone();
+    if target.members_sign != (options.signer() == Signer::Members) {
+        options.etcd.use_auto_tls = target.members_sign;
+    }
+    // The retention of this start may be shorter than the lost one.
+    let keep_all_backups = json!({"backup": {
+        "keep_last": 0, "keep_hourly": 0, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0,
+    }});
+    for document in [&keep_all_backups, &implied_by(target), &stored.options] {
+        for row in option_table() {
+            let (section, key) = row.name.split_once('.').unwrap_or_default();
+            if let Some(value) = document[section].get(key)
+                && let Ok(given) = read_given(&json!({section: {key: value}}))
+            {
+                options = given.applied_to(&options);
+            }
+        }
+    }
+    options.service.allow_scale_in = false;
+    signer::kept(&options, &without_new_programs(&options, &started.options))
+}
+
+/// A target with estimated options in the place of unreadable ones, to validate their replacement against. `None` if
+/// the stored ones can be read.
+pub(crate) fn with_estimated_options(
+    stored: &StoredTarget,
+    started: &Started,
+) -> Option<StoredTarget> {
+    if options_of(stored).is_some() {
+        return None;
+    }
+    let options = estimate(stored, started);
+    let given = GivenOptions::beside_defaults(&options).only(is_about_the_service);
+    let estimated = stored_target(&options, &given, stored.target.program.clone());
+    Some(estimated.with_unknown_options_of(stored))
+}
+
+/// The options whose change affects members or is validated, as an options file has them.
+fn implied_by(target: &Target) -> Value {
+    let (needs, tuning, defaults) =
+        (&target.needs, &target.tuning, Options::default().etcd);
+    let (disk_type, disk_profiles) = match &target.disk {
+        DiskWish::Root => ("ROOT", &[][..]),
+        DiskWish::Path => ("PATH", &[][..]),
+        DiskWish::Mount { profiles } => ("MOUNT", &profiles[..]),
+    };
+    let (compaction_period, compaction_revisions) = match tuning.auto_compaction {
+        None => (0, 0),
+        Some(AutoCompaction::Seconds(seconds)) => (seconds, 0),
+        Some(AutoCompaction::Revisions(revisions)) => (0, revisions),
+    };
+    let [certificate, key] = tuning.certificate.clone().unwrap_or_default();
+    let mut options = json!({
+        "service": {
+            "name": target.service,
+            "user": target.user,
+            "virtual_network_enabled": target.network != Network::Host,
+        },
+        "node": {
+            "count": target.members,
+            "placement_constraint": target.placement,
+            "cpus": etcd_config::MilliCpus(needs.cpus.0).cpus(),
+            "mem": needs.mem.0,
+            "disk": needs.volume.0,
+            "disk_type": disk_type,
+            "disk_profiles": disk_profiles,
+        },
+        "etcd": {
+            "client_port": needs.client_port,
+            "peer_port": needs.peer_port,
+            "metrics_port": needs.metrics_port.unwrap_or(0),
+            "initial_cluster_token": target.token_prefix,
+            "kill_grace_seconds": target.stop_grace_ms / 1000,
+            "heartbeat_interval": tuning.heartbeat_interval_ms,
+            "election_timeout": tuning.election_timeout_ms,
+            "snapshot_count": tuning.snapshot_count,
+            "quota": tuning.quota_backend_bytes >> 20,
+            "max_request_bytes": tuning.max_request_bytes.unwrap_or(defaults.max_request_bytes),
+            "max_txn_ops": tuning.max_txn_ops.unwrap_or(defaults.max_txn_ops),
+            "auto_compaction_period": compaction_period,
+            "auto_compaction_revisions": compaction_revisions,
+            "enable_v2": tuning.enable_v2,
+            "extra_flags": tuning.extra_flags,
+            "tls_enabled": target.tls != TlsStage::Off,
+            "tls_certificate": certificate,
+            "tls_key": key,
+            "tls_extra_names": tuning.extra_names,
+            "client_cert_auth": tuning.client_cert_auth,
+            "auth_enabled": target.authentication,
+            "root_password": target.root_password,
+        },
+    });
+    if let Network::Virtual(network) = &target.network {
+        options["service"]["virtual_network_name"] = json!(network.name);
+    }
+    options
+}
+
+/// Stands in for a target that the store has lost: it has no options, and asks for what the members have. `None` if no
+/// member was ever launched.
+pub(super) fn target_of_members(
+    record: &Record,
+    started: &Started,
+) -> Option<StoredTarget> {
+    let (recipe, placement) = record
+        .seats
+        .values()
+        .find_map(|seat| seat.wish.recipe.as_ref().zip(seat.placement.as_ref()))?;
+    let pods = record.seats.names().filter(|pod| !pod.is_leaving());
+    let of_start = target(&started.options, recipe.program.clone());
+    let target = Target {
+        members: u16::try_from(pods.count()).ok()?,
+        needs: placement.needs,
+        user: placement.user.clone().unwrap_or(of_start.user),
+        network: placement.network.clone().unwrap_or(of_start.network),
+        tuning: recipe.tuning.clone(),
+        tls: if recipe.tls.has_certificates() {
+            TlsStage::On
+        } else {
+            TlsStage::Off
+        },
+        stop_grace_ms: recipe.stop_grace_ms,
+        authentication: record.authentication,
+        root_password: record.root_password.clone(),
+        allow_scale_in: false,
+        ..of_start
+    };
+    Some(StoredTarget {
+        target,
+        options: Value::Null,
+        given: None,
+    })
+}
