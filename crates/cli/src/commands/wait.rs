@@ -1,11 +1,14 @@
 //! `--wait`: stays until what was asked for is so, and says on the error output how the service is
 //! meanwhile.
 
+mod readiness;
+
 use std::time::{Duration, Instant};
 
 use etcd_api::{PlanInfo, ServiceStatus};
 use etcd_conditions::{Code, Pod};
 
+use self::readiness::Readiness;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::client::request::status_request;
@@ -93,6 +96,7 @@ pub(crate) async fn until_so(
     let (mut complete, mut idle) = (0, 0);
     let mut operation = waiting.operation.clone();
     let mut restart = waiting.restart;
+    let mut readiness = Readiness::default();
     let late = format!(
         "plan {plan} is not complete, and continues. See the progress with `plan watch {plan}`"
     );
@@ -107,6 +111,7 @@ pub(crate) async fn until_so(
             restart = None;
         }
         let status = client.read::<ServiceStatus>(&status_request()).await?;
+        readiness.observe(&status);
         // The first answer may be from before the request.
         if let Some(operation) = operation
             .as_mut()
@@ -165,6 +170,12 @@ pub(crate) async fn until_so(
             && let Err(failure) = is_all_done(&found)
         {
             return Ok(Look::Failed(failure));
+        }
+        if *plan == UPDATE
+            && let Some(not_ready) =
+                readiness.check(&status, waiting.at_most, Instant::now())
+        {
+            return Ok(not_ready);
         }
         Ok(match wish.map_or(Ok(()), |wish| wish.judge(&status)) {
             Ok(()) => Look::Done(format!(

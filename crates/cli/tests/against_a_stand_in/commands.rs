@@ -144,6 +144,27 @@ fn a_command_stays_until_its_plan_is_complete() {
     assert_eq!(stand_in.asked().len(), 4);
 }
 
+#[test]
+fn an_update_follows_the_first_deployment() {
+    let (changed, file) = change();
+    let (formed, plan) = (status("update", 1, 1), plan(""));
+    let unborn = formed.replace("formed", "unborn");
+    let answers = [&changed, &unborn, &unborn, &plan, &formed, &plan];
+    let stand_in = StandIn::answering(&answers);
+    let (options, url) = (file.path().display(), stand_in.url());
+    let ended = run(
+        &format!("update start --options {options} --wait --url {url}"),
+        &[],
+    );
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(
+        ended.error.contains("waiting for the members to serve"),
+        "{}",
+        ended.error
+    );
+    assert_eq!(stand_in.asked().len(), answers.len());
+}
+
 /// A plan that has given up, or was forced, has nothing left to do.
 #[test]
 fn a_complete_plan_is_not_enough() {
