@@ -244,7 +244,13 @@ async fn propose(
     let (present, sent, record) =
         (present.clone(), sent.to_vec(), published.record.clone());
     let mut proposal = run_validation(move || {
-        let proposal = options_in_use::propose(&started, &present, &sent, replace)?;
+        let proposal = options_in_use::propose_for(
+            Some(&record),
+            &started,
+            &present,
+            &sent,
+            replace,
+        )?;
         options_in_use::validate_signer(&present, &sent, &record).map(|()| proposal)
     })
     .await?;

@@ -376,8 +376,13 @@ async fn one_step_back() {
     assert_eq!(back("").await.status, 409, "it was already rolled back");
 
     assert_eq!(service.put("", None, &count(5)).await.status, 200);
-    let refused = back("").await;
-    assert_eq!((refused.status, service.members()), (409, 5));
+    assert_eq!(
+        (back("").await.status, service.members()),
+        (200, 3),
+        "no new member votes"
+    );
+    let refused = service.put("", None, &count(1)).await;
+    assert_eq!((refused.status, service.members()), (409, 3));
     assert!(refused.body.contains("allow_scale_in"), "{}", refused.body);
 }
 
@@ -450,7 +455,7 @@ async fn unreadable_options_can_only_be_replaced() {
         });
         let merged = service.put("?dry_run=true", None, &count(7)).await;
         assert!(merged.body.contains("--replace"), "{}", merged.body);
-        let smaller = service.put("?replace=true", None, &count(3)).await;
+        let smaller = service.put("?replace=true", None, &count(1)).await;
         assert!(smaller.body.contains("allow_scale_in"), "{}", smaller.body);
         assert_eq!(service.members(), 5);
 

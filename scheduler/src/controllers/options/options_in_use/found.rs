@@ -1,12 +1,13 @@
 //! What a start finds in the store, and whether its own options hold against that. Nothing is
 //! written here.
 
-use etcd_config::{Asked, Change, GivenOptions, Options, Refusal, judge_change};
+use etcd_config::{Asked, Change, GivenOptions, Options, Refusal};
 use etcd_planner::Record;
 use etcd_planner::programs::Programs;
 use serde_json::Value;
 use tracing::{info, warn};
 
+use super::scale_in::validate_change;
 use super::stored::{name_recipes, options_of, read_given, without_new_programs};
 use super::{Started, signer, unreadable};
 use crate::adapters::store::{Store, StoreError, StoredRecord, StoredTarget};
@@ -93,7 +94,10 @@ impl Found {
     pub(super) fn judge(&self, old: &Options, from: &Options, served: &Served) -> Judged {
         let new = &self.started.options;
         let (options, judged) = if self.is_new {
-            (new.clone(), judge_change(from, new, Asked::AtStart))
+            (
+                new.clone(),
+                validate_change(from, new, Asked::AtStart, Some(&self.record)),
+            )
         } else {
             // The options of the last start change nothing but the process.
             let options = old.in_process_of(new);

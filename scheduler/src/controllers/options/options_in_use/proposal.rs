@@ -1,12 +1,11 @@
 //! Options that an operator asks for while the scheduler runs.
 
 use etcd_config::load::{LoadErrors, Origin, validate_limits};
-use etcd_config::{
-    Asked, Change, GivenOptions, OptionRow, Options, Refusal, Warning, judge_change,
-};
+use etcd_config::{Asked, Change, GivenOptions, OptionRow, Options, Refusal, Warning};
 use etcd_planner::Record;
 use etcd_planner::alarms::megabytes;
 
+use super::scale_in::validate_change;
 use super::stored::{
     is_about_the_service, options_of, stored_target, without_new_programs,
 };
@@ -60,6 +59,17 @@ pub fn propose(
     sent: &[u8],
     replace: bool,
 ) -> Result<Proposal, NotProposed> {
+    propose_for(None, started, present, sent, replace)
+}
+
+/// Checks requested options like [`propose`], for a service whose members may be known from its `record`.
+pub(crate) fn propose_for(
+    record: Option<&Record>,
+    started: &Started,
+    present: &StoredTarget,
+    sent: &[u8],
+    replace: bool,
+) -> Result<Proposal, NotProposed> {
     let (old, old_given) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
     validate_limits(sent, &old).map_err(NotProposed::NotUnderstood)?;
     let sent = GivenOptions::parse(sent, &Origin::Request)
@@ -86,7 +96,8 @@ pub fn propose(
         Some(_) => Asked::AtStart,
         None => Asked::WhileRunning,
     };
-    let changes = judge_change(&old, &asked, how).map_err(NotProposed::Refused)?;
+    let changes =
+        validate_change(&old, &asked, how, record).map_err(NotProposed::Refused)?;
     // Another etcd is validated once its version is known.
     let is_other_source = old.with(&new, OptionRow::is_etcd_source) != old;
     if !is_other_source && let Some(refusal) = etcd_choice::judge_options(&programs, &new)
