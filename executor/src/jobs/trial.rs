@@ -285,7 +285,10 @@ impl Trials {
                 // Files of certificates may change.
                 let is_final = match &verdict {
                     TrialVerdict::Taken => true,
-                    TrialVerdict::Refused { why } => why != HAS_V2_DATA,
+                    TrialVerdict::Refused { why } => {
+                        // The refusal of a user advises creating it.
+                        why != HAS_V2_DATA && request.recipe.user.is_none()
+                    }
                     _ => false,
                 } && request.recipe.tuning.certificate.is_none();
                 if is_final {
