@@ -218,7 +218,10 @@ fn the_planners_state_has_one_writer() {
                 "model/programs.rs",
             ],
         ),
-        ("kept_back", &["update/state.rs", "model/record.rs", "record/wish.rs"]),
+        (
+            "kept_back",
+            &["update/state.rs", "model/record.rs", "record/wish.rs"],
+        ),
         (
             "duty",
             &[

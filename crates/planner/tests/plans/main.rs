@@ -49,6 +49,7 @@ mod unfinished_updates;
 mod uninstalling;
 mod verdict;
 mod verifying;
+mod witnesses;
 mod wrong_answers;
 
 use std::collections::BTreeMap;

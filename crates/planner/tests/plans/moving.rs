@@ -1,10 +1,10 @@
 //! Members whose agents have no room, and that may move: they begin only when there is
 //! somewhere to move to.
 
-use etcd_planner::changes::replace;
+use etcd_planner::changes::{replace, rollout};
 use etcd_planner::offer::{Bundle, Domain, Offer, OfferId};
 use etcd_planner::record::{
-    Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
+    Duty, Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
 };
 use etcd_planner::target::Recipe;
 
@@ -338,4 +338,57 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
     }
     assert!(has_begun(&run));
     assert_eq!(run.placement(1).hostname.0, "10.0.0.8");
+}
+
+#[test]
+fn a_move_without_an_agent_fails_until_one_fits() {
+    let mut run = Run::new(|target| target.needs.peer_port = 2180);
+    let pod = PodIndex(1);
+    let pass = |run: &mut Run, seconds| {
+        run.wait(seconds);
+        let decision = plan(&run.model, &turn_at(run.now));
+        run.model.absorb(decision, run.now);
+    };
+    for _ in 0..30 {
+        pass(&mut run, 10);
+    }
+    let failure = run.model.record.seats[pod].wish.kept_back.clone().unwrap();
+    assert!(failure.why.contains("etcd.peer_port"), "{failure:?}");
+    assert!(flow(&run) && !run.model.record.seats.values().any(Seat::is_to_be_replaced));
+
+    let free = room(&run, 4096);
+    offers_elsewhere(&mut run, 9, "a", free);
+    pass(&mut run, 1);
+    assert!(run.model.record.seats[pod].is_to_be_replaced());
+}
+
+#[test]
+fn the_preview_names_a_port_that_no_agent_has() {
+    let mut run = Run::new(|target| target.needs.peer_port = 2180);
+    run.model.apply(
+        Event::Agents((0..3).map(super::lost_hosts::facts).collect()),
+        run.now,
+    );
+    assert_eq!(rollout::predict(&run.model).missing_ports, [2180]);
+}
+
+/// The old member of etcd-2 holds the only agent that could become free, and leaves only once all voters are healthy.
+#[test]
+fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
+    let mut run = Run::new(|_| {});
+    let (dead, how) = (PodIndex(1), HowToReplace::default());
+    run.model.record.seats.get_mut(PodIndex(2)).unwrap().duty = Duty::handing_over(NOW);
+    run.model.record.seats.insert(PodIndex(2), Seat::default());
+    fail(&mut run.model, 1);
+    run.model.apply(
+        Event::Agents([0, 2].map(super::lost_hosts::facts).into()),
+        run.now,
+    );
+    run.model
+        .apply(Event::ReplaceAsked { pod: dead, how }, run.now);
+    let record = plan(&run.model, &turn_at(run.now)).record;
+    assert!(matches!(
+        record.seats[dead].membership,
+        Membership::Lost { .. }
+    ));
 }

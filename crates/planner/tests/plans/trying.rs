@@ -102,6 +102,31 @@ fn what_was_refused_is_tried_again_after_another_target() {
     assert_eq!(turn(&mut model, later(62)), asked);
 }
 
+/// A new scheduler may probe the members before Mesos reports their tasks.
+#[test]
+fn a_move_waits_for_its_trial_also_while_the_task_is_unknown() {
+    let mut model = untried(service(Parallel, 3), Serial);
+    model.target.user = "nobdy".into();
+    model.see(PodIndex(1), |seen| seen.task = None);
+    assert!(turn(&mut model, NOW).starts_with("try etcd-1"));
+    assert!(!model.record.seats[PodIndex(1)].is_to_be_replaced());
+}
+
+#[test]
+fn a_late_retry_waits_for_a_new_answer() {
+    let mut model = untried(service(Parallel, 3), Serial);
+    turn(&mut model, NOW);
+    answer(
+        &mut model,
+        "t2/0",
+        TrialVerdict::Refused {
+            why: "bad flag".into(),
+        },
+    );
+    assert!(turn(&mut model, later(600)).starts_with("try etcd-1"));
+    assert_eq!(turn(&mut model, later(601)), "waits for trying_options");
+}
+
 /// The next launch could not have it either.
 #[test]
 fn nothing_is_touched_for_an_etcd_that_cannot_be_had() {

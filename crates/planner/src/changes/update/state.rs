@@ -193,3 +193,6 @@ fn revert(seat: &mut Seat) {
     seat.wish.restart_asked = true;
     seat.failures = Failures::default();
 }
+
+#[cfg(test)]
+mod tests;

@@ -34,6 +34,11 @@ const REFUSAL_HOLDS_FOR: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TrialPermit(());
 
+#[cfg(test)]
+impl TrialPermit {
+    pub(super) const FOR_TESTS: Self = TrialPermit(());
+}
+
 /// Whether a member may be restarted with the target's recipe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Tried {

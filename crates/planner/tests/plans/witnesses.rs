@@ -1,0 +1,113 @@
+//! When a member's silence counts as downtime, and when it is the scheduler's own trouble.
+
+use std::time::Duration;
+
+use etcd_conditions::Code;
+use etcd_planner::changes::replace;
+use etcd_planner::health::member_status;
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::record::HowToReplace;
+
+use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
+use super::*;
+
+const LEADER: PodIndex = PodIndex(0);
+
+/// No other agent is free, so a replacement of a member on an unreachable agent waits.
+fn with_policy() -> Service {
+    let mut service = Service::healthy(3);
+    service.model.target.replace_after_ms = Some(30_000);
+    service.apply(Event::Agents(
+        (0..3).map(super::lost_hosts::facts).collect(),
+    ));
+    service
+}
+
+fn silent(sources: &mut Sources) {
+    refused(sources);
+    sources.executor = None;
+}
+
+fn serves_only_executor(sources: &mut Sources) {
+    refused(sources);
+    sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+}
+
+fn set_task_state(service: &mut Service, pod: PodIndex, state: TaskState) {
+    service
+        .model
+        .see(pod, |seen| seen.task.as_mut().unwrap().state = state);
+}
+
+#[test]
+fn only_witnessed_downtime_leads_to_a_replacement() {
+    let is_replaced = |pod, fault: fn(&mut Sources)| {
+        let mut service = with_policy();
+        (0..60).any(|_| {
+            service.pass(1, only(pod, fault));
+            service.seat(pod).is_to_be_replaced()
+        })
+    };
+    assert!(is_replaced(ONE, silent), "no peer has a link to it");
+    assert!(is_replaced(ONE, no_leader), "it takes no part in Raft");
+    assert!(!is_replaced(LEADER, silent), "the others follow it");
+    assert!(!is_replaced(ONE, serves_only_executor));
+}
+
+#[test]
+fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
+    let mut service = with_policy();
+    service.pass(20, only(ONE, serves_only_executor));
+    let how = HowToReplace::default();
+    replace::judge(&service.model, ONE, how).unwrap();
+    service.apply(Event::ReplaceAsked { pod: ONE, how });
+    service.pass(3, only(ONE, serves_only_executor));
+    assert_eq!(service.count("kill"), 1);
+}
+
+#[test]
+fn time_without_a_majority_does_not_count() {
+    let mut service = with_policy();
+    service.pass(100, |pod, sources| {
+        if pod != LEADER {
+            silent(sources);
+        }
+    });
+    service.pass(25, only(ONE, silent));
+    assert!(!service.seat(ONE).is_to_be_replaced());
+    service.pass(8, only(ONE, silent));
+    assert!(service.seat(ONE).is_to_be_replaced());
+}
+
+#[test]
+fn a_member_whose_agent_returns_gets_time_to_answer_and_stays() {
+    let mut service = with_policy();
+    set_task_state(&mut service, ONE, TaskState::Unreachable);
+    service.pass(60, only(ONE, silent));
+    assert!(service.seat(ONE).is_to_be_replaced());
+    set_task_state(&mut service, ONE, TaskState::Running);
+    service.pass(5, only(ONE, silent));
+    service.pass(20, |_, _| {});
+    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert_eq!(service.count("kill"), 0);
+}
+
+#[test]
+fn a_probe_that_spans_a_pause_is_discarded() {
+    let mut service = Service::healthy(3);
+    let [before, after] = [0, 20]
+        .map(|seconds| MonotonicTime::new(service.now, Duration::from_secs(seconds)));
+    service.model.observe(Observation::Pause, before, after);
+    service.model.observe(
+        Observation::Probe(ONE, Err("timeout".into())),
+        before,
+        after,
+    );
+    assert!(member_status::awaits_first_probe(&service.model, ONE));
+
+    service.now = after.timestamp();
+    service.pass(1, |_, sources| sources.client_check = None);
+    assert_eq!(service.faults(), [Code::SchedulerHost]);
+    service.pass(50, |_, _| {});
+    assert_eq!(service.faults(), []);
+}
