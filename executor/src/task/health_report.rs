@@ -114,7 +114,6 @@ async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostic
 /// etcd replaces its database by a rename, so the file is never absent.
 async fn is_data_deleted(data: &Path) -> bool {
     let (database, wal) = (data.join(volume::DATABASE), data.join("member/wal"));
-    let data = data.to_owned();
     let check = tokio::task::spawn_blocking(move || {
         let lacks_wal = match wal.read_dir() {
             Ok(files) => files
@@ -125,9 +124,7 @@ async fn is_data_deleted(data: &Path) -> bool {
                 .is_none_or(|newest| is_emptied(&newest)),
             Err(error) => error.kind() == std::io::ErrorKind::NotFound,
         };
-        let lacks_database = matches!(database.try_exists(), Ok(false));
-        // A volume that is no longer mounted may still have all its files.
-        (lacks_wal || lacks_database) && data.is_dir()
+        lacks_wal || matches!(database.try_exists(), Ok(false))
     });
     check.await.unwrap_or(false)
 }
@@ -203,8 +200,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_directory_is_not_deleted_data() {
+    async fn a_deleted_volume_is_deleted_data() {
         let sandbox = tempfile::tempdir().unwrap();
-        assert!(!is_data_deleted(&sandbox.path().join("missing")).await);
+        assert!(is_data_deleted(&sandbox.path().join("missing")).await);
     }
 }
