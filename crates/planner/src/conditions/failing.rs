@@ -9,7 +9,7 @@ use etcd_launch::{Phase, PodIndex};
 use super::members;
 use crate::health::{history, links, planned, quorum};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Availability};
+use crate::model::assessment::{Assessment, Availability, Downtime};
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::record::{EndKind, Seat};
 
@@ -25,7 +25,12 @@ fn diagnostics(model: &Model, pod: PodIndex) -> Option<&Diagnostics> {
 
 pub(super) fn condition(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     let status = model.status(pod);
-    let condition = Condition::new(Code::Degraded, pod, describe(model, pod));
+    let mut condition = Condition::new(Code::Degraded, pod, describe(model, pod));
+    if model.target.replace_after_ms.is_some()
+        && model.health(pod).downtime == Downtime::Unconfirmed
+    {
+        condition.cause += ". Only the scheduler misses it, so service.replace_after does not count this time";
+    }
     if status.has_failed_for(ADVISED_AFTER, model.clock) {
         condition.with(remedies(model, pod))
     } else {

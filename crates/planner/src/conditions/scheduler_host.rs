@@ -14,26 +14,54 @@ use crate::model::interruptions::{MIN_DOWNTIME, QUIET_PERIOD};
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) fn replace_symptoms(model: &Assessment<'_>, conditions: &mut Vec<Condition>) {
-    let Some(mut trouble) =
-        lacks_resources(model).or_else(|| loses_packets(model, conditions))
-    else {
+    let mut affected = quorum::voters(&model.record);
+    let majority = quorum::majority(affected.len());
+    let mut trouble = lacks_resources(model);
+    if trouble.is_none() {
+        affected.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
+        // Client checks can fail before there are enough gaps for a series.
+        let has_failed_check = conditions
+            .iter()
+            .any(|condition| condition.code == Code::ClientCheckFailed);
+        let is_repeated = |pod: &PodIndex| {
+            model
+                .history(*pod)
+                .interruptions
+                .repeated(model.clock)
+                .is_some()
+        };
+        if affected.iter().any(is_repeated)
+            || (has_failed_check && affected.len() >= majority)
+        {
+            trouble = Some(loses_packets(&affected));
+        }
+    }
+    let Some(mut trouble) = trouble else {
         // A pause has no symptoms, since the checks that span it are discarded.
         conditions.extend(pauses(model));
         return;
     };
-    for symptom in conditions.extract_if(.., |condition| is_symptom(model, condition)) {
-        // Without the failed check, the member is not known to be healthy.
-        trouble.impact = Verdict::Degraded;
-        trouble.details.push(symptom.labelled_cause());
-    }
+    let is_explained = |condition: &mut Condition| {
+        let is_affected = match condition.pod() {
+            Some(pod) => affected.contains(&pod),
+            None => affected.len() >= majority,
+        };
+        is_affected && is_symptom(model, condition)
+    };
+    trouble.details = conditions
+        .extract_if(.., is_explained)
+        .map(|symptom| symptom.labelled_cause())
+        .collect();
+    // With checks that fail, the members are not known to be healthy.
+    trouble.impact = Verdict::Degraded;
     conditions.push(trouble);
 }
 
-/// Whether the member's executor saw it serve throughout the gaps that the scheduler saw last.
+/// Whether the member's executor saw it serve throughout the gaps that the scheduler saw.
 pub(super) fn has_gaps_only_for_scheduler(model: &Model, pod: PodIndex) -> bool {
     let interruptions = &model.history(pod).interruptions;
-    witnesses::serving_executor_since(model, pod)
-        .is_some_and(|since| interruptions.are_recent_gaps_after(since, model.clock))
+    witnesses::served_executor_during(model, pod)
+        .is_some_and(|period| interruptions.are_gaps_within(&period, model.clock))
 }
 
 /// Whether a condition rests only on requests of the scheduler that have failed.
@@ -85,26 +113,7 @@ fn pauses(model: &Model) -> Option<Condition> {
     Some(condition(cause, remedy))
 }
 
-fn loses_packets(model: &Model, conditions: &[Condition]) -> Option<Condition> {
-    let mut pods = quorum::voters(&model.record);
-    let majority = quorum::majority(pods.len());
-    pods.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
-    let is_repeated = |pod: &PodIndex| {
-        model
-            .history(*pod)
-            .interruptions
-            .repeated(model.clock)
-            .is_some()
-    };
-    // Client checks can fail before there are enough gaps for a series.
-    let has_failed_check = conditions
-        .iter()
-        .any(|condition| condition.code == Code::ClientCheckFailed);
-    let is_fault =
-        pods.iter().any(is_repeated) || (has_failed_check && pods.len() >= majority);
-    if !is_fault {
-        return None;
-    }
+fn loses_packets(pods: &[PodIndex]) -> Condition {
     let names: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
     let cause = format!(
         "the scheduler's connections to {} keep failing, although the executors there see no gap in service",
@@ -114,5 +123,5 @@ fn loses_packets(model: &Model, conditions: &[Condition]) -> Option<Condition> {
         "Check the scheduler's host, and its network path to those agents, for packet loss and CPU load",
         [Action::CheckNetwork],
     );
-    Some(condition(cause, remedy))
+    condition(cause, remedy)
 }

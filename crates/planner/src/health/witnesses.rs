@@ -4,6 +4,7 @@
 //! better, since its master often shares the scheduler's network. So nothing automatic happens to a silent member
 //! until its own executor or its peers miss it too.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
@@ -39,20 +40,23 @@ pub(super) fn downtime(
     }
 }
 
-/// Since when the member has served its executor without a gap, by a current report.
-pub(crate) fn serving_executor_since(model: &Model, pod: PodIndex) -> Option<Timestamp> {
+/// The period in which the member has served its executor without a gap, by a current report.
+pub(crate) fn served_executor_during(
+    model: &Model,
+    pod: PodIndex,
+) -> Option<Range<Timestamp>> {
     if !links::is_reporting(model, pod) {
         return None;
     }
     let (reported_at, report) = links::report(model, pod)?;
-    Some(reported_at.minus(Duration::from_millis(report.diagnostics.serving_for_ms?)))
+    let duration = Duration::from_millis(report.diagnostics.serving_for_ms?);
+    Some(reported_at.minus(duration)..reported_at)
 }
 
 fn serves_executor(model: &Model, pod: PodIndex) -> bool {
     // A report from before the silence may be the last one of a host that has died.
     let silent_since = member_status::unavailable_since(model, pod);
-    let is_newer = links::report(model, pod).is_some_and(|(at, _)| at > silent_since);
-    is_newer && serving_executor_since(model, pod).is_some()
+    served_executor_during(model, pod).is_some_and(|period| period.end > silent_since)
 }
 
 /// A follower serves a linearizable read only after its leader has confirmed it.

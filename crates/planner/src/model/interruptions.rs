@@ -36,17 +36,22 @@ impl Interruptions {
         self.elections.push(now);
     }
 
-    /// Whether there are recent gaps, and the last few have all begun after `since`. Repeated elections are the members'
-    /// own evidence, so with those the answer is no.
-    pub(crate) fn are_recent_gaps_after(&self, since: Timestamp, now: Timestamp) -> bool {
+    /// Whether there are recent gaps, and all that began before the end of `period` began within it. Repeated elections
+    /// are the members' own evidence, so with those the answer is no.
+    pub(crate) fn are_gaps_within(
+        &self,
+        period: &Range<Timestamp>,
+        now: Timestamp,
+    ) -> bool {
         let is_current = self
             .gaps
             .last()
             .is_some_and(|gap| now.since(gap.end) <= QUIET_PERIOD);
-        let mut recent = self.gaps.iter().rev().take(MIN_GAPS);
-        is_current
-            && self.elections.len() < MIN_ELECTIONS
-            && recent.all(|gap| gap.start > since)
+        let begins_within = self
+            .gaps
+            .first()
+            .is_some_and(|gap| period.contains(&gap.start));
+        is_current && begins_within && self.elections.len() < MIN_ELECTIONS
     }
 
     /// The numbers of gaps and of elections, if either is a fault.
