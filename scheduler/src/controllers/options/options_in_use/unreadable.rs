@@ -128,17 +128,19 @@ pub(super) fn target_of_members(
     record: &Record,
     started: &Started,
 ) -> Option<StoredTarget> {
-    let (recipe, placement) = record
+    // A member in the middle of an update may have options that do not work.
+    let seat = record
         .seats
         .values()
-        .find_map(|seat| seat.wish.recipe.as_ref().zip(seat.placement.as_ref()))?;
-    let pods = record.seats.names().filter(|pod| !pod.is_leaving());
+        .filter(|seat| seat.wish.recipe.is_some() && seat.placement.is_some())
+        .min_by_key(|seat| {
+            seat.wish.updating.is_some() || seat.wish.kept_back.is_some()
+        })?;
+    let (recipe, placement) = seat.wish.recipe.as_ref().zip(seat.placement.as_ref())?;
+    let highest_pod = record.seats.values().map(|seat| seat.pod.0).max()?;
     let of_start = target(&started.options, recipe.program.clone());
     let target = Target {
-        members: u16::try_from(pods.count()).ok()?,
-        needs: placement.needs,
-        user: placement.user.clone().unwrap_or(of_start.user),
-        network: placement.network.clone().unwrap_or(of_start.network),
+        members: highest_pod + 1,
         tuning: recipe.tuning.clone(),
         tls: if recipe.tls.has_certificates() {
             TlsStage::On
@@ -149,7 +151,7 @@ pub(super) fn target_of_members(
         authentication: record.authentication,
         root_password: record.root_password.clone(),
         allow_scale_in: false,
-        ..of_start
+        ..of_start.with_settings_of(placement)
     };
     Some(StoredTarget {
         target,
