@@ -148,7 +148,7 @@ pub(crate) async fn change(
             dry_run,
         )
         .await?;
-        options_in_use::validate_hazards(&present, &proposal)?;
+        options_in_use::validate_hazards(&present, &proposal, &published.record)?;
         let options = proposal.options()?;
         let mut change = Box::pin(preview::build(
             state, &published, &proposal, &options, dry_run,

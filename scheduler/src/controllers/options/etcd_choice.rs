@@ -96,7 +96,7 @@ pub fn judge_first(served: &Served, options: &Options) -> Vec<Refusal> {
     reasons.extend(dangers(programs, options));
     let mut refusals = refusals(None, programs, reasons, options);
     refusals.extend(validate_continuous_backup(programs, options));
-    refusals.extend(hazards::introduced(None, Setup::new(options, programs)));
+    refusals.extend(hazards::introduced(&[], Setup::new(options, programs)));
     refusals.extend(served.unusable.iter().cloned());
     let flags = &options.etcd.extra_flags;
     refusals.extend(

@@ -123,7 +123,7 @@ impl Found {
             ));
         }
         refusals.extend(hazards::introduced(
-            Some(Setup::new(old, programs)),
+            &Setup::new(old, programs).with_members(record),
             Setup::new(&options, &served.programs),
         ));
         refusals.extend(signer::judge(old, &options, record));

@@ -135,10 +135,11 @@ pub(crate) fn propose_for(
 pub(crate) fn validate_hazards(
     present: &StoredTarget,
     proposal: &Proposal,
+    record: &Record,
 ) -> Result<(), NotProposed> {
     let (old, _) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
     let refusals = hazards::introduced(
-        Some(Setup::new(&old, &present.target.program)),
+        &Setup::new(&old, &present.target.program).with_members(record),
         Setup::new(&proposal.options()?, &proposal.wanted.target.program),
     );
     if refusals.is_empty() {

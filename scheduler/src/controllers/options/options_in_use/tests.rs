@@ -90,7 +90,8 @@ impl Service {
         let sent = sent.to_string();
         let proposal = propose(&started, &present, sent.as_bytes(), replace)
             .map_err(|why| why.to_string())?;
-        validate_hazards(&present, &proposal).map_err(|why| why.to_string())?;
+        validate_hazards(&present, &proposal, &Record::new(present.id()))
+            .map_err(|why| why.to_string())?;
         let mut record = stored.record;
         record.target = proposal.wanted.id();
         let wanted = &proposal.wanted;
