@@ -55,7 +55,18 @@ async fn run(fault: Fault) {
             "not ended by {typed:?}: {}",
             now.describe()
         );
-        let mut commands = advised_commands(&now.status).into_iter();
+        let mut commands = advised_commands(&now.status);
+        // The member serves, and the scheduler cannot tell these faults from its own. So the operator has to decide.
+        if matches!(fault, Fault::ClientPortRejects | Fault::AgentIsSuspended)
+            && typed.is_empty()
+        {
+            assert!(!commands.concat().contains("pod replace"), "{commands:?}");
+            commands.clear();
+            if injected.elapsed() > 2 * PATIENCE {
+                commands.push("dcos-etcd pod replace etcd-1".to_owned());
+            }
+        }
+        let mut commands = commands.into_iter();
         if Instant::now() >= next_command_at
             && let Some(command) = commands.find(|command| !typed.contains(command))
         {
