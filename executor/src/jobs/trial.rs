@@ -103,6 +103,8 @@ async fn try_in(
     let checked = program_check::check_programs(&spec, programs).await;
     let version = match checked {
         Ok(version) => version,
+        // The member runs this etcd already, so only its file can be at fault, as after a clean-up of the sandbox.
+        Err(refusal) if recipe.program.is_none() => return Err(refusal.to_string()),
         Err(refusal) => return Ok(refused(refusal.to_string())),
     };
     if let Err(refusal) = program_check::check_options(&spec, version) {

@@ -95,6 +95,23 @@ fn an_agent_may_lack_the_user() {
 }
 
 #[test]
+fn a_cleaned_sandbox_says_nothing_about_the_options() {
+    let sandbox = Sandbox::new();
+    let mut spec = sandbox.spec("trial-without-etcd");
+    spec.etcd.directory = "deleted".into();
+    let recipe = TrialRecipe {
+        program: None,
+        tuning: spec.tuning.clone(),
+        user: None,
+    };
+    let verdict = try_recipe(&sandbox, &spec, recipe);
+    assert!(
+        matches!(verdict, TrialVerdict::NotTried { .. }),
+        "{verdict:?}"
+    );
+}
+
+#[test]
 fn etcd_takes_other_options() {
     check_tuning(|spec| spec.tuning.heartbeat_interval_ms = 150, "taken");
 }
