@@ -103,14 +103,13 @@ enum MembershipChange {
     RemoveLost,
     /// A learner is promoted or removed, or a member gets its new peer URL.
     Finish,
+    /// A voter that is no longer needed and is down, the highest first. It keeps others from being added.
+    RemoveDown(Reverse<u16>),
     /// The record says already that it is being added.
     ContinueAdding,
     Add,
-    /// A voter that is no longer needed: first those that are down, then the highest.
-    RemoveVoter {
-        is_serving: bool,
-        number: Reverse<u16>,
-    },
+    /// Any other voter that is no longer needed, the highest first.
+    RemoveVoter(Reverse<u16>),
 }
 
 /// The pods whose membership must change, the next one first.
@@ -142,10 +141,11 @@ fn needed_change(
     let is_wanted = !pod.is_leaving() && draft.model.target.wants(pod);
     match seat.membership {
         Membership::Founder(_) | Membership::Voter(_) if due.contains_key(&pod) => {
-            Some(MembershipChange::RemoveVoter {
-                is_serving: !removal::is_out(draft, pod),
-                number: Reverse(pod.0),
-            })
+            if removal::is_out(draft, pod) {
+                Some(MembershipChange::RemoveDown(Reverse(pod.0)))
+            } else {
+                Some(MembershipChange::RemoveVoter(Reverse(pod.0)))
+            }
         }
         Membership::Founder(_) | Membership::Voter(_) => {
             peer_url::is_due(draft, pod).then_some(MembershipChange::Finish)

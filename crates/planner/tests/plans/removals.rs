@@ -135,3 +135,15 @@ fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
         .find(|plan| plan.name == "recovery");
     assert_eq!(recovery.unwrap().status.as_str(), "PENDING");
 }
+
+#[test]
+fn a_surplus_member_that_is_down_leaves_before_another_joins() {
+    let mut service = shrinking(3);
+    *service.seat(ONE) = Seat {
+        pod: ONE,
+        placement: pod(1).placement,
+        ..Seat::default()
+    };
+    service.pass(20, cluster(&[0, 2, 3, 4], &[4]));
+    assert_eq!(first_removed(&service), Some(4));
+}
