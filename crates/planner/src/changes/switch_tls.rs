@@ -33,6 +33,7 @@ impl Procedure for Plan {
         let own = own.filter(|_| seat.votes() && seat.launch.is_some());
         own.is_some_and(|own| next_stage(model, record).is_some_and(|it| it != own.tls))
             && recipe::kept_back(model, seat).is_none()
+            && !has_to_prove_stage(model, seat)
             && !record
                 .seats
                 .values()
@@ -106,6 +107,16 @@ impl Procedure for Plan {
     fn repeat(&self, seats: &mut Seats, step: PodIndex) {
         update::Plan.repeat(seats, step);
     }
+}
+
+/// The last member of a round may begin the next with the same restart, because a rollback undoes both. Without
+/// rollbacks, a member that failed there could return only through the stage that it has skipped.
+fn has_to_prove_stage(model: &Model, seat: &Seat) -> bool {
+    let (Some(proven), Some(own)) = (recipe::proven(seat), &seat.wish.recipe) else {
+        return false;
+    };
+    let is_turning_back = own.tls.towards(model.target.tls) == proven.tls;
+    !model.target.update_rollback && recipe::is_switching_tls(seat) && !is_turning_back
 }
 
 /// The pause before the last stage.

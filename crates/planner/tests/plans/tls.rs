@@ -398,3 +398,17 @@ fn old_authorities_are_forgotten_when_members_and_clients_are_ready() {
         etcd-2: one_at_a_time",
     );
 }
+
+#[test]
+fn without_rollbacks_no_member_skips_a_stage() {
+    for (rolls_back, expected) in [(true, TlsStage::Peers), (false, TlsStage::Prepared)] {
+        let mut model = members(
+            [TlsStage::Off, TlsStage::Prepared, TlsStage::Prepared],
+            TlsStage::On,
+        );
+        model.target.update_rollback = rolls_back;
+        fail(&mut model, 0);
+        model.record = decide(&model).record;
+        assert_eq!(next(&model), Some((PodIndex(0), expected)));
+    }
+}
