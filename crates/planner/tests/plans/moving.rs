@@ -392,3 +392,36 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
         Membership::Lost { .. }
     ));
 }
+
+/// etcd-0 has moved to another user, the successor of etcd-1 has failed with it, and the update was cancelled.
+#[test]
+fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() {
+    let mut run = Run::new(|_| {});
+    let pod = PodIndex(1);
+    for seat in run.model.record.seats.values_mut().take(2) {
+        seat.placement.as_mut().unwrap().user = Some("etcd".into());
+    }
+    let seat = run.model.record.seats.get_mut(pod).unwrap();
+    seat.membership = Membership::Learner(seat.membership.enrolled().unwrap().clone());
+    seat.wish.kept_back = Some(KeptBack {
+        target: TargetId("cancelled".into()),
+        why: "no such user".into(),
+        went_back: false,
+    });
+    for probe in run.model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().members[1].is_learner = true;
+    }
+    fail(&mut run.model, 1);
+    run.model.record = plan(&run.model, &turn_at(run.now)).record;
+    assert!(
+        matches!(
+            run.model.record.seats[pod].membership,
+            Membership::Lost { .. }
+        ),
+        "{:?}",
+        run.model.record.seats[pod]
+    );
+    let plans = plans(&run.model, &BTreeMap::new());
+    let update = plans.iter().find(|plan| plan.name == "update").unwrap();
+    assert_eq!(update.phases[0].steps[1].status.as_str(), "PENDING");
+}

@@ -65,7 +65,8 @@ pub(crate) fn clear_outdated(draft: &mut Draft<'_>) {
         let failure = seat.wish.kept_back.as_ref();
         let is_of_other_target =
             failure.is_some_and(|failure| failure.target != model.target_id);
-        if is_of_other_target && model.target.is_recipe_of(seat) {
+        // Until the pod has a voter again, the update that follows is not complete.
+        if is_of_other_target && seat.votes() && model.target.is_recipe_of(seat) {
             apply(draft, pod, Input::ClearFailure);
         }
     }

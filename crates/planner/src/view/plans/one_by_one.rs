@@ -73,7 +73,9 @@ fn rolling_step(
     } else if plan == PlanName::Update
         && record.cluster.is_formed()
         && !seat.is_some_and(|seat| {
-            seat.deployed && (seat.votes() || seat.wish.updating.is_none())
+            let is_untouched =
+                seat.wish.updating.is_none() && seat.wish.kept_back.is_none();
+            seat.deployed && (seat.votes() || is_untouched)
         })
         && !is_forced
     {
