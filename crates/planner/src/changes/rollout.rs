@@ -48,7 +48,7 @@ impl Prerequisite {
                 "the additional resources on each member's agent; a member that lacks them goes last"
             }
             Self::Volumes => {
-                "capacity for each new volume, on another agent or beside the old one"
+                "capacity for each new volume, on another agent or beside the old one. Without a spare agent, each old member leaves before its successor joins"
             }
             Self::CanaryApproval => "`update resume`, after the first member",
             Self::ClientApproval => "`plan resume switch-tls`, before the last round",

@@ -10,7 +10,7 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
     let (pod, why) = recipe::failed(model, &model.record)?;
     let failure = recipe::kept_back(model, &model.record.seats[pod])?;
     let outcome = match (failure.went_back, model.status(pod).is_serving()) {
-        (true, true) => ". The member runs with its old options again",
+        (true, true) => ". The member runs with its old options",
         (true, false) => ". The member returns to its old options",
         (false, _) => "",
     };
@@ -24,16 +24,18 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
 Remedy::new("Add what is missing to an agent, or add an agent. The update then continues", [Action::AddAgent]),
 Remedy::command("Or roll back the options with", Action::CancelUpdate)]));
     }
-    let logs = Action::logs(pod);
+
     let cancel = format!(
-        "To roll them back, run {}; after a change of binaries, go back to the previous package \
-         version or etcd.uri instead",
+        "To undo the last change, run {}, or set the changed options back with `update start`. After a change of \
+         binaries, go back to the previous package version or etcd.uri instead",
         Action::CancelUpdate
     );
     let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);
     Some(condition.with([
-        Remedy::new(format!("Read {logs}, and correct the options"), [logs]),
         Remedy::new(cancel, [Action::CancelUpdate]),
-        Remedy::command("To try the same options again, run", retry),
+        Remedy::command(
+            "If you correct the cause on the agents, try again with",
+            retry,
+        ),
     ]))
 }

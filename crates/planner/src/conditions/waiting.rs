@@ -152,6 +152,12 @@ pub(super) fn with_remedies(
             vec![Remedy::new(text, [reset]).only_if(Precondition::DataNotNeeded)]
         }
 
+        Code::BackOff if is_starting_with_new_options(model, index) => {
+            vec![Remedy::command(
+                "If the new options are the cause, roll them back with",
+                Action::CancelUpdate,
+            )]
+        }
         Code::BackOff | Code::VolumeUnusable => {
             let restart = Action::RestartPod { pod };
             let logs = Action::executor_logs(index);
@@ -226,4 +232,11 @@ fn is_replaced_in_place(model: &Model, pod: PodIndex) -> bool {
         .get(pod)
         .and_then(|seat| seat.duty.request());
     request.is_some_and(|request| request.how.place == NewPlace::InPlace)
+}
+
+/// Whether the pod's launches are those of an update's successor. The update fails at the third that does.
+fn is_starting_with_new_options(model: &Model, pod: PodIndex) -> bool {
+    let seat = model.record.seats.get(pod).filter(|seat| !seat.votes());
+    seat.and_then(|seat| seat.wish.updating.as_ref())
+        .is_some_and(|updating| updating.moves)
 }

@@ -56,7 +56,7 @@ impl WaitingReason {
                 vec![Remedy::command("Continue with", part.resume_action())],
             ),
             WaitingReason::UpdateFailed { why, went_back } => {
-                let rollback = if *went_back { ". The member runs with its old options again" } else { "" };
+                let rollback = if *went_back { ". The member runs with its old options" } else { "" };
                 let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);
                 (
                     format!("the update failed: {why}{rollback}"),

@@ -89,7 +89,7 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
         ("etcd.tls_certificate" | "etcd.tls_ca_certificate", ..) => "Clients must trust the CA of the new certificate. Most read their CA file only at their \
             start, so restart them with it first.".to_owned(),
         ("etcd.client_port", ..) => format!("All addresses go away: {}. {UPDATE_LISTS}", addresses_from(0)),
-        ("node.count", Whole(from), Whole(to)) if to < from => format!("These addresses go away: {}. {UPDATE_LISTS}{}", addresses_from(*to), shrink_obstacle(published, *to)),
+        ("node.count", Whole(from), Whole(to)) if to < from && !addresses_from(*to).is_empty() => format!("These addresses go away: {}. {UPDATE_LISTS}{}", addresses_from(*to), shrink_obstacle(published, *to)),
         ("etcd.enable_v2", _, Switch(false)) => "Requests to /v2/keys fail.".to_owned(),
         ("etcd.max_request_bytes" | "etcd.max_txn_ops", Whole(from), Whole(to)) if to < from => format!("Requests above the new {} fail.", change.option),
         ("etcd.auto_compaction_period" | "etcd.auto_compaction_revisions", _, Whole(1..)) => "Reads and watches of compacted revisions fail.".to_owned(),

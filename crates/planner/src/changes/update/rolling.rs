@@ -78,7 +78,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         match plan {
             PlanName::Update => {
                 let why = cause!(
-                    "etcd refused the new options before the member was changed: {why}"
+                    "the trial refused the new options before the member was changed: {why}"
                 );
                 failure::reject(draft, index, &why.to_string());
             }
