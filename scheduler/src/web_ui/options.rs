@@ -141,7 +141,7 @@ pub(super) async fn change(
         dry_run,
         headers: &headers,
     };
-    match changing::change(&state, &by, &sent).await {
+    match Box::pin(changing::change(&state, &by, &sent)).await {
         Ok(change) if dry_run => framed(&state, scope, &asked, &preview(&change, again)),
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refused) if dry_run && field(PREVIOUS).is_none() => {
@@ -185,7 +185,7 @@ async fn all_mistakes(
             dry_run: true,
             headers: &HeaderMap::new(),
         };
-        match changing::change(state, by, &sent).await {
+        match Box::pin(changing::change(state, by, &sent)).await {
             Ok(_) => return mistakes,
             Err(again) => refused = again,
         }

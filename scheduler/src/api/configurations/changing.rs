@@ -98,7 +98,7 @@ pub(crate) async fn put(
         dry_run: is_on(manner.dry_run.as_ref()),
         headers: &headers,
     };
-    let preview = change(&state, &by, &sent).await?;
+    let preview = Box::pin(change(&state, &by, &sent)).await?;
     let change = &preview.change;
     let holds = match change.dry_run {
         true => &change.previous_id,
