@@ -20,9 +20,13 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
         format!("the update failed: {why}{outcome}"),
     );
     if failure.lacks_agent() {
-        return Some(condition.with([
-Remedy::new("Add what is missing to an agent, or add an agent. The update then continues", [Action::AddAgent]),
-Remedy::command("Or roll back the options with", Action::CancelUpdate)]));
+        let add_capacity = Remedy::new(
+            "Add what is missing to an agent, or add an agent. The update then continues",
+            [Action::AddAgent],
+        );
+        let cancel =
+            Remedy::command("Or roll back the options with", Action::CancelUpdate);
+        return Some(condition.with([add_capacity, cancel]));
     }
 
     let cancel = format!(

@@ -30,10 +30,11 @@ pub(super) async fn build(
         proposal.warnings.iter().map(ToString::to_string).collect();
     warnings.extend(without_place(published, target));
     warnings.extend(repeated_update(published, &rollout));
-    warnings.extend(rollout.missing_ports.iter().map(|port| format!(
-"port {port} is missing in the `--resources` of the members' agents. The update stops unless an agent offers it"
-)));
-
+    for port in &rollout.missing_ports {
+        warnings.push(format!(
+            "port {port} is missing in the `--resources` of the members' agents. The update stops unless an agent offers it"
+        ));
+    }
     warnings.extend(backup_warnings(state, options, target).await);
     if is_on_dcos {
         warnings.extend(store_owner_warning(changes, options));
@@ -172,12 +173,18 @@ async fn backup_warnings(
 /// Any change gives the options of a failed update another attempt, unless it sets them back.
 fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
     rollout.members.iter().find_map(|member| {
-let seat = published.record.seats.get(member.pod)?;
-let failure = seat.wish.kept_back.as_ref()?;
-let has_old_options = failure.went_back && seat.membership.has_vote();
-(has_old_options && failure.target == published.target_id).then(|| format!(
-"the last update has failed on {}: {}. Those options are tried again, unless this change corrects them", member.pod, failure.why))
-})
+        let seat = published.record.seats.get(member.pod)?;
+        let failure = seat.wish.kept_back.as_ref()?;
+        let has_old_options = failure.went_back && seat.membership.has_vote();
+        if !has_old_options || failure.target != published.target_id {
+            return None;
+        }
+        Some(format!(
+            "the last update has failed on {}: {}. Those options are tried again, \
+             unless this change corrects them",
+            member.pod, failure.why
+        ))
+    })
 }
 
 /// Marathon runs the scheduler as `service.user` too, and nothing changes the owner of its files.
