@@ -38,11 +38,11 @@ pub(crate) enum Availability {
 /// Whether anything but the scheduler's own failed probes says that a member is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Downtime {
-    /// There is fresh proof that it serves clients, or that it leads members which do.
+    /// There is fresh proof that the member serves clients, or leads members that do.
     Refuted,
-    /// It was seen not to serve, or its executor or its peers miss it too.
+    /// The member was seen not to serve, or its executor or its peers cannot reach it.
     Witnessed,
-    /// Only the scheduler misses it.
+    /// The scheduler does not see the member serve, but no other source confirms that it is down.
     Unconfirmed,
 }
 
