@@ -4,6 +4,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::record::RestoreStage;
 
 use crate::world::earlier_release::{Sample, samples, world_of};
+use crate::world::earlier_restores;
 use crate::{Ending, run_world, service};
 
 #[test]
@@ -35,4 +36,22 @@ fn a_duty_needs_format_2() {
             assert_eq!(record.oldest_format(), 2, "{amid}");
         }
     }
+}
+
+#[test]
+fn a_restore_of_the_previous_release_finishes_from_each_stage() {
+    let mut stages = 0;
+    for (sample, seed) in earlier_restores::samples().zip(200..) {
+        let amid = &sample.amid;
+        let mut world = earlier_restores::world_of(&sample, seed, service(3, 2));
+        let ending =
+            run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
+        assert!(ending == Ending::Well, "{amid}");
+        let (before, after) = (sample.record.restore, world.stored.restore);
+        let (before, after) = (before.unwrap(), after.unwrap());
+        assert_eq!(after.stage, RestoreStage::Complete, "{amid}");
+        assert_eq!(after.number, before.number, "{amid}");
+        stages += 1;
+    }
+    assert_eq!(stages, 16);
 }

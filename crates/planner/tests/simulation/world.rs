@@ -42,6 +42,7 @@ mod deadlines;
 mod delays;
 mod disturbed_view;
 pub(crate) mod earlier_release;
+pub(crate) mod earlier_restores;
 mod executors;
 mod faults;
 mod flapping;

@@ -78,7 +78,12 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     world
 }
 
-fn reserve(world: &mut World, pod: PodIndex, placement: &Placement, disk: Disk) -> usize {
+pub(super) fn reserve(
+    world: &mut World,
+    pod: PodIndex,
+    placement: &Placement,
+    disk: Disk,
+) -> usize {
     let needs = placement
         .resize
         .as_ref()

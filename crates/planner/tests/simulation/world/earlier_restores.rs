@@ -1,0 +1,132 @@
+//! What release 1.5.0 has stored in each stage of a restore, a reseed and a rollback, with the volumes at that moment.
+//!
+//! The samples come from the simulation of that release. Never edit them.
+
+use std::collections::BTreeMap;
+
+use etcd_launch::{ClusterId, Identity, LaunchSpec, MemberId};
+use etcd_planner::offer::{ReservationId, TaskId};
+use etcd_planner::{Model, Record, Target, Timestamp};
+use serde::Deserialize;
+
+use super::earlier_release::reserve;
+use super::{FIRST_ETCD, Faults, Service, Task, TaskPhase, World};
+use crate::etcd::{Disk, Member, Wal};
+
+const SAMPLES: &str = include_str!("../../samples/restores-of-40f0a964.jsonl");
+
+#[derive(Deserialize)]
+pub(crate) struct Sample {
+    pub(crate) amid: String,
+    now: Timestamp,
+    pub(crate) record: Record,
+    target: Target,
+    tasks: BTreeMap<TaskId, LaunchSpec>,
+    clusters: Vec<SampleCluster>,
+    volumes: BTreeMap<ReservationId, SampleVolume>,
+}
+
+#[derive(Deserialize)]
+struct SampleCluster {
+    id: ClusterId,
+    committed: u64,
+    term: u64,
+    /// The ID, the peer URL, the name, and whether it is a learner.
+    members: Vec<(MemberId, String, String, bool)>,
+}
+
+#[derive(Deserialize)]
+struct SampleVolume {
+    wal: Option<SampleWal>,
+    kept: Vec<SampleWal>,
+}
+
+#[derive(Deserialize)]
+struct SampleWal {
+    identity: Identity,
+    log: u64,
+    term: u64,
+}
+
+impl SampleWal {
+    fn to_wal(&self) -> Wal {
+        Wal {
+            term: self.term,
+            ..Wal::new(self.identity.clone(), self.log, FIRST_ETCD.minor)
+        }
+    }
+}
+
+impl SampleVolume {
+    fn to_disk(&self) -> Disk {
+        Disk {
+            guard: self.wal.as_ref().map(|wal| (wal.identity.clone(), true)),
+            wal: self.wal.as_ref().map(SampleWal::to_wal),
+            kept: self.kept.iter().map(SampleWal::to_wal).collect(),
+            ..Disk::default()
+        }
+    }
+}
+
+pub(crate) fn samples() -> impl Iterator<Item = Sample> {
+    SAMPLES
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+}
+
+/// A world in which the scheduler of this release starts on the stored state.
+pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
+    let record = &sample.record;
+    let mut world = World::new(seed, service, Faults::NONE);
+    world.model =
+        Model::new(record.target.clone(), sample.target.clone(), record.clone());
+    (world.stored, world.now) = (record.clone(), sample.now);
+
+    for stored in &sample.clusters {
+        let cluster = world.etcd.clusters.entry(stored.id).or_default();
+        (cluster.committed, cluster.term) = (stored.committed, stored.term);
+        for (id, peer_url, name, is_learner) in &stored.members {
+            let member = Member::new(peer_url, name, *is_learner);
+            cluster.members.insert(*id, member);
+        }
+    }
+    for unsaved in record.unsaved() {
+        world.restores.protected.insert(unsaved.cluster_id, 0);
+    }
+
+    let disk_of = |id: &ReservationId| {
+        let volume = sample.volumes.get(id);
+        volume.map(SampleVolume::to_disk).unwrap_or_default()
+    };
+    for former in &record.abandoned {
+        let disk = disk_of(&former.placement.reservation_id);
+        reserve(&mut world, former.pod, &former.placement, disk);
+    }
+    for seat in record.seats.values() {
+        let Some(placement) = &seat.placement else {
+            continue;
+        };
+        let disk = disk_of(&placement.reservation_id);
+        let agent = reserve(&mut world, seat.pod, placement, disk);
+        let Some(launch) = seat.running() else {
+            continue;
+        };
+        // The state is stored before a launch is sent.
+        let Some(spec) = sample.tasks.get(&launch.task_id) else {
+            continue;
+        };
+        let task = Task {
+            since: launch.issued,
+            agent,
+            placement: placement.clone(),
+            spec: spec.clone(),
+            version: FIRST_ETCD,
+            phase: TaskPhase::Preparing(0),
+            crashes: 0,
+            told_unreachable: false,
+            seen_log: None,
+        };
+        world.tasks.insert(launch.task_id.clone(), task);
+    }
+    world
+}
