@@ -3,6 +3,7 @@
 use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
+use crate::changes::lifecycle::adoption;
 use crate::changes::update::trial;
 use crate::changes::{
     agents, authentication, defragment, pause, replacement, restart, restore, uninstall,
@@ -10,7 +11,7 @@ use crate::changes::{
 };
 use crate::commands::{client_impact, plan_commands};
 use crate::health::{answers, history, quorum};
-use crate::members::{adoption, reached};
+use crate::members::reached;
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
 use crate::model::event::{Event, OperationStatus, OperationVerdict};

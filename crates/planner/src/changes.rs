@@ -8,6 +8,7 @@ pub(crate) mod decommission;
 pub mod defragment;
 pub(crate) mod deploy;
 pub(crate) mod downgrade;
+pub(crate) mod lifecycle;
 pub mod pause;
 pub mod planned_maintenance;
 pub mod replace;

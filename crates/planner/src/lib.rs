@@ -31,10 +31,10 @@ mod procedure;
 pub mod turn;
 pub mod view;
 
+pub use changes::lifecycle::adoption::adopt;
 pub use changes::update::rolling::restart_order;
 pub use commands::plan_commands;
 pub use health::{alarms, quorum};
-pub use members::adoption::adopt;
 pub use model::{
     Model, adoption, alarm, effect, event, observed, offer, overrides, plan_command,
     programs, record, refusal, target, time, versions,

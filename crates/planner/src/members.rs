@@ -1,13 +1,10 @@
-//! How one member is born, launched, joined, promoted, removed and given up.
+//! How one member is launched, joined, promoted, removed and given up.
 
-pub(crate) mod adoption;
-pub(crate) mod birth;
 pub(crate) mod by_hand;
 pub(crate) mod ended_launches;
 pub(crate) mod giving_up;
 pub(crate) mod joining;
 pub(crate) mod launching;
-pub(crate) mod newest_data;
 pub(crate) mod own_places;
 pub(crate) mod peer_url;
 pub(crate) mod reached;
@@ -15,4 +12,3 @@ pub(crate) mod recipe;
 pub(crate) mod reconciling;
 pub(crate) mod reinstatement;
 pub(crate) mod removal;
-mod third_volumes;

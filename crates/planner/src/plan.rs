@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::changes::lifecycle::{bootstrap, newest_data};
 use crate::changes::update::rolling;
 use crate::changes::{
     self, authentication, corruption, decommission, defragment, downgrade, pause,
@@ -12,8 +13,8 @@ use crate::commands::finished;
 use crate::floor::stopping;
 use crate::health::{alarms, assess, history};
 use crate::members::{
-    birth, by_hand, ended_launches, joining, launching, newest_data, own_places, recipe,
-    reconciling, reinstatement,
+    by_hand, ended_launches, joining, launching, own_places, recipe, reconciling,
+    reinstatement,
 };
 use crate::model::Model;
 use crate::model::observed::MesosLink;
@@ -86,12 +87,12 @@ fn update_record(draft: &mut Draft<'_>) {
     update::failure::clear_outdated(draft);
     // This comes before a lost founder is noticed, so that a cluster with quorum is never
     // given up.
-    birth::look_for_quorum(draft);
+    bootstrap::look_for_quorum(draft);
     own_places::look_for_own_places(draft);
     reserving::look_for_reserved(draft);
     ended_launches::settle(draft);
-    birth::settle_lost_founders(draft);
-    birth::settle_moved_founders(draft);
+    bootstrap::settle_lost_founders(draft);
+    bootstrap::settle_moved_founders(draft);
     ended_launches::note_healthy_pods(draft);
     finished::forget_completed(draft);
 }
@@ -106,7 +107,7 @@ fn release_resources(draft: &mut Draft<'_>) {
 fn recover_cluster(draft: &mut Draft<'_>) {
     restore::go_on(draft);
     replacement::roll_back_without_quorum(draft);
-    birth::clear_failed_birth(draft);
+    bootstrap::clear_failed_birth(draft);
 }
 
 /// Before new work, which the guard admits only when no stop or membership change is in progress.
@@ -155,7 +156,7 @@ fn maintain_databases(draft: &mut Draft<'_>) {
 /// Last, since the earlier phases decide who is launched, and with what. Members come before a verification.
 fn use_offers(draft: &mut Draft<'_>) {
     placing::place_pods(draft);
-    birth::fix_founders(draft);
+    bootstrap::fix_founders(draft);
     launching::launch_pods(draft);
     update::failure::reject_failed_resizes(draft);
     verification::launch(draft);

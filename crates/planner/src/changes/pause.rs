@@ -7,9 +7,9 @@
 
 use etcd_launch::PodIndex;
 
+use crate::changes::lifecycle::newest_data;
 use crate::floor::stopping;
 use crate::health::assess;
-use crate::members::newest_data;
 use crate::model::Model;
 use crate::model::observed::TaskState;
 use crate::model::record::{Seat, StopCause};

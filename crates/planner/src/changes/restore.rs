@@ -2,7 +2,7 @@
 //!
 //! 1. The scheduler checks the backup while the executors stage it ([`staging`]). If either fails,
 //!    nothing has changed.
-//! 2. All members stop, and the cluster is born again ([`crate::members::birth`]): all members
+//! 2. All members stop, and the cluster is born again ([`super::lifecycle::bootstrap`]): all members
 //!    begin with the backup.
 //! 3. The old data is kept on the volumes until it is in a backup ([`saving`]).
 //!
@@ -13,12 +13,10 @@
 //! ([`fencing`]). Until the new cluster has formed, there is a [`rollback`].
 
 pub mod disk_space;
-mod fencing;
 pub(crate) mod jobs;
 mod judging;
 pub mod notices;
 pub mod preview;
-pub(crate) mod rollback;
 pub(crate) mod saving;
 pub(crate) mod sources;
 pub mod staging;
@@ -42,6 +40,7 @@ use std::time::Duration;
 use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
+use super::lifecycle::{fencing, rollback};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::effect::Effect;
@@ -373,7 +372,7 @@ fn explain_total_loss(draft: &mut Draft<'_>) {
 }
 
 /// What operators read in the plan.
-fn not_restored(what: &str, why: &str) -> String {
+pub(crate) fn not_restored(what: &str, why: &str) -> String {
     format!("{what} was not restored: {why}")
 }
 

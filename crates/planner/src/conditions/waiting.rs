@@ -5,8 +5,8 @@ use etcd_conditions::{
 };
 use etcd_launch::PodIndex;
 
+use crate::changes::lifecycle::newest_data;
 use crate::changes::{rotate_ca, switch_tls, update};
-use crate::members::newest_data;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::record::{NewPlace, Seat};

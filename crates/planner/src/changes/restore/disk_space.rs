@@ -5,8 +5,8 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
 
-use super::fencing;
 use super::staging::{self, Verdict};
+use crate::changes::lifecycle::fencing;
 use crate::health::alarms::megabytes;
 use crate::health::quorum;
 use crate::model::observed::DiskRoom;

@@ -614,6 +614,6 @@ pub(super) fn to_be_saved(record: &Record) -> impl Iterator<Item = &ReplacedData
 }
 
 /// Whether the current restore begins with a copy of this data.
-pub(super) fn is_source(record: &Record, data: &ReplacedData) -> bool {
+pub(crate) fn is_source(record: &Record, data: &ReplacedData) -> bool {
     matches!(record.restore_source(), Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == data.cluster_id)
 }

@@ -11,10 +11,10 @@ use etcd_launch::volume_jobs::{JobState, Stage, largest_staged};
 use etcd_launch::{Identity, PodIndex};
 
 use super::jobs;
+use crate::changes::lifecycle::bootstrap;
 use crate::floor::stopping;
 use crate::health::alarms::megabytes;
 use crate::health::{assess, quorum, quorum_loss};
-use crate::members::birth;
 use crate::model::Model;
 use crate::model::record::{Record, Restore, RestoreSource, RestoreStage, Staging};
 use crate::turn::draft::Draft;
@@ -133,9 +133,9 @@ pub(super) fn begin(draft: &mut Draft<'_>) {
         draft.record.staging = Some(Staging {
             restore: restore.number,
             since: draft.now(),
-            founders: birth::as_founders(draft, &pods),
-            first_raft_index: birth::first_raft_index(draft),
-            token: birth::new_token(draft),
+            founders: bootstrap::as_founders(draft, &pods),
+            first_raft_index: bootstrap::first_raft_index(draft),
+            token: bootstrap::new_token(draft),
         });
     }
 }

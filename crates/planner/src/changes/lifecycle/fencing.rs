@@ -11,12 +11,12 @@ use crate::model::record::{RestorePhase, Seat};
 use crate::turn::draft::Draft;
 
 /// Whether an operator has declared the pod's host to be off, with `--fenced` or `agent gone`.
-pub(super) fn is_fenced(fenced: &[PodIndex], seat: &Seat) -> bool {
+pub(crate) fn is_fenced(fenced: &[PodIndex], seat: &Seat) -> bool {
     seat.notes().host_gone || fenced.contains(&seat.name())
 }
 
 /// Ends the wait for tasks that cannot confirm their stop. One that returns is killed as a stray task.
-pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
+pub(crate) fn leave_absent_hosts(draft: &mut Draft<'_>) {
     let is_stopping = draft.record.restore_phase() == Some(RestorePhase::Stopping);
     let Some(restore) = draft.record.restore.as_ref().filter(|_| is_stopping) else {
         return;

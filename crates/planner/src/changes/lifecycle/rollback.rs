@@ -9,7 +9,8 @@
 use etcd_conditions::Remedy;
 use etcd_launch::PodIndex;
 
-use super::{fencing, not_restored, saving};
+use super::fencing;
+use crate::changes::restore::{not_restored, saving};
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::record::{
@@ -18,7 +19,7 @@ use crate::model::record::{
 use crate::turn::draft::Draft;
 
 /// Returns whether there was anything to roll back. `why` becomes the plan's error.
-pub(super) fn begin(record: &mut Record, why: &str) -> bool {
+pub(crate) fn begin(record: &mut Record, why: &str) -> bool {
     match record.restore_phase() {
         None | Some(RestorePhase::Joining | RestorePhase::Complete) => false,
         _ if record.cluster.is_formed() => {
@@ -34,7 +35,7 @@ pub(super) fn begin(record: &mut Record, why: &str) -> bool {
 }
 
 /// Whether a cluster that has served is stopping. No executor touches its data until all members have stopped.
-pub(super) fn can_resume(record: &Record) -> bool {
+pub(crate) fn can_resume(record: &Record) -> bool {
     let (Cluster::Abandoning { incarnation, .. }, Some(restore)) =
         (&record.cluster, &record.restore)
     else {
@@ -111,7 +112,7 @@ fn pod_of(source: &RestoreSource) -> Option<PodIndex> {
 }
 
 /// Chooses another member's data if the source has lost its volume, or a rollback would wait for its host.
-pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
+pub(crate) fn keep_source_usable(draft: &mut Draft<'_>) {
     let (model, record) = (draft.model, &mut draft.record);
     let Some(mut restore) = record
         .restore

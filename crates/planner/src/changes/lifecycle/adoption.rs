@@ -19,9 +19,9 @@ use etcd_launch::{
     TlsStage,
 };
 
+use super::{newest_data, third_volumes};
 use crate::health::quorum;
 use crate::members::peer_url::is_same_address;
-use crate::members::{newest_data, third_volumes};
 use crate::model::Model;
 use crate::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use crate::model::observed::{MemberAnswer, MemberSeen};

@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 
 use etcd_launch::PodIndex;
 
+use super::{adoption, newest_data};
 use crate::floor::stopping;
-use crate::members::{adoption, newest_data};
 use crate::model::adoption::PlaceFound;
 use crate::model::record::{AbandonedPlacement, Fate, Holds, Record, Seat, StopCause};
 use crate::model::time::Timestamp;

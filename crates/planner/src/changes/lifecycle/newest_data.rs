@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use etcd_launch::{ClusterId, Phase, PodIndex};
 
+use super::third_volumes;
 use crate::floor::stopping;
 use crate::health::quorum;
-use crate::members::third_volumes;
 use crate::model::observed::TaskState;
 use crate::model::record::{
     Cluster, Holds, Initiator, Paused, Record, Seat, StopCause, VolumeFault,
