@@ -208,7 +208,8 @@ fn no_message_is_split() {
 fn the_planners_state_has_one_writer() {
     const HISTORY: &[&str] = &["health/history.rs"];
     // Decoding an older format, and converting times between the clocks, change no state.
-    const OWNERS: [(&str, &[&str]); 8] = [
+    const OWNERS: [(&str, &[&str]); 9] = [
+        ("record.cluster", &["lifecycle/transition.rs"]),
         (
             "updating",
             &[

@@ -3,7 +3,8 @@
 use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
-use crate::changes::lifecycle::adoption;
+use crate::changes::lifecycle::transition::Request;
+use crate::changes::lifecycle::{adoption, switching};
 use crate::changes::update::trial;
 use crate::changes::{
     agents, authentication, defragment, pause, replacement, restart, restore, uninstall,
@@ -140,7 +141,7 @@ impl Model {
                 {
                     restore::staging::set_candidate(self, &from);
                 }
-                restore::note_prepared(&mut self.record, since, Ok(from))
+                switching::record_check(&mut self.record, since, Ok(from))
             }
             Event::NotAtHand { programs, why } => {
                 if self.observed.why_not_at_hand(&programs).is_none() {
@@ -177,15 +178,23 @@ impl Model {
                 fenced,
                 by,
             } => {
-                restore::ask(&mut self.record, backup, by, now);
-                if let Some(restore) = &mut self.record.restore {
-                    restore.deletes_old = deletes_old;
-                    restore.without_saving = without_saving;
-                    restore.fenced = fenced;
-                }
+                let request = Request {
+                    by,
+                    since: now,
+                    fenced,
+                    deletes_old,
+                    without_saving,
+                };
+                switching::request_restore(&mut self.record, backup, request);
             }
             Event::ReseedAsked { pod, fenced, by } => {
-                restore::ask_member(&mut self.record, pod, fenced, by, now);
+                let request = Request {
+                    by,
+                    since: now,
+                    fenced,
+                    ..Request::default()
+                };
+                switching::request_reseed(&mut self.record, pod, request);
             }
             Event::KeptDataDiscarded => restore::saving::discard(&mut self.record),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
@@ -423,7 +432,7 @@ impl Model {
                 self.observed.snapshot_failed = Some((now, why));
             }
             Effect::PrepareRestore { since, .. } => {
-                restore::note_prepared(&mut self.record, since, Err(why));
+                switching::record_check(&mut self.record, since, Err(why));
             }
             Effect::SwitchAuthentication { .. } => {
                 self.observed.authentication_refused = Some((now, why));

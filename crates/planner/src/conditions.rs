@@ -29,7 +29,7 @@ use crate::model::observed::MesosLink;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
-use crate::model::record::{HowToReplace, NewPlace, Restore};
+use crate::model::record::{HowToReplace, Lifecycle, NewPlace, Restore};
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, risks};
 use crate::words::WaitingReason;
@@ -116,7 +116,7 @@ pub fn all(
         conditions.iter_mut().for_each(drop_refused_restart);
     }
     // No member is launched before the next restore, whatever is mounted.
-    if !model.record.cluster.is_formed() && model.record.awaits_source() {
+    if model.record.lifecycle().lacks_source() {
         conditions.retain(|condition| condition.code != Code::DataMissing);
     }
     conditions.extend(overdue::conditions(model, &conditions));
@@ -175,7 +175,7 @@ fn of_cluster(model: &Assessment<'_>) -> Vec<Condition> {
             backup: "BACKUP".to_owned(),
             without_saving: false,
         };
-        let remedy = (model.record.awaits_source() && !is_restoring)
+        let remedy = matches!(model.record.lifecycle(), Lifecycle::AwaitingSource(_))
             .then(|| Remedy::command("It waits for a backup. Start", restore));
         conditions
             .push(Condition::new(Code::NoCluster, Subject::Service, cause).with(remedy));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::changes::lifecycle::{bootstrap, newest_data};
+use crate::changes::lifecycle::{self, bootstrap, newest_data};
 use crate::changes::update::rolling;
 use crate::changes::{
     self, authentication, corruption, decommission, defragment, downgrade, pause,
-    planned_maintenance, replacement, restart, restore, rotate_ca, uninstall, update,
+    planned_maintenance, replacement, restart, rotate_ca, uninstall, update,
     verification,
 };
 use crate::commands::finished;
@@ -87,12 +87,11 @@ fn update_record(draft: &mut Draft<'_>) {
     update::failure::clear_outdated(draft);
     // This comes before a lost founder is noticed, so that a cluster with quorum is never
     // given up.
-    bootstrap::look_for_quorum(draft);
+    bootstrap::observe_quorum(draft);
     own_places::look_for_own_places(draft);
     reserving::look_for_reserved(draft);
     ended_launches::settle(draft);
-    bootstrap::settle_lost_founders(draft);
-    bootstrap::settle_moved_founders(draft);
+    bootstrap::review_attempt(draft);
     ended_launches::note_healthy_pods(draft);
     finished::forget_completed(draft);
 }
@@ -105,9 +104,9 @@ fn release_resources(draft: &mut Draft<'_>) {
 
 /// Before any work on single members, since it decides whether their cluster stays.
 fn recover_cluster(draft: &mut Draft<'_>) {
-    restore::go_on(draft);
+    lifecycle::advance(draft);
     replacement::roll_back_without_quorum(draft);
-    bootstrap::clear_failed_birth(draft);
+    bootstrap::stop_members(draft);
 }
 
 /// Before new work, which the guard admits only when no stop or membership change is in progress.
@@ -156,7 +155,7 @@ fn maintain_databases(draft: &mut Draft<'_>) {
 /// Last, since the earlier phases decide who is launched, and with what. Members come before a verification.
 fn use_offers(draft: &mut Draft<'_>) {
     placing::place_pods(draft);
-    bootstrap::fix_founders(draft);
+    bootstrap::begin(draft);
     launching::launch_pods(draft);
     update::failure::reject_failed_resizes(draft);
     verification::launch(draft);

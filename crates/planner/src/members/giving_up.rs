@@ -121,7 +121,7 @@ pub(crate) fn lose_member(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     match draft.record.cluster {
         // No pod has a member id, or all ids are being cleared.
         Cluster::Unborn | Cluster::Abandoning { .. } => {}
-        // The pod stays a founder without a place. `bootstrap::settle_lost_founders` decides
+        // The pod stays a founder without a place. `bootstrap::review_attempt` decides
         // what follows.
         Cluster::Forming(_) => {
             draft.seat_mut(index).launch = None;

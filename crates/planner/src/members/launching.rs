@@ -11,7 +11,7 @@ use crate::members::{peer_url, recipe};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::record::{
-    Cluster, EndKind, Launch, Membership, Placement, Restore, RestorePhase, RestoreSource,
+    Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource, SwitchStep,
 };
 use crate::model::retries::OperationKind;
 use crate::model::target::{Needs, Network};
@@ -94,9 +94,7 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: PodIndex) -> bool {
         Cluster::Forming(_) | Cluster::Formed(_)
     );
     // The source of a later restore is not that of the other initial members.
-    let is_undecided = matches!(draft.record.cluster, Cluster::Forming(_))
-        && (draft.record.awaits_source()
-            || draft.record.restore_phase() == Some(RestorePhase::Staging));
+    let is_undecided = draft.record.lifecycle().step() == Some(SwitchStep::Outdated);
     born && !is_undecided
         && seat.placement.is_some()
         && seat.membership.enrolled().is_some()

@@ -25,6 +25,7 @@ mod duty;
 mod formats;
 mod launch;
 mod ledger;
+mod lifecycle;
 mod maintenance;
 mod membership;
 mod placement;
@@ -42,6 +43,7 @@ pub use duty::{Duty, Exchange, HowToReplace, NewPlace, Replace, ReplaceCause};
 pub(crate) use launch::back_off;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
 pub(crate) use ledger::{LedgerInput, Protection};
+pub(crate) use lifecycle::{Current, Lifecycle, Source, SwitchStep};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
@@ -51,7 +53,6 @@ pub use placement::{
     Resize, ResizeStage,
 };
 pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
-pub(crate) use restore::RestorePhase;
 pub use restore::{Restore, RestoreSource, RestoreStage};
 pub use seat::{Reached, Seat};
 pub use seats::Seats;
@@ -251,14 +252,6 @@ impl Record {
     pub fn is_present(&self, index: PodIndex, generation: PodGeneration) -> bool {
         let seat = self.seats.get(index);
         seat.is_some_and(|seat| seat.generation == generation || self.runs_as_found(seat))
-    }
-
-    /// Whether no cluster may be born now, because an operator has to say what it begins with.
-    pub(crate) fn awaits_source(&self) -> bool {
-        matches!(
-            self.restore_phase(),
-            Some(RestorePhase::Checking | RestorePhase::Failed)
-        )
     }
 
     /// Whether the cluster is being re-bootstrapped from the data in this member slot.

@@ -577,12 +577,16 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     );
 }
 
+/// The cluster that the restore replaces is that of an earlier restore, and has not formed yet.
+fn set_forming(model: &mut Model) {
+    let cluster = model.record.cluster.incarnation().unwrap().clone();
+    model.record.cluster = Cluster::Forming(cluster);
+}
+
 #[test]
 fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
     for has_later_restore in [false, true] {
         let mut run = Run::restoring(MB, |model| {
-            model.record.cluster =
-                Cluster::Forming(model.record.cluster.incarnation().unwrap().clone());
             for seat in model.record.seats.values_mut() {
                 seat.membership =
                     Membership::Founder(seat.membership.enrolled().unwrap().clone());
@@ -591,6 +595,7 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
             // The restore waits for the status of the other tasks.
             model.observed.seats.clear();
         });
+        set_forming(&mut run.model);
         run.model.record.restore.take_if(|_| !has_later_restore);
         run.offers(0, Bundle::default(), whole(&needs()), true);
         let decision = run.decides().to_string();
@@ -606,8 +611,6 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
 #[test]
 fn an_initial_member_that_has_ended_unseen_has_data() {
     let mut run = Run::restoring(MB, |model| {
-        model.record.cluster =
-            Cluster::Forming(model.record.cluster.incarnation().unwrap().clone());
         for index in 0..3 {
             fail(model, index);
             let seat = model.record.seats.get_mut(PodIndex(index)).unwrap();
@@ -618,6 +621,7 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
             });
         }
     });
+    set_forming(&mut run.model);
     assert_eq!(run.decides().record.replaced[0].copies.len(), 3);
 }
 

@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{
-    ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, SupersededIdentity,
-    TlsStage,
+    ClusterId, MemberId, PodGeneration, PodIndex, SupersededIdentity, TlsStage,
 };
 
+use super::transition::{self, Input, UNKNOWN_CLUSTER};
 use super::{newest_data, third_volumes};
 use crate::health::quorum;
 use crate::members::peer_url::is_same_address;
@@ -28,8 +28,8 @@ use crate::model::observed::{MemberAnswer, MemberSeen};
 use crate::model::offer::{Hostname, Offer};
 use crate::model::programs::EtcdVersion;
 use crate::model::record::{
-    AbandonedPlacement, Cluster, Enrolled, Fate, Incarnation, Launch, Membership,
-    Placement, Record, Seat, Seats, TargetId,
+    AbandonedPlacement, Enrolled, Fate, Launch, Membership, Placement, Record, Seat,
+    Seats, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -66,7 +66,8 @@ fn take_over(
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Result<Record, NotAdopted> {
-    let mut record = begin(found, (target_id, target), newest.cluster_id, now);
+    let mut record = begin(found, (target_id, target), now);
+    transition::apply(&mut record, Input::MembersNamed(newest.cluster_id, now));
     seat_members(
         &mut record,
         newest,
@@ -114,28 +115,9 @@ fn lacks_task(record: &Record, list: &MemberAnswer, id: MemberId) -> bool {
     list.members.iter().any(|it| it.member_id == id) && !record.seats.values().any(has_it)
 }
 
-fn formed(cluster_id: ClusterId, since: Timestamp) -> Cluster {
-    // Only the members know the real token. Their ids were made from it.
-    let token = token(cluster_id);
-    Cluster::Formed(Incarnation {
-        first_raft_index: None,
-        token,
-        cluster_id,
-        since,
-    })
-}
-
-/// What the tokens of clusters begin with that were taken over.
-pub(super) const TOKEN_PREFIX: &str = "adopted-";
-
-pub(super) fn token(cluster_id: ClusterId) -> ClusterToken {
-    ClusterToken(format!("{TOKEN_PREFIX}{cluster_id}"))
-}
-
 fn begin(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
-    cluster_id: ClusterId,
     now: Timestamp,
 ) -> Record {
     let mut record = Record::new(target_id.clone());
@@ -149,12 +131,12 @@ fn begin(
         .map(|place| place.placement.reservation_id.clone())
         .collect();
     record.authentication_in_doubt = target.tls.has_certificates();
-    record.cluster = formed(cluster_id, now);
+    transition::apply(&mut record, Input::VolumesFound(now));
     record
 }
 
 /// The ids of members that have not told them yet.
-const UNKNOWN: (ClusterId, MemberId) = (ClusterId(0), MemberId(0));
+const UNKNOWN: (ClusterId, MemberId) = (UNKNOWN_CLUSTER, MemberId(0));
 
 /// The record of a service without a quorum, whose volumes are there. [`newest_data`] finds out which
 /// of them belong together.
@@ -163,13 +145,11 @@ fn start_again(
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Result<Record, NotAdopted> {
-    let (cluster_id, member_id) = UNKNOWN;
-    let mut record = begin(found, (target_id, target), cluster_id, now);
+    let (_, member_id) = UNKNOWN;
+    let mut record = begin(found, (target_id, target), now);
     // During a restore, no member of the old cluster runs any more.
-    if let (Some(answer), Cluster::Formed(incarnation)) =
-        (found.answers.first(), &mut record.cluster)
-    {
-        incarnation.token = token(answer.cluster_id);
+    if let Some(answer) = found.answers.first() {
+        transition::apply(&mut record, Input::Select(answer.cluster_id));
     }
     for place in &found.places {
         let task = task_in(found, place);
@@ -253,7 +233,7 @@ pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
 /// Learns from the first member with a quorum who all members are, if they have started again.
 pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Timestamp) {
     let old = &model.record;
-    if !old.is_cluster_unknown() || !answer.linearizable {
+    if !old.cluster.is_formed() || !old.is_cluster_unknown() || !answer.linearizable {
         return;
     }
     let places = old
@@ -269,7 +249,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         PlaceFound { pod, placement }
     });
     let mut learned = old.clone();
-    learned.cluster = formed(answer.cluster_id, now);
+    transition::apply(&mut learned, Input::MembersNamed(answer.cluster_id, now));
     seat_members(
         &mut learned,
         answer,

@@ -7,7 +7,7 @@ use etcd_launch::PodIndex;
 use super::rollback;
 use crate::health::{links, quorum, quorum_loss};
 use crate::members::giving_up;
-use crate::model::record::{RestorePhase, Seat};
+use crate::model::record::{Lifecycle, Seat, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Whether an operator has declared the pod's host to be off, with `--fenced` or `agent gone`.
@@ -16,8 +16,12 @@ pub(crate) fn is_fenced(fenced: &[PodIndex], seat: &Seat) -> bool {
 }
 
 /// Ends the wait for tasks that cannot confirm their stop. One that returns is killed as a stray task.
-pub(crate) fn leave_absent_hosts(draft: &mut Draft<'_>) {
-    let is_stopping = draft.record.restore_phase() == Some(RestorePhase::Stopping);
+pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
+    let is_stopping = matches!(
+        draft.record.lifecycle(),
+        Lifecycle::Switching(SwitchStep::Stopping)
+            | Lifecycle::RollingBack(SwitchStep::Stopping)
+    );
     let Some(restore) = draft.record.restore.as_ref().filter(|_| is_stopping) else {
         return;
     };

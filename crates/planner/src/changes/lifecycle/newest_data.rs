@@ -11,11 +11,12 @@ use std::time::Duration;
 use etcd_launch::{ClusterId, Phase, PodIndex};
 
 use super::third_volumes;
+use super::transition::{self, Input};
 use crate::floor::stopping;
 use crate::health::quorum;
 use crate::model::observed::TaskState;
 use crate::model::record::{
-    Cluster, Holds, Initiator, Paused, Record, Seat, StopCause, VolumeFault,
+    Holds, Initiator, Paused, Record, Seat, StopCause, VolumeFault,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -95,7 +96,7 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
         .filter_map(|index| Some((*index, found(draft, *index)?)))
         .collect();
     ask_again(draft, &compared);
-    let chosen = match chosen_before(&draft.record) {
+    let chosen = match transition::selected_cluster(&draft.record) {
         Some(cluster_id) => cluster_id,
         None => {
             let wanted = usize::from(draft.model.target.members);
@@ -122,9 +123,7 @@ pub(crate) fn choose(draft: &mut Draft<'_>) {
         draft.seat_mut(*index).wish.paused = None;
         stopping::stop_at_once(draft, *index, StopCause::Pause);
     }
-    if let Cluster::Formed(incarnation) = &mut draft.record.cluster {
-        incarnation.token = super::adoption::token(chosen);
-    }
+    transition::apply(&mut draft.record, Input::Select(chosen));
 }
 
 /// The newest cluster whose volumes are enough for a quorum. If there is none, the newest one.
@@ -141,14 +140,6 @@ fn newest(told: &[Holds], usual_members: usize) -> Option<ClusterId> {
     let newest = all().filter(can_serve).max_by_key(last_start);
     let newest = newest.or_else(|| all().max_by_key(last_start));
     newest.map(|found| found.cluster_id)
-}
-
-/// A choice stays, even if volumes of another cluster turn up later.
-pub(super) fn chosen_before(record: &Record) -> Option<ClusterId> {
-    let token = &record.cluster.incarnation()?.token;
-    let id = token.0.strip_prefix(super::adoption::TOKEN_PREFIX)?;
-    let id: ClusterId = id.parse().ok()?;
-    (id != ClusterId(0)).then_some(id)
 }
 
 /// What is on a seat's volume, if an executor has told it.

@@ -10,32 +10,40 @@ use etcd_conditions::Remedy;
 use etcd_launch::PodIndex;
 
 use super::fencing;
-use crate::changes::restore::{not_restored, saving};
+use super::transition::{self, Input};
+use crate::changes::restore::saving;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::record::{
-    Cluster, Membership, Record, RestorePhase, RestoreSource, RestoreStage, Seat,
+    Cluster, Membership, Record, Restore, RestoreSource, RestoreStage, Seat, SwitchStep,
 };
 use crate::turn::draft::Draft;
 
 /// Returns whether there was anything to roll back. `why` becomes the plan's error.
 pub(crate) fn begin(record: &mut Record, why: &str) -> bool {
-    match record.restore_phase() {
-        None | Some(RestorePhase::Joining | RestorePhase::Complete) => false,
-        _ if record.cluster.is_formed() => {
-            record.restore = None;
-            true
+    let Some(restore) = &record.restore else {
+        return false;
+    };
+    if restore.stage == RestoreStage::Complete {
+        return false;
+    }
+    if record.cluster.is_formed() {
+        return transition::apply(record, Input::Cancel);
+    }
+    if can_resume(record) {
+        resume(record, why);
+        return true;
+    }
+    match next_source(record, restore) {
+        Some(source) => {
+            transition::apply(record, Input::RollBack(source, why.to_owned()))
         }
-        _ if can_resume(record) => {
-            resume(record, why);
-            true
-        }
-        _ => reseed(record, why),
+        None => false,
     }
 }
 
 /// Whether a cluster that has served is stopping. No executor touches its data until all members have stopped.
-pub(crate) fn can_resume(record: &Record) -> bool {
+pub(super) fn can_resume(record: &Record) -> bool {
     let (Cluster::Abandoning { incarnation, .. }, Some(restore)) =
         (&record.cluster, &record.restore)
     else {
@@ -47,61 +55,33 @@ pub(crate) fn can_resume(record: &Record) -> bool {
 }
 
 fn resume(record: &mut Record, why: &str) {
-    let (Some(cluster), Some(restore)) =
-        (record.cluster.incarnation().cloned(), &mut record.restore)
-    else {
-        return;
-    };
-    restore.stage = RestoreStage::Failed {
-        why: why.to_owned(),
-    };
-    restore.before.clear();
-    restore.otherwise = None;
+    let stopping = record
+        .cluster
+        .incarnation()
+        .map(|cluster| cluster.cluster_id);
     record
         .replaced
-        .pop_if(|data| data.cluster_id == cluster.cluster_id);
-    record.cluster = Cluster::Formed(cluster);
-    for seat in record
-        .seats
-        .values_mut()
-        .filter(|seat| seat.placement.is_none())
-    {
-        if let Some(member) = seat.membership.enrolled() {
+        .pop_if(|data| Some(data.cluster_id) == stopping);
+    transition::apply(record, Input::Resume(record.current(), why.to_owned()));
+    for seat in record.seats.values_mut() {
+        if seat.placement.is_none()
+            && let Some(member) = seat.membership.enrolled()
+        {
             seat.membership = Membership::lost(member.member_id, "its agent is gone");
         }
     }
 }
 
-fn reseed(record: &mut Record, why: &str) -> bool {
-    let Some(restore) = &mut record.restore else {
-        return false;
-    };
-    // The data from before may not be usable, either. Then it is the turn of another member's.
-    let is_final = restore
-        .source()
-        .is_some_and(|source| restore.before.contains(source))
-        && record
-            .seats
-            .values()
-            .all(|seat| seat.failures.in_a_row == 0);
-    let next = restore
-        .before
-        .iter()
-        .find(|source| restore.source() != Some(source));
-    let Some(from) = next.filter(|_| !is_final).cloned() else {
-        return false;
-    };
-    if !restore.is_rollback() {
-        restore.refused = Some(not_restored(&restore.what, why));
-        restore.what = "the data from before".to_owned();
+/// The best former data. If the members already begin with former data and fail, it is the turn of another member's.
+fn next_source(record: &Record, restore: &Restore) -> Option<RestoreSource> {
+    let current = restore.source();
+    let has_former_data = current.is_some_and(|source| restore.before.contains(source));
+    let has_failed = record.seats.values().any(|seat| seat.failures.in_a_row > 0);
+    if has_former_data && !has_failed {
+        return None;
     }
-    let replaces = record
-        .cluster
-        .incarnation()
-        .map(|cluster| cluster.cluster_id);
-    restore.stage = RestoreStage::Restoring { replaces, from };
-    restore.otherwise = None;
-    true
+    let mut former = restore.before.iter();
+    former.find(|source| current != Some(source)).cloned()
 }
 
 fn pod_of(source: &RestoreSource) -> Option<PodIndex> {
@@ -112,61 +92,56 @@ fn pod_of(source: &RestoreSource) -> Option<PodIndex> {
 }
 
 /// Chooses another member's data if the source has lost its volume, or a rollback would wait for its host.
-pub(crate) fn keep_source_usable(draft: &mut Draft<'_>) {
-    let (model, record) = (draft.model, &mut draft.record);
-    let Some(mut restore) = record
-        .restore
-        .as_ref()
-        .filter(|_| !record.cluster.is_formed())
-        .cloned()
-    else {
+pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
+    if draft.record.cluster.is_formed() {
         return;
-    };
-    // The next volume of such a pod will be empty.
-    let has_volume = |pod| record.reservation_of(pod).is_some();
-    restore
-        .before
-        .retain(|source| pod_of(source).is_some_and(has_volume));
-
-    if let Some(pod) = restore.source().and_then(pod_of) {
-        let is_up = |pod| !quorum_loss::is_host_away(model, pod);
-        let reachable: Vec<&RestoreSource> = restore
-            .before
-            .iter()
-            .filter(|source| pod_of(source).is_some_and(is_up))
-            .collect();
-        // With fewer, the absent hosts may have the only copies of a write.
-        let has_all_writes = record.replaced.iter().any(|data| {
-            saving::is_source(record, data) && reachable.len() >= data.copies_to_read()
-        });
-        let may_have_served = record.restore_phase() == Some(RestorePhase::Bootstrapping)
-            && record
-                .seats
-                .get(pod)
-                .is_some_and(|seat| seat.launch.is_some());
-        if !has_volume(pod)
-            || restore.is_rollback() && !is_up(pod) && has_all_writes && !may_have_served
-        {
-            let next = reachable
-                .first()
-                .copied()
-                .filter(|_| has_all_writes)
-                .or(restore.before.first());
-            restore.stage = match next.cloned() {
-                Some(from) => RestoreStage::Restoring {
-                    replaces: record
-                        .cluster
-                        .incarnation()
-                        .map(|cluster| cluster.cluster_id),
-                    from,
-                },
-                None => RestoreStage::Failed {
-                    why: format!("{pod} has lost its volume"),
-                },
-            };
-        }
     }
-    record.restore = Some(restore);
+    // The next volume of a pod that has lost its own will be empty.
+    let seats = draft.record.seats.values();
+    let placed: Vec<PodIndex> = seats
+        .filter(|seat| seat.placement.is_some())
+        .map(Seat::name)
+        .collect();
+    if let Some(restore) = &mut draft.record.restore {
+        let has_volume = |pod| placed.contains(&pod);
+        restore
+            .before
+            .retain(|source| pod_of(source).is_some_and(has_volume));
+    }
+    if let Some(input) = better_source(draft) {
+        transition::apply(&mut draft.record, input);
+    }
+}
+
+fn better_source(draft: &Draft<'_>) -> Option<Input> {
+    let (model, record) = (draft.model, &draft.record);
+    let restore = record.restore.as_ref()?;
+    let pod = pod_of(restore.source()?)?;
+    let is_up = |pod| !quorum_loss::is_host_away(model, pod);
+    let reachable: Vec<&RestoreSource> = restore
+        .before
+        .iter()
+        .filter(|source| pod_of(source).is_some_and(is_up))
+        .collect();
+    // With fewer, the absent hosts may have the only copies of a write.
+    let has_all_writes = record.replaced.iter().any(|data| {
+        saving::is_source(record, data) && reachable.len() >= data.copies_to_read()
+    });
+    let may_have_served = record.lifecycle().step() == Some(SwitchStep::Starting)
+        && record
+            .seats
+            .get(pod)
+            .is_some_and(|seat| seat.launch.is_some());
+    let is_awaited =
+        restore.is_rollback() && !is_up(pod) && has_all_writes && !may_have_served;
+    if record.reservation_of(pod).is_some() && !is_awaited {
+        return None;
+    }
+    let next = reachable.first().copied().filter(|_| has_all_writes);
+    Some(match next.or(restore.before.first()) {
+        Some(source) => Input::ChangeSource(source.clone()),
+        None => Input::Fail(format!("{pod} has lost its volume")),
+    })
 }
 
 /// For a restore that waits for a member's stop, if the other members can serve without that one.

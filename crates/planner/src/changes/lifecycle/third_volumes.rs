@@ -39,7 +39,8 @@ fn claim(draft: &Draft<'_>, holds: Option<Holds>) -> Claim {
     else {
         return Claim::NotRead;
     };
-    let is_chosen = Some(cluster_id) == newest_data::chosen_before(&draft.record);
+    let is_chosen =
+        Some(cluster_id) == super::transition::selected_cluster(&draft.record);
     let is_late = |since| draft.now().since(since) >= newest_data::ALL_WITHIN;
     match is_chosen && draft.record.adopted.is_some_and(is_late) {
         true => Claim::Overdue { started_ms },

@@ -8,7 +8,7 @@ use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
 use super::{saving, staging};
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::record::{Cluster, RestorePhase};
+use crate::model::record::{Cluster, Lifecycle, SwitchStep};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -16,7 +16,7 @@ use crate::turn::draft::Draft;
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Sends a request to each executor that has, or should have, a job.
-pub(super) fn ask(draft: &mut Draft<'_>) {
+pub(crate) fn ask(draft: &mut Draft<'_>) {
     // Staged data has to outlive the executor that built it.
     if matches!(draft.record.cluster, Cluster::Abandoning { .. }) {
         return;
@@ -42,8 +42,11 @@ pub(super) fn ask(draft: &mut Draft<'_>) {
             .is_some_and(|it| it.stage.is_some() || it.export.is_some());
         // Each request also brings a report of the free disk space.
         let is_before_stop = matches!(
-            draft.record.restore_phase(),
-            Some(RestorePhase::Checking | RestorePhase::Staging)
+            draft.record.lifecycle(),
+            Lifecycle::Staging(..)
+                | Lifecycle::CheckingSource(_)
+                | Lifecycle::Switching(SwitchStep::Outdated)
+                | Lifecycle::RollingBack(SwitchStep::Outdated)
         );
         let is_needed = has_job
             || is_before_stop

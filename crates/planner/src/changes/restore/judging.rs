@@ -10,7 +10,7 @@ use crate::floor::stopping;
 use crate::health::{assess, availability, links, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, Availability, Serves};
-use crate::model::record::{Cluster, Restore, RestorePhase, RestoreStage, Seat};
+use crate::model::record::{Cluster, Lifecycle, Restore, RestoreStage, Seat};
 use crate::turn::draft::Draft;
 
 /// Members that restore a backup form a cluster within seconds.
@@ -79,7 +79,7 @@ pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
 
 /// What becomes of the data of the cluster that stops.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CurrentData {
+pub(crate) enum CurrentData {
     /// It gets a safety backup.
     Saved,
     /// `--without-saving-present-data`.
@@ -91,7 +91,7 @@ pub(super) enum CurrentData {
 }
 
 /// Whether the members may stop. The dry run, the request and each pass before the stop all ask this.
-pub(super) fn validate_stop(
+pub(crate) fn validate_stop(
     model: &Assessment<'_>,
     fenced: &[PodIndex],
     data: CurrentData,
@@ -137,10 +137,10 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     let is_formed = record.cluster.is_formed();
     if let Some(restore) = restore {
         let is_busy = restore.stage == RestoreStage::Preparing || !is_stuck(model);
-        if is_busy && record.restore_phase() != Some(RestorePhase::Joining) {
+        if is_busy && record.lifecycle() != Lifecycle::Joining {
             return Err(RestoreRefusal::UnderWay(restore.what.clone()));
         }
-    } else if !is_formed && !record.awaits_source() {
+    } else if !is_formed && !record.lifecycle().lacks_source() {
         return Err(RestoreRefusal::NotFormed);
     }
     if let Some(members) = why_shut_out(model).filter(|_| is_formed) {
@@ -166,7 +166,7 @@ fn may_serve(model: &Assessment<'_>, members: String) -> RestoreRefusal {
 }
 
 /// The members that may serve clients, and what is known of each.
-pub(super) fn nobody_is_served(
+pub(crate) fn nobody_is_served(
     model: &Assessment<'_>,
     fenced: &[PodIndex],
 ) -> Result<(), String> {
@@ -182,7 +182,7 @@ pub(super) fn nobody_is_served(
 }
 
 /// Members that were seen to serve clients.
-pub(super) fn who_serves(model: &Assessment<'_>) -> Option<String> {
+pub(crate) fn who_serves(model: &Assessment<'_>) -> Option<String> {
     let voters = quorum::voters(&model.record).into_iter();
     let seen = voters.filter(|voter| model.is_seen_serving(*voter));
     let names: Vec<String> = seen.map(|voter| voter.to_string()).collect();
@@ -191,7 +191,7 @@ pub(super) fn who_serves(model: &Assessment<'_>) -> Option<String> {
 
 /// A voter that was just launched, and makes a majority with those that run. That the others have seen no
 /// quorum says nothing about the next second.
-pub(super) fn may_bring_quorum_back(
+pub(crate) fn may_bring_quorum_back(
     draft: &Draft<'_>,
     restore: &Restore,
 ) -> Option<PodIndex> {
@@ -218,7 +218,7 @@ pub(super) fn may_bring_quorum_back(
 
 /// Voters without usable data that were just launched to check their volumes again. Their
 /// executors will soon report whether they can serve.
-pub(super) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
+pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
     let mut voters = quorum::voters(&model.record);
     voters.retain(|voter| {
         let launch = model.running(*voter);

@@ -16,8 +16,8 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::record::{
-    Cluster, DataCopy, Fate, LedgerInput, PlacementStage, Record, ReplacedData, Restore,
-    RestorePhase, RestoreSource, Seat, Upload, VolumeFault,
+    Cluster, DataCopy, Fate, LedgerInput, Lifecycle, PlacementStage, Record,
+    ReplacedData, Restore, RestoreSource, Seat, Upload, VolumeFault,
 };
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -30,7 +30,7 @@ const ATTEMPTS_WHILE_DOWN: u32 = 3;
 
 /// The data that a restore or its rollback would replace now. A cluster that is
 /// still forming may serve clients already, unseen by the scheduler.
-pub(super) fn of_current_cluster(
+pub(crate) fn of_current_cluster(
     draft: &Draft<'_>,
     restore: &Restore,
 ) -> Option<ReplacedData> {
@@ -101,7 +101,7 @@ pub(super) fn copies(
 }
 
 /// Enters the cluster that stops into the ledger, with each volume that may have its data.
-pub(super) fn record_stop(
+pub(crate) fn record_stop(
     draft: &mut Draft<'_>,
     mut data: ReplacedData,
     restore: &Restore,
@@ -289,16 +289,14 @@ pub(crate) fn discard(record: &mut Record) {
 
 /// The member whose data the cluster has formed from, until that restore is complete.
 fn reseeded_from(record: &Record) -> Option<SupersededIdentity> {
-    match (record.restore_phase()?, record.restore_source()?) {
-        (RestorePhase::Joining, RestoreSource::Member { identity, .. }) => {
-            Some(*identity)
-        }
+    match (record.lifecycle(), record.restore_source()?) {
+        (Lifecycle::Joining, RestoreSource::Member { identity, .. }) => Some(*identity),
         _ => None,
     }
 }
 
 /// Lets a reseed release the copies that are no newer than its source.
-pub(super) fn record_reseed(record: &mut Record) {
+pub(crate) fn record_reseed(record: &mut Record) {
     let Some(source) = reseeded_from(record) else {
         return;
     };
@@ -315,7 +313,7 @@ pub(super) fn record_reseed(record: &mut Record) {
 }
 
 /// The next step for all replaced data.
-pub(super) fn go_on(draft: &mut Draft<'_>) {
+pub(crate) fn go_on(draft: &mut Draft<'_>) {
     forget_deleted(&mut draft.record);
     // One upload at a time, the newest data first.
     let uploads = draft
@@ -405,7 +403,7 @@ fn waits_for_space(record: &Record) -> bool {
 }
 
 /// Why initial members that wait for space will not get it.
-pub(super) fn why_no_space(record: &Record) -> Option<String> {
+pub(crate) fn why_no_space(record: &Record) -> Option<String> {
     let data = record
         .unsaved()
         .last()

@@ -22,7 +22,7 @@ const WAITING_FOR_MEMBERS: &str =
 const ANY_BACKUP: &str = "BACKUP";
 
 /// The newest data that is left.
-pub(super) enum Source<'m> {
+pub(crate) enum Source<'m> {
     Member(PodIndex),
     Backup(&'m str),
 }
@@ -55,7 +55,7 @@ fn is_away(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// How far a member's data goes, as etcd or its executor has told.
-pub(super) fn last_entry(model: &Model, index: PodIndex) -> Option<LogPosition> {
+pub(crate) fn last_entry(model: &Model, index: PodIndex) -> Option<LogPosition> {
     let told = model.seen(index).disk_room.and_then(|told| told.log_end);
     let answered = quorum::fresh_answer(model, index).map(|answer| LogPosition {
         term: answer.raft_term,
@@ -65,7 +65,7 @@ pub(super) fn last_entry(model: &Model, index: PodIndex) -> Option<LogPosition> 
 }
 
 /// The newer one of a member and the newest backup, or what keeps them from being compared.
-pub(super) fn newer(model: &Model, pod: PodIndex) -> Result<Source<'_>, String> {
+pub(crate) fn newer(model: &Model, pod: PodIndex) -> Result<Source<'_>, String> {
     match &model.observed.newest_backup {
         NewestBackup::None => Ok(Source::Member(pod)),
         NewestBackup::Pending => Err(format!(
@@ -91,7 +91,7 @@ pub(super) fn newer(model: &Model, pod: PodIndex) -> Result<Source<'_>, String> 
 
 /// A last look at the source of a reseed before the members stop. Its etcd may not have loaded the data yet,
 /// or its executor may not have reported to this scheduler.
-pub(super) fn validate_reseed(draft: &Draft<'_>, restore: &Restore) -> Verdict {
+pub(crate) fn validate_reseed(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let (model, record) = (draft.model, &draft.record);
     let pod = match restore.source() {
         Some(RestoreSource::Member { pod, identity })

@@ -23,7 +23,7 @@ use crate::turn::draft::Draft;
 const ANSWERS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Whether the members may stop for a restore.
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Wait,
     /// The data is staged, or cannot be.
     Stop,
@@ -113,7 +113,7 @@ fn expected_restore(model: &Model, record: &Record) -> Option<Restore> {
 }
 
 /// Forgets the staged cluster of a restore that has ended or was rolled back.
-pub(super) fn forget_unneeded(draft: &mut Draft<'_>) {
+pub(crate) fn forget_unneeded(draft: &mut Draft<'_>) {
     if let Some(staging) = &draft.record.staging
         && expected_restore(draft.model, &draft.record)
             .is_none_or(|restore| restore.number != staging.restore)
@@ -123,7 +123,7 @@ pub(super) fn forget_unneeded(draft: &mut Draft<'_>) {
 }
 
 /// Begins to stage the backup, if that has not begun and all members can.
-pub(super) fn begin(draft: &mut Draft<'_>) {
+pub(crate) fn begin(draft: &mut Draft<'_>) {
     if draft.record.staging.is_none()
         && let Some(restore) = expected_restore(draft.model, &draft.record)
         && let Some(RestoreSource::Backup { bytes, .. }) = restore.source()
@@ -141,7 +141,7 @@ pub(super) fn begin(draft: &mut Draft<'_>) {
 }
 
 /// Begins or follows the staging of a backup that has passed its check.
-pub(super) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
+pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
     let Some(staging) = &draft.record.staging else {
         begin(draft);
         return if draft.record.staging.is_some() {

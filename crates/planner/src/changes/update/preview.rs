@@ -7,12 +7,13 @@ use etcd_launch::PodIndex;
 use super::state::{self, Input};
 use super::{Method, method};
 use crate::changes;
+use crate::changes::lifecycle::transition;
 use crate::changes::rollout::{MemberChange, Prerequisite, Rollout};
 use crate::health::assess;
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Cluster, Seat};
+use crate::model::record::Seat;
 use crate::places::offers_refused;
 use crate::words::PortCause;
 
@@ -29,8 +30,7 @@ pub(crate) fn dry_run(model: &Model) -> Rollout {
     let mut run = DryRun::new(model);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     // TLS is switched only in a cluster that has formed.
-    if let Cluster::Forming(cluster) = &model.record.cluster {
-        run.model.record.cluster = Cluster::Formed(cluster.clone());
+    if transition::apply(&mut run.model.record, transition::Input::Quorum) {
         run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     }
     run.complete(PlanName::SwitchTls, Prerequisite::ClientApproval);

@@ -3,7 +3,6 @@
 use etcd_launch::{ClusterId, NEW_REVISIONS, PodIndex, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
-use super::{Cluster, Record};
 use crate::model::time::Timestamp;
 
 /// The newest restore that an operator asked for.
@@ -111,6 +110,15 @@ impl Restore {
         }
     }
 
+    pub(crate) fn awaits_check(&self) -> bool {
+        self.stage == RestoreStage::Preparing
+    }
+
+    /// Whether its backup is still being checked, or it has failed.
+    pub(crate) fn lacks_source(&self) -> bool {
+        self.awaits_check() || matches!(self.stage, RestoreStage::Failed { .. })
+    }
+
     /// Whether it brings back the data from before another restore.
     pub(crate) fn is_rollback(&self) -> bool {
         self.refused.is_some()
@@ -126,47 +134,6 @@ impl Restore {
             _ => 0,
         };
         u64::from(self.number) * NEW_REVISIONS + newer
-    }
-}
-
-/// Where a restore, a reseed or a rollback stands. It follows from the stored stage and the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RestorePhase {
-    /// The scheduler checks the backup.
-    Checking,
-    /// The source is known, and the cluster that it replaces is still there.
-    Staging,
-    /// Its members stop.
-    Stopping,
-    /// There is no cluster, and the initial members are not chosen yet.
-    Stopped,
-    /// They start with the restored data.
-    Bootstrapping,
-    /// The new cluster has formed, and cannot be rolled back any more.
-    Joining,
-    Complete,
-    Failed,
-}
-
-impl Record {
-    pub(crate) fn restore_phase(&self) -> Option<RestorePhase> {
-        let replaces = match &self.restore.as_ref()?.stage {
-            RestoreStage::Preparing => return Some(RestorePhase::Checking),
-            RestoreStage::Complete => return Some(RestorePhase::Complete),
-            RestoreStage::Failed { .. } => return Some(RestorePhase::Failed),
-            RestoreStage::Restoring { replaces, .. } => *replaces,
-        };
-        Some(match &self.cluster {
-            Cluster::Forming(cluster) | Cluster::Formed(cluster)
-                if Some(cluster.cluster_id) == replaces =>
-            {
-                RestorePhase::Staging
-            }
-            Cluster::Abandoning { .. } => RestorePhase::Stopping,
-            Cluster::Unborn => RestorePhase::Stopped,
-            Cluster::Forming(_) => RestorePhase::Bootstrapping,
-            Cluster::Formed(_) => RestorePhase::Joining,
-        })
     }
 }
 

@@ -1,0 +1,285 @@
+//! Checks the source of a restore or reseed, and decides when the members stop for it.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::transition::{self, Input, Request};
+use super::{fencing, rollback};
+use crate::changes::replacement;
+use crate::changes::restore::judging::{self, CurrentData};
+use crate::changes::restore::preview::{self, SafetyBackup};
+use crate::changes::restore::staging::{self, Verdict};
+use crate::changes::restore::{self, disk_space, saving, sources};
+use crate::health::{alarms, quorum};
+use crate::members::recipe;
+use crate::model::effect::Effect;
+use crate::model::record::{
+    Failures, Record, ReplacedData, Restore, RestoreSource, Seat,
+};
+use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
+
+/// How soon a wait for a member's report is looked at again.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Records the request to restore a backup.
+pub(crate) fn request_restore(record: &mut Record, backup: String, request: Request) {
+    transition::apply(record, Input::RequestRestore(backup, request));
+}
+
+/// Records the request to begin a new cluster with the data of a pod.
+pub(crate) fn request_reseed(record: &mut Record, pod: PodIndex, request: Request) {
+    let Some(identity) = record.ids_of(pod) else {
+        return;
+    };
+    if pod.is_leaving() {
+        replacement::cancel(record, pod.successor());
+    }
+    let source = RestoreSource::Member { pod, identity };
+    transition::apply(record, Input::RequestReseed(source, request));
+}
+
+/// Takes in the result of a backup's check. `since` names the restore, since another one may have overtaken it.
+pub(crate) fn record_check(
+    record: &mut Record,
+    since: Timestamp,
+    result: Result<RestoreSource, String>,
+) {
+    let is_awaited = record
+        .restore
+        .as_ref()
+        .is_some_and(|restore| restore.since == since && restore.awaits_check());
+    if !is_awaited {
+        return;
+    }
+    let input = match result {
+        Ok(source) => Input::SourceChecked(source),
+        Err(why) => transition::rejection(record, why),
+    };
+    transition::apply(record, input);
+}
+
+/// Has the scheduler check the backup, while the executors already stage it.
+pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
+    if !restore.without_saving {
+        staging::begin(draft);
+    }
+    let is_check = |effect: &Effect| matches!(effect, Effect::PrepareRestore { .. });
+    if draft.model.is_in_flight(is_check) {
+        return;
+    }
+    let is_formed = draft.record.cluster.is_formed();
+    draft.effects.push(Effect::PrepareRestore {
+        backup: restore.what.clone(),
+        must_save: restore.deletes_old,
+        // A cluster that has not formed has acknowledged nothing.
+        without_saving: restore.without_saving || !is_formed,
+        since: restore.since,
+    });
+    // A full check beforehand protects a cluster that could go on. Without any data, it only prolongs the outage.
+    let has_lost_all = is_formed
+        && preview::safety_backup(draft.model, &restore.fenced)
+            == SafetyBackup::Impossible;
+    if let Some(stored) = &mut draft.record.restore {
+        stored.unchecked = has_lost_all.then(|| restore.what.clone());
+    }
+}
+
+/// Stops the members for other data, unless something is in the way. Nothing has changed until then.
+pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
+    let awaits_reconciliation = |seat: &Seat| {
+        seat.runs()
+            && draft.model.task(seat.name()).is_none()
+            && !fencing::is_fenced(&restore.fenced, seat)
+    };
+    if draft.record.seats.values().any(awaits_reconciliation) {
+        return;
+    }
+    let is_formed = draft.record.cluster.is_formed();
+    let have_returned = is_formed && judging::who_serves(draft.model).is_some();
+    if restore.unchecked.is_some() && have_returned {
+        // Serving members must not stop for a backup that nobody has read.
+        transition::apply(&mut draft.record, Input::CheckAgain);
+        return;
+    }
+    let Some(replaced) = saving::of_current_cluster(draft, restore) else {
+        return;
+    };
+
+    let data = current_data(restore);
+    let gets_safety_backup =
+        is_formed && data == CurrentData::Saved && !replaced.copies.is_empty();
+    let is_saved = gets_safety_backup || restore.is_saved;
+    match validate(draft, restore, data, gets_safety_backup) {
+        Verdict::Wait => {}
+        Verdict::Fail(why) => {
+            transition::apply(&mut draft.record, Input::Fail(why));
+        }
+        Verdict::Stop => match awaited_member(draft, restore, data) {
+            Some(pod) if !is_saved => {
+                draft.service_waiting = Some(waits!(
+                    QuorumMayReturn,
+                    "{pod} has just been started, and may bring the quorum back. The current \
+                     data is not saved, so the restore waits some seconds"
+                ));
+                draft.wake_in(POLL_INTERVAL);
+            }
+            _ => stop(draft, restore, replaced, is_saved),
+        },
+    }
+}
+
+fn current_data(restore: &Restore) -> CurrentData {
+    match restore.source() {
+        _ if restore.is_saved => CurrentData::AlreadySaved,
+        Some(RestoreSource::Member { .. }) => CurrentData::Reseeded,
+        _ if restore.without_saving => CurrentData::Expendable,
+        _ => CurrentData::Saved,
+    }
+}
+
+/// The checks of the request once more, and those that need the executors' reports.
+fn validate(
+    draft: &mut Draft<'_>,
+    restore: &Restore,
+    data: CurrentData,
+    gets_safety_backup: bool,
+) -> Verdict {
+    match sources::validate_reseed(draft, restore) {
+        Verdict::Stop => {}
+        Verdict::Wait => {
+            draft.wake_in(POLL_INTERVAL);
+            return Verdict::Wait;
+        }
+        failure @ Verdict::Fail(_) => return failure,
+    }
+    if !draft.record.cluster.is_formed() {
+        return Verdict::Stop;
+    }
+    if let Err(refusal) = judging::validate_stop(draft.model, &restore.fenced, data) {
+        return Verdict::Fail(refusal.to_string());
+    }
+    if gets_safety_backup {
+        match staging::go_on(draft, &restore.fenced) {
+            Verdict::Stop => {}
+            unfinished => return unfinished,
+        }
+    }
+    disk_space::check(draft, restore)
+}
+
+/// A member that has just been launched, and with which the cluster may serve again in a moment.
+fn awaited_member(
+    draft: &Draft<'_>,
+    restore: &Restore,
+    data: CurrentData,
+) -> Option<PodIndex> {
+    if let Some(pod) = judging::may_bring_quorum_back(draft, restore) {
+        return Some(pod);
+    }
+    let may_serve = draft.record.cluster.is_formed()
+        && data != CurrentData::Reseeded
+        && judging::nobody_is_served(draft.model, &restore.fenced).is_err();
+    if !may_serve {
+        return None;
+    }
+    judging::awaiting_volume_check(draft.model).pop()
+}
+
+fn stop(
+    draft: &mut Draft<'_>,
+    restore: &Restore,
+    replaced: ReplacedData,
+    is_saved: bool,
+) {
+    let before = if draft.record.cluster.is_formed() {
+        data_from_before(draft)
+    } else {
+        restore.before.clone()
+    };
+    if let Some(stored) = &mut draft.record.restore {
+        (stored.before, stored.is_saved) = (before, is_saved);
+    }
+    saving::record_stop(draft, replaced, restore);
+    transition::apply(&mut draft.record, Input::StopMembers);
+    for seat in draft.record.seats.values_mut() {
+        seat.failures = Failures::default();
+    }
+}
+
+/// Voters with data, the one with the newest data first. Of several, the first pod comes last: it
+/// begins the new cluster, and deletes its old data.
+fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
+    let is_reseed = matches!(
+        draft.record.restore_source(),
+        Some(RestoreSource::Member { .. })
+    );
+    // Pods that leave the service are forgotten when their members have stopped.
+    let stays =
+        |index: &PodIndex| !index.is_leaving() && draft.model.target.wants(*index);
+    let pods = draft.record.seats.iter().filter(|(index, seat)| {
+        stays(index) && seat.wish.paused.is_none() && seat.votes()
+    });
+    let mut found: Vec<_> = pods
+        .filter_map(|(pod, _)| {
+            let position = match quorum::fresh_answer(draft.model, pod) {
+                Some(answer) if alarms::is_corrupt(answer) => return None,
+                Some(answer) if !is_reseed => (0, answer.raft_applied_index),
+                // An etcd that was started without a quorum never answers.
+                _ if is_reseed => sources::last_entry(draft.model, pod)
+                    .map(|end| (end.term, end.index))?,
+                _ => return None,
+            };
+            let identity = draft.record.ids_of(pod)?;
+            Some((position, pod, identity))
+        })
+        .collect();
+    found.sort_by_key(|(applied, pod, _)| Reverse((*applied, *pod)));
+    let source = |(_, pod, identity)| RestoreSource::Member { pod, identity };
+    found.into_iter().map(source).collect()
+}
+
+/// Rolls back if a majority cannot begin with the backup, as an operator can with `plan stop restore`.
+pub(super) fn give_up_if_hopeless(draft: &mut Draft<'_>, restore: &Restore) {
+    let Some(why) = why_hopeless(draft, restore) else {
+        return;
+    };
+    let why = format!("{why}. The cluster is rolled back to its data from before");
+    if !rollback::begin(&mut draft.record, &why) && restore.unchecked.is_some() {
+        // The full check says what is wrong with the backup, and `latest` moves on to another.
+        transition::apply(&mut draft.record, Input::CheckAgain);
+    }
+}
+
+/// Members that have begun may have served clients, so only the failures of the others count.
+fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
+    if !matches!(restore.source(), Some(RestoreSource::Backup { .. })) {
+        return None;
+    }
+    let (mut initial_members, mut failures) = (0, Vec::new());
+    for (pod, seat) in draft.record.seats.iter() {
+        let Some(member) = seat.membership.enrolled() else {
+            continue;
+        };
+        initial_members += 1;
+        if !member.started {
+            let own = recipe::failing(draft, pod).map(|why| format!("{pod}: {why}"));
+            failures.extend(own.or_else(|| saving::why_no_space(&draft.record)));
+        }
+    }
+    if initial_members - failures.len() >= quorum::majority(initial_members) {
+        return None;
+    }
+    // Usually all have the same reason.
+    failures.into_iter().next()
+}
+
+/// Completes the restore once all members have joined the new cluster.
+pub(super) fn complete_if_joined(draft: &mut Draft<'_>) {
+    let lacks_data = |pod| restore::lacks_data(draft.model, &draft.record, pod);
+    if !draft.wanted_pods().any(lacks_data) {
+        transition::apply(&mut draft.record, Input::AllJoined);
+    }
+}
