@@ -208,7 +208,8 @@ fn no_message_is_split() {
 fn the_planners_state_has_one_writer() {
     const HISTORY: &[&str] = &["health/history.rs"];
     // Decoding an older format, and converting times between the clocks, change no state.
-    const OWNERS: [(&str, &[&str]); 9] = [
+    const OWNERS: [(&str, &[&str]); 10] = [
+        ("unread_volumes", &["ledger/entries.rs"]),
         ("record.cluster", &["lifecycle/transition.rs"]),
         (
             "updating",
@@ -272,7 +273,9 @@ fn the_planners_state_has_one_writer() {
 
 /// Whether code without white space assigns to a field, borrows it mutably, or calls a method that changes it.
 fn writes(code: &str, field: &str) -> bool {
-    const METHODS: [&str; 7] = [
+    const METHODS: [&str; 9] = [
+        ".remove(",
+        ".retain(",
         ".choose(",
         ".clone_from(",
         ".take",

@@ -11,12 +11,10 @@ use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname};
-use crate::model::record::{
-    AbandonedPlacement, Fate, Placement, Record, StopCause, Uninstall,
-};
+use crate::model::record::{AbandonedPlacement, Placement, Record, StopCause, Uninstall};
 use crate::model::retries::Call;
 use crate::model::time::Timestamp;
-use crate::places::giving_back;
+use crate::places::{giving_back, release_guard};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -85,11 +83,9 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
     for index in draft.seat_names() {
         remove_pod(draft, index);
     }
-    for place in &mut draft.record.abandoned {
-        // While the place was kept, its offers were declined.
-        draft.wants_declined_offers |= place.fate != Fate::GiveBack;
-        place.fate = Fate::GiveBack;
-    }
+    // While a place was kept, its offers were declined.
+    draft.wants_declined_offers |=
+        release_guard::release_for_uninstall(&mut draft.record);
     giving_back::give_back_places(draft);
     leave_lost_agents(draft);
     let is_empty = draft.record.seats.is_empty() && draft.record.abandoned.is_empty();

@@ -22,8 +22,9 @@ use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{Fate, Record};
+use crate::model::record::Record;
 use crate::model::time::Timestamp;
+use crate::places::release_guard;
 use crate::view::plans;
 use crate::view::plans::{PhaseView, PlanView, Status, StepView};
 
@@ -220,15 +221,8 @@ fn go_on(model: &mut Model, part: &PlanPart) {
         return;
     }
     let kept = kept(&model.record, part);
-    model.record.unread_volumes.retain(|id| !kept.contains(id));
-    model
-        .record
-        .volume_faults
-        .retain(|id, _| !kept.contains(id));
-    for place in &mut model.record.abandoned {
-        if kept.contains(&place.placement.reservation_id) {
-            place.fate = Fate::GiveBack;
-        }
+    for volume in &kept {
+        release_guard::release_for_operator(&mut model.record, volume);
     }
     if awaits_approval(&assess(model), part) {
         changes::of(part.plan).approve(model);

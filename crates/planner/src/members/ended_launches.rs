@@ -7,7 +7,7 @@ use etcd_launch::PodIndex;
 
 use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
-use crate::model::record::{EndKind, Failures, PlacementStage};
+use crate::model::record::{Clearance, EndKind, Failures, PlacementStage};
 use crate::turn::draft::Draft;
 
 /// After a member has been healthy for this long, its failures are forgotten.
@@ -86,9 +86,9 @@ pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
         seat.deployed |= !seat.wish.restart_asked;
         if steady {
             seat.failures = Failures::default();
-            // Its executor would have reported kept data by now. That of 1.0.0 keeps none, and does not answer.
+            // The executor of 1.0.0 keeps no data, and does not answer.
             if let Some(id) = draft.record.reservation_of(index).cloned() {
-                draft.record.unread_volumes.remove(&id);
+                draft.record.clear_unread(&id, Clearance::Serving);
             }
         }
     }

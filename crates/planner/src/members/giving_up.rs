@@ -9,6 +9,7 @@ use crate::model::record::{
     ReplaceCause, VolumeFault, back_off,
 };
 use crate::places::placing::AVOIDED_IS_FORGOTTEN_AFTER;
+use crate::places::release_guard;
 use crate::turn::draft::Draft;
 
 /// The back-off step for an agent on which a place could not be reserved: 16 seconds, so
@@ -84,11 +85,11 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
         Membership::Learner(_) | Membership::Adding { .. } | Membership::Absent => false,
     };
     // A founder from an earlier attempt to form the cluster may have started there.
-    let fate = match has_voted || seat.notes().was_used {
+    let fate = if is_hung {
         // Its disk may hang, and so would the agent that deletes the volume.
-        _ if is_hung => Fate::KeepForOperator,
-        true => Fate::Keep,
-        false => Fate::GiveBack,
+        Fate::KeepForOperator
+    } else {
+        release_guard::fate_on_leaving(has_voted || seat.notes().was_used)
     };
     let is_drained = seat.duty.cause() == Some(ReplaceCause::Drain);
     if let Some(placement) = seat.placement.take() {

@@ -42,7 +42,7 @@ pub use authority::{Authority, Rotation, RotationStage};
 pub use duty::{Duty, Exchange, HowToReplace, NewPlace, Replace, ReplaceCause};
 pub(crate) use launch::back_off;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
-pub(crate) use ledger::{LedgerInput, Protection};
+pub(crate) use ledger::{Clearance, LedgerInput, Protection};
 pub(crate) use lifecycle::{Current, Lifecycle, Source, SwitchStep};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,

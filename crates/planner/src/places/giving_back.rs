@@ -6,7 +6,6 @@
 //! themselves, and no member is joining. Then the voters have every write that was ever
 //! confirmed. An offer that shows the place proves that its task has ended.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
@@ -16,9 +15,7 @@ use crate::health::{member_list, quorum};
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{OfferId, OperationId, ReservationId};
-use crate::model::record::{
-    AbandonedPlacement, Cluster, Fate, Membership, Protection, Record, Seat,
-};
+use crate::model::record::{AbandonedPlacement, Fate, Membership, Record};
 use crate::model::retries::{Call, OperationKind};
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -45,7 +42,16 @@ const REFUSE_FOR: Duration = Duration::from_secs(60);
 /// that are gone.
 pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     draft.record.forget_released_volumes();
-    note_what_can_be_missed(draft);
+    let is_undecided = |place: &AbandonedPlacement| place.fate == Fate::Keep;
+    if draft.record.abandoned.iter().any(is_undecided) {
+        let voters_have_all = voters_have_all(draft);
+        // While a place was kept, its offers were declined, so they are requested again.
+        draft.wants_declined_offers |= release_guard::approve_unneeded(
+            &mut draft.record,
+            &draft.model.target,
+            voters_have_all,
+        );
+    }
     let abandoned = std::mem::take(&mut draft.record.abandoned);
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
@@ -157,22 +163,8 @@ pub(crate) fn has_proved_itself(draft: &Draft<'_>, index: PodIndex) -> bool {
         && since.is_some_and(|since| draft.now().since(since) >= PROVED_AFTER)
 }
 
-/// Decides which old places are no longer needed. Every voter must have all confirmed
-/// writes. Then a pod that votes, or is not wanted any more, needs none of its old
-/// places. A pod that does not vote yet needs only the newest one. This stays true, since
-/// later writes are not in old places.
-fn note_what_can_be_missed(draft: &mut Draft<'_>) {
-    if draft
-        .record
-        .abandoned
-        .iter()
-        .all(|place| place.fate == Fate::GiveBack)
-    {
-        return;
-    }
-    // The cluster never had a quorum, and the founders' data is not used again.
-    let is_unborn =
-        draft.record.cluster == Cluster::Unborn && draft.record.restore.is_none();
+/// Whether the voters have every acknowledged write: all have proved themselves, and no member is joining.
+fn voters_have_all(draft: &Draft<'_>) -> bool {
     // A pod without a member may be waiting for resources. It needs no old place of
     // another pod.
     let nobody_is_joining = draft
@@ -180,37 +172,7 @@ fn note_what_can_be_missed(draft: &mut Draft<'_>) {
         .seats
         .values()
         .all(|seat| seat.votes() || seat.membership == Membership::Absent);
-    let is_formed = draft.record.cluster.is_formed();
-    let is_settled = is_formed && nobody_is_joining && unproved(draft).is_none();
-    if !is_unborn && !is_settled {
-        return;
-    }
-    let places = draft
-        .record
-        .abandoned
-        .iter()
-        .map(|it| &it.placement.reservation_id);
-    let unsaved: Vec<ReservationId> = places
-        .filter(|id| draft.record.protection(id) == Some(Protection::Unsaved))
-        .cloned()
-        .collect();
-    let (abandoned, pods) = (&mut draft.record.abandoned, &draft.record.seats);
-    let mut kept_for = BTreeSet::new();
-    // The newest place of a pod is last.
-    let undecided = |place: &&mut AbandonedPlacement| {
-        place.fate == Fate::Keep && !unsaved.contains(&place.placement.reservation_id)
-    };
-    for place in abandoned.iter_mut().rev().filter(undecided) {
-        let has_successor = pods.get(place.pod).is_some_and(Seat::votes);
-        // Until a pod votes again, its newest old place is kept for it.
-        let is_wanted = draft.model.target.wants(place.pod);
-        if is_unborn || has_successor || !is_wanted || !kept_for.insert(place.pod) {
-            place.fate = Fate::GiveBack;
-            // While the place was kept, its offers were declined, so they are requested
-            // again.
-            draft.wants_declined_offers = true;
-        }
-    }
+    draft.record.cluster.is_formed() && nobody_is_joining && unproved(draft).is_none()
 }
 
 fn is_being_given_back(draft: &Draft<'_>, reservation_id: &ReservationId) -> bool {

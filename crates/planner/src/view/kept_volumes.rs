@@ -80,7 +80,5 @@ fn release_remedy(record: &Record, pod: PodIndex) -> Remedy {
 }
 
 fn is_unread(record: &Record, place: &AbandonedPlacement) -> bool {
-    record
-        .unread_volumes
-        .contains(&place.placement.reservation_id)
+    record.is_unread(&place.placement.reservation_id)
 }

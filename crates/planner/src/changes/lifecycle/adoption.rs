@@ -125,11 +125,9 @@ fn begin(
     record.framework_user = Some(found.framework_user.clone());
     record.reserved_as.clone_from(&found.reserved_as);
     record.adopted = Some(now);
-    record.unread_volumes = found
-        .places
-        .iter()
-        .map(|place| place.placement.reservation_id.clone())
-        .collect();
+    for place in &found.places {
+        record.mark_unread(&place.placement.reservation_id);
+    }
     record.authentication_in_doubt = target.tls.has_certificates();
     transition::apply(&mut record, Input::VolumesFound(now));
     record

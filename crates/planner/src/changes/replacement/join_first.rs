@@ -17,6 +17,7 @@ use crate::model::record::{
     RestoreStage, Seat, StopCause,
 };
 use crate::places::giving_back;
+use crate::places::release_guard;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -82,8 +83,7 @@ fn remove_slot(model: &mut Model, pod: PodIndex) {
         return;
     };
     if let Some(placement) = new.placement {
-        let was_used = placement.notes.was_used;
-        let fate = if was_used { Fate::Keep } else { Fate::GiveBack };
+        let fate = release_guard::fate_on_leaving(placement.notes.was_used);
         let why = Cause::OldMemberStays.to_string();
         model.record.abandoned.push(AbandonedPlacement {
             superseded: new.superseded.clone(),

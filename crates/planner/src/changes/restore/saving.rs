@@ -16,7 +16,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::record::{
-    Cluster, DataCopy, Fate, LedgerInput, Lifecycle, PlacementStage, Record,
+    Clearance, Cluster, DataCopy, Fate, LedgerInput, Lifecycle, PlacementStage, Record,
     ReplacedData, Restore, RestoreSource, Seat, Upload, VolumeFault,
 };
 use crate::turn::draft::Draft;
@@ -137,7 +137,7 @@ pub(crate) fn record_stop(
         .filter(|id| data.copies.iter().all(|copy| copy.reservation_id != *id))
         .collect();
     for volume in &unread {
-        data.step(LedgerInput::Unread(volume), &mut record.unread_volumes);
+        record.step_entry(&mut data, LedgerInput::Unread(volume));
     }
     if !data.copies.is_empty() {
         record.replaced.push(data);
@@ -201,7 +201,7 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
     let Some(id) = record.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
         return;
     };
-    record.unread_volumes.remove(&id);
+    record.clear_unread(&id, Clearance::Reported);
     // After the loss of the state store, only the volumes know of it.
     for cluster_id in kept.iter().map(|it| it.owner.cluster_id) {
         if record.replaced.iter().all(|it| it.cluster_id != cluster_id) {
@@ -217,9 +217,7 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
             record.replaced.push(data);
         }
     }
-    for data in &mut record.replaced {
-        data.step(LedgerInput::Reported(&id, kept), &mut record.unread_volumes);
-    }
+    record.step_entries(|_| true, LedgerInput::Reported(&id, kept));
     rank_for_rollback(record);
 }
 
@@ -249,18 +247,17 @@ pub(crate) fn note_received(
     secret: &str,
     result: Result<(), String>,
 ) {
-    let mut all = model.record.replaced.iter_mut();
-    let Some(data) = all.find(|it| it.cluster_id == cluster_id) else {
+    let is_its = |data: &ReplacedData| data.cluster_id == cluster_id;
+    let Some(position) = model.record.replaced.iter().position(is_its) else {
         return;
     };
-    let (before, at) = (data.releases.len(), model.clock);
-    data.step(
-        match &result {
-            Ok(()) => LedgerInput::Saved(secret),
-            Err(why) => LedgerInput::NotSaved { secret, why, at },
-        },
-        &mut model.record.unread_volumes,
-    );
+    let (before, at) = (model.record.replaced[position].releases.len(), model.clock);
+    let input = match &result {
+        Ok(()) => LedgerInput::Saved(secret),
+        Err(why) => LedgerInput::NotSaved { secret, why, at },
+    };
+    model.record.step_entries(is_its, input);
+    let data = &model.record.replaced[position];
     // The copy of a fenced member turns up only after the source's position is forgotten.
     let mut former = model
         .record
@@ -282,9 +279,7 @@ pub(crate) fn note_received(
 
 /// `backup discard-kept-data`.
 pub(crate) fn discard(record: &mut Record) {
-    for data in record.replaced.iter_mut().filter(|data| !data.is_released) {
-        data.step(LedgerInput::Discarded, &mut record.unread_volumes);
-    }
+    record.step_entries(|data| !data.is_released, LedgerInput::Discarded);
 }
 
 /// The member whose data the cluster has formed from, until that restore is complete.
@@ -300,16 +295,10 @@ pub(crate) fn record_reseed(record: &mut Record) {
     let Some(source) = reseeded_from(record) else {
         return;
     };
-    for data in record
-        .replaced
-        .iter_mut()
-        .filter(|data| data.cluster_id == source.cluster_id)
-    {
-        data.step(
-            LedgerInput::Reseeded(source.member_id),
-            &mut record.unread_volumes,
-        );
-    }
+    record.step_entries(
+        |data| data.cluster_id == source.cluster_id,
+        LedgerInput::Reseeded(source.member_id),
+    );
 }
 
 /// The next step for all replaced data.
@@ -359,10 +348,7 @@ fn forget_deleted(record: &mut Record) {
                         && it.stage != PlacementStage::GivenUp
                 });
             if !exists {
-                data.step(
-                    LedgerInput::Lost(&copy.reservation_id),
-                    &mut record.unread_volumes,
-                );
+                record.step_entry(data, LedgerInput::Lost(&copy.reservation_id));
             }
         }
     }
@@ -466,16 +452,15 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
                 since: now,
                 copy: data.kept(&source),
             };
-            data.step(
-                LedgerInput::UploadBegan(&upload),
-                &mut draft.record.unread_volumes,
-            );
+            draft
+                .record
+                .step_entry(data, LedgerInput::UploadBegan(&upload));
         }
         None if is_early => {}
         None if set_former_volumes_apart(draft, data) => {
             draft.wake_in(Duration::from_secs(1))
         }
-        None => data.step(LedgerInput::NoSource(now), &mut draft.record.unread_volumes),
+        None => draft.record.step_entry(data, LedgerInput::NoSource(now)),
     }
 }
 
@@ -487,10 +472,7 @@ fn set_former_volumes_apart(draft: &mut Draft<'_>, data: &mut ReplacedData) -> b
         .filter(|id| pod_with(&draft.record, id).is_none())
         .collect();
     for volume in &former {
-        data.step(
-            LedgerInput::Unread(volume),
-            &mut draft.record.unread_volumes,
-        );
+        draft.record.step_entry(data, LedgerInput::Unread(volume));
     }
     !former.is_empty()
 }
@@ -505,10 +487,7 @@ fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
         .session()
         .is_some_and(|it| it.since > upload.since)
     {
-        return data.step(
-            LedgerInput::UploadCancelled,
-            &mut draft.record.unread_volumes,
-        );
+        return draft.record.step_entry(data, LedgerInput::UploadCancelled);
     }
     let why = match reader(draft, &upload.from) {
         None => "the task that uploaded it has ended or is unreachable".to_owned(),
@@ -523,14 +502,10 @@ fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
         },
     };
     let secret = &upload.secret.clone();
-    data.step(
-        LedgerInput::NotSaved {
-            secret,
-            why: &why,
-            at: draft.now(),
-        },
-        &mut draft.record.unread_volumes,
-    );
+    let (why, at) = (&why, draft.now());
+    draft
+        .record
+        .step_entry(data, LedgerInput::NotSaved { secret, why, at });
 }
 
 fn state<'m>(model: &'m Model, pod: PodIndex, upload: &Upload) -> Option<&'m JobState> {
@@ -569,7 +544,7 @@ pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
     let mut copies = record.replaced.iter().flat_map(|it| &it.copies);
     record
         .reservation_of(pod)
-        .is_some_and(|id| record.unread_volumes.contains(id))
+        .is_some_and(|id| record.is_unread(id))
         || copies.any(|it| {
             it.found.is_none() && Some(&it.reservation_id) == record.reservation_of(pod)
         })

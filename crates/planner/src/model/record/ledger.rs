@@ -15,6 +15,8 @@ use super::{DataCopy, Failures, ReplacedData, Upload};
 use crate::model::offer::ReservationId;
 use crate::model::time::Timestamp;
 
+pub(crate) use entries::Clearance;
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LedgerInput<'a> {
     /// All that a volume keeps, of any cluster.
@@ -51,7 +53,7 @@ pub(crate) enum Protection {
     Unread,
 }
 
-pub(super) fn protection(
+fn protection(
     replaced: &[ReplacedData],
     unread: &BTreeSet<ReservationId>,
     volume: &ReservationId,
@@ -100,11 +102,7 @@ impl ReplacedData {
     }
 
     /// The only writer. All replaced clusters share `unread`, which outlives them.
-    pub(crate) fn step(
-        &mut self,
-        input: LedgerInput<'_>,
-        unread: &mut BTreeSet<ReservationId>,
-    ) {
+    fn step(&mut self, input: LedgerInput<'_>, unread: &mut BTreeSet<ReservationId>) {
         match input {
             LedgerInput::Reported(volume, kept) => {
                 unread.remove(volume);
@@ -296,5 +294,6 @@ fn rank(copy: &KeptData) -> (u64, u64) {
     (copy.log_end.term, copy.log_end.index)
 }
 
+mod entries;
 #[cfg(test)]
 mod search;

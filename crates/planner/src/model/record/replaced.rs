@@ -4,7 +4,6 @@ use etcd_launch::volume_jobs::{KeptData, Release};
 use etcd_launch::{ClusterId, ClusterToken, Founder, LogPosition, MemberId};
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{self, Protection};
 use super::{Failures, Record};
 use crate::model::offer::ReservationId;
 use crate::model::time::Timestamp;
@@ -94,11 +93,5 @@ impl Record {
     /// Replaced data that is only on volumes.
     pub fn unsaved(&self) -> impl Iterator<Item = &ReplacedData> {
         self.replaced.iter().filter(|it| !it.is_released)
-    }
-
-    /// Why the ledger needs the volume of this reservation.
-    pub(crate) fn protection(&self, id: &ReservationId) -> Option<Protection> {
-        ledger::protection(&self.replaced, &self.unread_volumes, id)
-            .filter(|_| self.uninstall.is_none())
     }
 }

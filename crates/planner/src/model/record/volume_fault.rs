@@ -83,9 +83,7 @@ impl Record {
     }
 
     pub(crate) fn forget_released_volumes(&mut self) {
-        let mut unread = std::mem::take(&mut self.unread_volumes);
-        unread.retain(|id| self.has_reservation(id) && self.uninstall.is_none());
-        self.unread_volumes = unread;
+        self.forget_unread();
         let mut faults = std::mem::take(&mut self.volume_faults);
         faults.retain(|id, _| self.has_reservation(id));
         self.volume_faults = faults;
