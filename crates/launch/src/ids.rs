@@ -49,6 +49,13 @@ impl PodIndex {
         format!("{}-node", self.successor())
     }
 
+    /// The name of a task that only reads one of the pod's volumes. It differs from a member's, so that it gets no DNS
+    /// name of one and is never adopted.
+    #[must_use]
+    pub fn reader_name(self) -> String {
+        format!("{}-reader", self.successor())
+    }
+
     /// The pod for a task name such as `etcd-2-node`.
     pub fn of_task_name(name: &str) -> Option<Self> {
         name.strip_suffix("-node")?.parse().ok()
@@ -100,6 +107,22 @@ impl FromStr for PodIndex {
 pub struct PodGeneration(pub u64);
 
 impl PodGeneration {
+    /// No member's generation counts this far.
+    const FIRST_READER: u64 = 1 << 48;
+
+    /// The generation of a reader task, which reports and exports an idle volume and starts no member. `random` tells its
+    /// reports from those of the pod's other readers.
+    #[must_use]
+    pub fn of_reader(random: u32) -> Self {
+        PodGeneration(Self::FIRST_READER + u64::from(random))
+    }
+
+    /// Whether this is the generation of a reader task.
+    #[must_use]
+    pub fn is_reader(self) -> bool {
+        self.0 >= Self::FIRST_READER
+    }
+
     /// The generation after this one.
     #[must_use]
     pub fn next(self) -> Self {

@@ -195,6 +195,14 @@ impl Worker<'_> {
     }
 
     async fn export(&self, job: Export) -> Result<(), JobState> {
+        if let Some(copy) = job.copy.filter(|_| self.spec.generation.is_reader()) {
+            let (spec, data) = (self.spec.clone(), self.directories.data.clone());
+            spawn_blocking(move || kept_data::set_aside_for_export(&spec, &data, &copy))
+                .await
+                .map_err(io::Error::other)
+                .flatten()
+                .map_err(|error| headroom::failed(error.into()))?;
+        }
         let former = match &job.copy {
             Some(copy) => kept_data::find(&self.directories.data, copy),
             None => volume::data_of(&self.directories.data, &job.owner),
@@ -252,7 +260,15 @@ impl Worker<'_> {
             let (data, request) =
                 (self.directories.data.clone(), requests.borrow().clone());
             let own = self.spec.identity.clone();
+            let reader = self.spec.generation.is_reader().then(|| self.spec.clone());
             let kept = spawn_blocking(move || {
+                if let Some(spec) = reader {
+                    // In this order, a copy that is just being set aside is never left out.
+                    let in_place = kept_data::in_place(&spec, &data)?;
+                    let mut all = release_and_list(&data, &request)?;
+                    all.extend(in_place.filter(|in_place| !all.contains(in_place)));
+                    return Ok(Some(all));
+                }
                 // The guard file is ours once all former data is set aside.
                 let guard = volume::read_guard(&data)?;
                 let is_settled = guard.is_some_and(|it| {

@@ -97,6 +97,12 @@ pub(crate) async fn run_with_findings(
         let (fault, refusal) = error.into_report();
         reporter.report_with(Phase::Refused(refusal), ReportDetails::of(fault));
     };
+    if spec.generation.is_reader() {
+        return match read_volume(data, reporter, stop).await {
+            Ok(exit) => reporter.report(Phase::Stopped { exit }),
+            Err(error) => refuse(error),
+        };
+    }
     let named;
     let (spec, unknown) = match spec.identity.is_unknown() {
         false => (spec, None),
@@ -138,6 +144,24 @@ pub(crate) async fn run_with_findings(
         }
         Err(error) => refuse(error),
     }
+}
+
+/// A reader task starts no etcd. It says whose data is in place, if anybody's, and then only serves the volume's jobs.
+async fn read_volume(
+    data: &Path,
+    reporter: &impl Reporter,
+    mut stop: watch::Receiver<Option<StopAsked>>,
+) -> Result<String, MemberError> {
+    if !files::exists(data)? {
+        return Err(data_gate::missing_directory().into());
+    }
+    reporter.report(match volume::read_guard(data)? {
+        Some(guard) => volume::held(data, &guard)?,
+        None => Phase::Paused,
+    });
+    // Without a sender, the executor is ending anyway.
+    let _ = stop.wait_for(Option::is_some).await;
+    Ok(NOT_STARTED.to_owned())
 }
 
 /// The scheduler has lost its state, and only the volume tells which member has to go on there.

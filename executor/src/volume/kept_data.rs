@@ -53,6 +53,31 @@ pub(crate) fn wanted(
     }))
 }
 
+/// The data in place as a reader task reports it: as it would be marked if it were set aside now.
+pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<KeptData>> {
+    let Some(guard) = volume::read_guard(data)? else {
+        return Ok(None);
+    };
+    let owner = SupersededIdentity {
+        cluster_id: guard.identity.cluster_id,
+        member_id: guard.identity.member_id,
+    };
+    wanted(spec, data, owner)
+}
+
+/// Sets the data in place aside, if it is this copy. An export applies the WAL as a cluster of one member, so no member
+/// may ever start on that directory again.
+pub(crate) fn set_aside_for_export(
+    spec: &LaunchSpec,
+    data: &Path,
+    copy: &KeptData,
+) -> io::Result<()> {
+    if in_place(spec, data)? == Some(*copy) {
+        volume::set_aside_marked(data, &copy.owner, Some(*copy))?;
+    }
+    Ok(())
+}
+
 /// The directory of this very copy.
 pub(crate) fn find(data: &Path, copy: &KeptData) -> Option<PathBuf> {
     let mut directories = volume::directories_set_aside(data).ok()?.into_iter();

@@ -102,6 +102,25 @@ fn the_data_of_an_unknown_member_is_told() {
     assert_eq!(picture(&sandbox.data()), before);
 }
 
+#[test]
+fn a_reader_starts_no_etcd_and_changes_nothing() {
+    let (sandbox, spec) = stopped_member("paused-5");
+    let before = picture(&sandbox.data());
+    // Not even with the member's own identity, and without a pause.
+    let reader = LaunchSpec {
+        generation: etcd_launch::PodGeneration::of_reader(1),
+        ..spec.clone()
+    };
+    let mut executor = Executor::start(&sandbox, &reader);
+    let member = executor.wait_for("it says whose data is there", |phase| match phase {
+        Phase::Holds { member_id, .. } => Some(*member_id),
+        _ => None,
+    });
+    assert_eq!(member, spec.identity.member_id);
+    executor.stop();
+    assert_eq!(picture(&sandbox.data()), before);
+}
+
 /// An etcd that an operator runs in the container. Killed when dropped.
 struct ByHand(Child);
 
