@@ -127,6 +127,8 @@ pub enum Action {
     CheckNetwork,
     /// Adds a Mesos agent.
     AddAgent,
+    /// `backup create --retained`
+    SaveVolume { pod: Pod },
     /// One of another release.
     #[serde(other)]
     Unknown,
@@ -243,6 +245,7 @@ impl Action {
             Action::CreateBackup => Cli("backup create".to_owned()),
             Action::VerifyBackup => Cli("backup verify latest".to_owned()),
             Action::DiscardKeptData => Cli("backup discard-kept-data".to_owned()),
+            Action::SaveVolume { pod } => Cli(format!("backup create --retained {pod}")),
             Action::FreeSpace => Cli("defragment --free-space".to_owned()),
             Action::Plan {
                 command,

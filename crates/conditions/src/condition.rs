@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{Category, Code, Pod, Remedy, explanation};
+use crate::{Candidate, Category, Code, Pod, Remedy, explanation};
 
 /// How much a condition matters.
 #[derive(
@@ -158,6 +158,9 @@ pub struct Condition {
     pub details: Vec<String>,
     /// What to do, in order.
     pub remedies: Vec<Remedy>,
+    /// For an outage of the cluster, the copies of its data that are left, the newest first. Absent before 1.6.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<Candidate>,
 }
 
 impl Condition {
@@ -176,6 +179,7 @@ impl Condition {
             cause: cause.into(),
             details: Vec::new(),
             remedies: Vec::new(),
+            candidates: Vec::new(),
         }
     }
 

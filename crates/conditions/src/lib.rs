@@ -4,6 +4,7 @@
 //! list. Code reads the typed parts. The texts are only for people.
 
 mod action;
+mod candidate;
 mod code;
 mod condition;
 mod deadline;
@@ -11,6 +12,7 @@ mod pod;
 mod remedy;
 
 pub use action::{Action, PlanCommand, Report};
+pub use candidate::Candidate;
 pub use code::{Category, Code, Declaration, Progress};
 pub use condition::{Condition, Severity, Subject, Verdict};
 pub use deadline::Deadline;
