@@ -1,10 +1,12 @@
 //! From `latest`, a time or a revision to the files that have its data.
 
+use std::collections::BTreeSet;
+
 use etcd_api::backup_id::Point;
 
 use super::ancestry::Relation;
 use super::coverage::describe_gap;
-use super::{Catalog, Defect, Entry, RecoveryPoint, TimelineId, View, utc};
+use super::{BackupKind, Catalog, Defect, Entry, RecoveryPoint, TimelineId, View, utc};
 use crate::Manifest;
 use crate::store::Segment;
 use crate::timeline::{Range, Timeline};
@@ -300,6 +302,27 @@ impl Catalog {
     #[must_use]
     pub fn newest_of_current(&self) -> Option<Latest> {
         Some(self.with_omissions(self.latest_of_lost(&self.current()?.id)?))
+    }
+
+    /// The point that goes furthest in each cluster, and when a regular backup last showed that cluster serving.
+    ///
+    /// A safety backup counts for the point. It has no such time, since it is taken when the next cluster runs.
+    #[must_use]
+    pub fn best_of_each_cluster(&self) -> Vec<(RecoveryPoint, Option<u64>)> {
+        let entries = self.listing.backups.iter();
+        let clusters: BTreeSet<&TimelineId> = entries
+            .filter_map(|entry| entry.timeline.as_ref())
+            .collect();
+        let best_of = |cluster: &TimelineId| {
+            let point = self.furthest(cluster, View::Stored, i64::MAX, &|entry| {
+                self.may_be_intact(entry)
+            })?;
+            let regular = self
+                .backups_of(cluster)
+                .filter(|entry| entry.kind == BackupKind::Regular);
+            Some((point, regular.map(|entry| entry.manifest.begun_at_ms).max()))
+        };
+        clusters.into_iter().filter_map(best_of).collect()
     }
 
     fn furthest(
