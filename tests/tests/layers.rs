@@ -210,7 +210,7 @@ fn the_planners_state_has_one_writer() {
     // Decoding an older format, and converting times between the clocks, change no state.
     const OWNERS: [(&str, &[&str]); 10] = [
         ("unread_volumes", &["ledger/entries.rs"]),
-        ("record.cluster", &["lifecycle/transition.rs"]),
+        ("cluster", &["lifecycle/transition.rs"]),
         (
             "updating",
             &[

@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
 use crate::changes::lifecycle::transition::Request;
-use crate::changes::lifecycle::{adoption, switching};
+use crate::changes::lifecycle::{adoption, comparison, readers, reseed, switching};
 use crate::changes::update::trial;
 use crate::changes::{
     agents, authentication, defragment, pause, replacement, restart, restore, uninstall,
@@ -64,7 +64,8 @@ impl Model {
                 };
             }
             Event::AuthorityRestored(authority) if !self.record.has_begun() => {
-                self.record.authority = authority
+                self.record.authority = authority;
+                self.inventory.has_restored_cas = true;
             }
             Event::Adopted(_) | Event::AuthorityRestored(_) => {}
             Event::NotAdopted(why) => adoption::note_not_adopted(self, why),
@@ -74,6 +75,13 @@ impl Model {
             }
             Event::OperationStatus(status) => self.note_operation(status, now),
             Event::Agents(agents) => {
+                let known = self.observed.agents.as_ref();
+                if agents
+                    .iter()
+                    .any(|agent| known.is_none_or(|known| !known.contains_key(&agent.id)))
+                {
+                    self.inventory.grown_at = now;
+                }
                 let agents = agents.into_iter().map(|facts| (facts.id.clone(), facts));
                 self.observed.agents = Some(agents.collect());
                 self.follow_listed_agents(now);
@@ -103,6 +111,9 @@ impl Model {
             Event::Tried(answer) => trial::note_answer(self, answer),
             Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
             Event::HealthReported(report) => self.note_health(report),
+            Event::VolumeTold(report) if report.generation.is_reader() => {
+                readers::record_report(self, *report)
+            }
             Event::VolumeTold(report) => restore::jobs::note_report(self, *report),
             Event::ReplacedDataReceived {
                 cluster_id,
@@ -194,11 +205,12 @@ impl Model {
                     fenced,
                     ..Request::default()
                 };
-                switching::request_reseed(&mut self.record, pod, request);
+                reseed::request(self, pod, request);
             }
             Event::KeptDataDiscarded => restore::saving::discard(&mut self.record),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }
+        comparison::record_clusters(self);
         client_impact::note_addresses(&mut self.record);
         self.give_up_fenced(now);
         replacement::stuck_learner::note_progress(self, now);
@@ -478,9 +490,10 @@ impl Model {
         self.observed.seats.retain(|id, _| is_of_seat(id));
         self.observed.volumes_seen.retain(|id, _| is_of_seat(id));
         history::record_pass(self);
+        adoption::record_pass(self);
         deadlines::record_pass(self, decision.waiting, decision.service_waiting);
         retries::forget_finished(self);
-        decision
+        let effects = decision
             .effects
             .into_iter()
             .map(|effect| {
@@ -489,11 +502,14 @@ impl Model {
                 self.note_issued(id, &effect, now);
                 (id, effect)
             })
-            .collect()
+            .collect();
+        readers::record_pass(self);
+        effects
     }
 
     fn note_issued(&mut self, id: EffectId, effect: &Effect, now: Timestamp) {
         retries::record_issued(self, effect);
+        readers::record_issued(self, effect);
         match effect {
             Effect::Accept { offer_id, .. } | Effect::Release { offer_id, .. } => {
                 self.observed.offers.remove(offer_id);
@@ -534,7 +550,12 @@ impl Model {
             Effect::TryRecipe { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
             }
-            Effect::AskVolume { pod, .. } => {
+            Effect::AskVolume {
+                pod, executor_id, ..
+            } if self
+                .running(*pod)
+                .is_some_and(|launch| launch.executor_id == *executor_id) =>
+            {
                 self.see(*pod, |it| it.volume_asked = Some(now))
             }
             Effect::RenewCertificates { pod, .. } => {

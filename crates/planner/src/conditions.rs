@@ -15,21 +15,21 @@ mod waiting;
 
 use std::collections::BTreeMap;
 
-use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Remedy, Subject};
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Remedy};
 use etcd_launch::PodIndex;
 
 use crate::changes::corruption;
-use crate::changes::restore::sources;
+use crate::changes::lifecycle::{advice, candidates};
 use crate::commands::judging::Command;
-use crate::health::{alarms, assess, clocks, planned, quorum_loss};
+use crate::health::{alarms, assess, clocks, planned};
 use crate::model::Model;
-use crate::model::adoption::NotAdopted;
+use crate::model::adoption::{self, NotAdopted};
 use crate::model::assessment::Assessment;
 use crate::model::observed::MesosLink;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
-use crate::model::record::{HowToReplace, Lifecycle, NewPlace, Restore};
+use crate::model::record::{HowToReplace, Lifecycle, NewPlace};
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, risks};
 use crate::words::WaitingReason;
@@ -58,6 +58,11 @@ pub fn all(
                 "connecting to a Mesos master",
             ))
         }
+        Some(WaitingReason::NotAdopted {
+            why: NotAdopted::NoAuthorities(framework),
+        }) if model.inventory.has_restored_cas => {
+            Some(adoption::silent_with_restored_cas(framework))
+        }
         reason => reason.and_then(of_service),
     });
     let unmanaged = earlier_members(model);
@@ -81,7 +86,7 @@ pub fn all(
         conditions.extend(evidence::disputed_member_list(model));
         conditions.extend(settings::conditions(model));
         conditions.extend(risks::conditions(model));
-        conditions.extend(kept_volumes::conditions(&model.record));
+        conditions.extend(kept_volumes::conditions(model));
     }
     conditions.extend(refusals::conditions(model));
     let of_pods = waiting
@@ -151,36 +156,52 @@ fn earlier_members(model: &Model) -> Option<Condition> {
 
 /// What keeps the cluster as a whole from taking writes.
 fn of_cluster(model: &Assessment<'_>) -> Vec<Condition> {
-    let outage = quorum_loss::total_loss(model, sources::remedies)
-        .or_else(|| quorum_loss::unplanned_outage(model, sources::remedies));
-    let mut conditions =
-        Vec::from_iter(outage.map(|outage| with_resume(model, outage.condition())));
+    let outage =
+        advice::outage(model).map(|outage| with_resume(model, outage.condition()));
+    let mut conditions = Vec::from_iter(outage.map(|outage| match outage.code {
+        Code::NoQuorum => candidates::attach(model, outage),
+        _ => outage,
+    }));
     conditions.extend(alarms::full_databases(model, &model.record));
     conditions.extend(corruption::difference(model));
     if !corruption::corrupt_members(model).is_empty() {
         let cause = "etcd has raised the alarm CORRUPT, and refuses writes";
         conditions.push(Condition::of_service(Code::CorruptAlarm, cause));
     }
-    if !model.record.cluster.is_formed() {
-        let is_restoring = model.record.is_restoring();
-        let restore = model.record.restore.as_ref();
-        let cause = if restore.is_some_and(Restore::is_rollback) {
-            "the members restart to roll a restore back"
-        } else if is_restoring {
-            "the members restart for a restore"
-        } else {
-            "no cluster yet"
-        };
-        let restore = Action::Restore {
-            backup: "BACKUP".to_owned(),
-            without_saving: false,
-        };
-        let remedy = matches!(model.record.lifecycle(), Lifecycle::AwaitingSource(_))
-            .then(|| Remedy::command("It waits for a backup. Start", restore));
-        conditions
-            .push(Condition::new(Code::NoCluster, Subject::Service, cause).with(remedy));
-    }
+    conditions.extend(without_cluster(model));
     conditions
+}
+
+/// What the service does while it has no cluster.
+fn without_cluster(model: &Model) -> Option<Condition> {
+    let cause = match model.record.lifecycle() {
+        Lifecycle::Adopting
+        | Lifecycle::Running
+        | Lifecycle::Staging(..)
+        | Lifecycle::Joining => {
+            return None;
+        }
+        Lifecycle::Absent if model.observed.not_adopted.is_some() => {
+            "the members of an earlier service are down"
+        }
+        Lifecycle::Absent if !model.record.has_begun() && model.session().is_none() => {
+            "the scheduler has no state, and has yet to look for earlier members"
+        }
+        Lifecycle::Absent | Lifecycle::Bootstrapping | Lifecycle::AbandoningBootstrap => {
+            "no cluster yet"
+        }
+        Lifecycle::Switching(_) | Lifecycle::CheckingSource(_) => {
+            "the members restart for a restore"
+        }
+        Lifecycle::RollingBack(_) => "the members restart to roll a restore back",
+        Lifecycle::AwaitingSource(_) => {
+            let cause = "a restore has failed after the members had stopped for it";
+            let failed = Condition::of_service(Code::NoCluster, cause)
+                .with(advice::remedies(model));
+            return Some(candidates::attach(model, failed));
+        }
+    };
+    Some(Condition::of_service(Code::NoCluster, cause))
 }
 
 /// A paused member is the vote that is easiest to bring back.

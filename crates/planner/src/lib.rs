@@ -8,7 +8,7 @@
 //!
 //! `plan.rs` has the order of one turn. The other files are in rooms. A file uses only
 //! its own room and the rooms below: `commands`, `view`, `changes`, `procedure`, `members`,
-//! `places`, `floor`, `health`, `turn`, `words`, `model`.
+//! `places`, `floor`, `copies`, `health`, `turn`, `words`, `model`.
 
 #![forbid(unsafe_code)]
 
@@ -19,6 +19,7 @@ mod apply;
 pub mod changes;
 pub mod commands;
 pub mod conditions;
+mod copies;
 pub mod cycle;
 mod floor;
 pub mod health;
@@ -31,7 +32,7 @@ mod procedure;
 pub mod turn;
 pub mod view;
 
-pub use changes::lifecycle::adoption::adopt;
+pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
 pub use changes::update::rolling::restart_order;
 pub use commands::plan_commands;
 pub use health::{alarms, quorum};

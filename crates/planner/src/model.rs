@@ -39,6 +39,7 @@ pub mod effect;
 pub mod event;
 pub mod evidence;
 pub(crate) mod interruptions;
+pub mod inventory;
 pub mod member_status;
 pub mod observation;
 pub mod observed;
@@ -94,6 +95,8 @@ pub struct Model {
     pub(crate) restore_candidate: Option<(u32, record::RestoreSource)>,
     /// When each source last proved something.
     pub(crate) evidence: evidence::Evidence,
+    /// What is known of backups and idle volumes.
+    pub(crate) inventory: inventory::Inventory,
 }
 
 impl Model {
@@ -115,6 +118,7 @@ impl Model {
             links_lost: BTreeMap::new(),
             restore_candidate: None,
             evidence: evidence::Evidence::default(),
+            inventory: inventory::Inventory::default(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
+use crate::changes::lifecycle::readers;
 use crate::changes::verification;
 use crate::members::{launching, reconciling};
 use crate::model::effect::Effect;
@@ -147,6 +148,11 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
     } else {
         Appetite::Nothing
     };
+    let for_readers = if readers::wants_offers(draft) {
+        Appetite::OwnResources
+    } else {
+        Appetite::Nothing
+    };
     let for_what_is_kept = if draft.keeps_offers {
         Appetite::Soon
     } else {
@@ -178,7 +184,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
                 Appetite::Nothing
             }
         })
-        .chain([for_leaving, for_verification, for_what_is_kept])
+        .chain([for_leaving, for_verification, for_readers, for_what_is_kept])
         .max()
         .unwrap_or(Appetite::Nothing)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::changes::lifecycle::{self, bootstrap, newest_data};
+use crate::changes::lifecycle::{self, bootstrap, comparison, readers};
 use crate::changes::update::rolling;
 use crate::changes::{
     self, authentication, corruption, decommission, defragment, downgrade, pause,
@@ -82,7 +82,7 @@ fn report_without_master(draft: &mut Draft<'_>, why: &str) {
 /// First, so that every later phase sees what has happened to the pods.
 fn update_record(draft: &mut Draft<'_>) {
     reinstatement::reinstate_members(draft);
-    newest_data::choose(draft);
+    comparison::advance(draft);
     recipe::adopt_recipes(draft);
     update::failure::clear_outdated(draft);
     // This comes before a lost founder is noticed, so that a cluster with quorum is never
@@ -152,11 +152,12 @@ fn maintain_databases(draft: &mut Draft<'_>) {
     alarms::explain_full_databases(draft);
 }
 
-/// Last, since the earlier phases decide who is launched, and with what. Members come before a verification.
+/// Last, since the earlier phases decide who is launched, and with what. Members come before readers and a verification.
 fn use_offers(draft: &mut Draft<'_>) {
     placing::place_pods(draft);
     bootstrap::begin(draft);
     launching::launch_pods(draft);
     update::failure::reject_failed_resizes(draft);
+    readers::advance(draft);
     verification::launch(draft);
 }

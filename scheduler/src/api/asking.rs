@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use etcd_launch::PodIndex;
+use etcd_planner::changes::restore::retained::SaveError;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::ApiState;
 use super::refusal::Refusal;
-use crate::state::commands::{Actor, Command, Order};
+use crate::state::commands::{Actor, Command, Order, SaveOrder};
 use crate::state::freshness;
 
 /// The loop takes a command within milliseconds, storing included.
@@ -47,12 +49,32 @@ async fn send(
         is_preview,
         reply,
     };
-    state.commands.try_send(order).map_err(|why| match why {
+    Ok(exchange(&state.commands, order, answered).await??)
+}
+
+/// Asks for the retained volumes of a pod to be saved.
+pub(crate) async fn save_volumes(
+    state: &ApiState,
+    by: Actor,
+    pod: PodIndex,
+) -> Result<Result<String, SaveError>, Refusal> {
+    state.agent_list.renew().await;
+    let (reply, answered) = oneshot::channel();
+    let order = SaveOrder { by, pod, reply };
+    exchange(&state.backups.context.volume_orders, order, answered).await
+}
+
+async fn exchange<Request, Answer>(
+    queue: &mpsc::Sender<Request>,
+    request: Request,
+    answered: oneshot::Receiver<Answer>,
+) -> Result<Answer, Refusal> {
+    queue.try_send(request).map_err(|why| match why {
         TrySendError::Full(_) => Refusal::TooManyCommands,
         TrySendError::Closed(_) => Refusal::Stopping,
     })?;
     match tokio::time::timeout(LOOP_ANSWERS_WITHIN, answered).await {
-        Ok(Ok(answer)) => Ok(answer?),
+        Ok(Ok(answer)) => Ok(answer),
         Ok(Err(_)) => Err(Refusal::Stopping),
         Err(_) => Err(Refusal::Unconfirmed(LOOP_ANSWERS_WITHIN.as_secs())),
     }

@@ -48,6 +48,7 @@ mod pods;
 mod progress;
 pub(crate) mod refusal;
 mod reservations;
+mod retained_volumes;
 pub(crate) mod routes;
 pub mod snapshot;
 mod state;
@@ -176,6 +177,10 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .get("/v1/status", status::status)
         .get("/v1/diagnostic", diagnostic::show)
         .get("/v1/pod/{pod}/logs", logs::show)
+        .post(
+            "/v1/pod/{pod}/retained-volumes/save",
+            retained_volumes::save,
+        )
         .get("/v1/tls", certificates::status)
         .get("/v1/tls/authority", certificates::authority)
         .get("/v1/tls/authorities", certificates::sealed)

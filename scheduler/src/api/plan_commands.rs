@@ -19,7 +19,7 @@ use etcd_planner::plans::PlanView;
 use super::access::judge_scope;
 use super::plans::{DEPLOY, plan_info};
 use super::refusal::{Answer, Refusal, Refused};
-use super::{ApiState, answer, deploy_plan, orders};
+use super::{ApiState, answer, asking, deploy_plan, orders};
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 
@@ -50,8 +50,14 @@ pub(crate) async fn command(
     Query(selection): Query<Selection>,
     body: Bytes,
 ) -> Answer {
-    let (mut command, message) =
+    let (mut command, message, is_dry_run) =
         understand(&state.published(), scope, &named, &selection, &body)?;
+    if is_dry_run {
+        asking::preview(&state, by, command).await?;
+        let message =
+            "Dry run: the command would be accepted. Nothing was changed.".to_owned();
+        return Ok(answer::ok(&Message { message }));
+    }
     let mut fetched = None;
     if let Command::Restore { backup, .. } = &mut command
         && backup.contains("://")
@@ -99,14 +105,14 @@ async fn send(
     result
 }
 
-/// The command, and the answer if it is accepted.
+/// The command, the answer if it is accepted, and whether it is only to be checked.
 fn understand(
     published: &Published,
     scope: Who,
     named: &Named,
     selection: &Selection,
     body: &[u8],
-) -> Result<(Command, String), Refused> {
+) -> Result<(Command, String, bool), Refused> {
     let Some(verb) = PlanVerb::parse(&named.command) else {
         let words = PlanVerb::ALL.map(PlanVerb::as_str).join(", ");
         return Err(Refusal::NoSuchPlanCommand(named.command.clone(), words).into());
@@ -115,7 +121,7 @@ fn understand(
     let found = found.and_then(|view| Some((view, PlanName::parse(view.name)?)));
     let (view, plan) = found.ok_or_else(|| super::plans::no_such_plan(&named.plan))?;
     let part = selected(&published.target.service, view, plan, selection)?;
-    let mut asks_for = None;
+    let (mut asks_for, mut is_dry_run) = (None, false);
     let message = match verb {
         PlanVerb::Start => {
             let bad =
@@ -123,6 +129,7 @@ fn understand(
             let parameters = read_parameters(body).map_err(bad)?;
             let given = request_to_start(plan, &parameters).map_err(bad)?;
             asks_for = Some(orders::command(&given).map_err(bad)?);
+            is_dry_run = given.is_set(arg::DRY_RUN);
             judge_scope(scope, given.ask.who)?;
             let parameters = serde_json::json!(parameters);
             format!("start {} with parameters: {parameters}", named.plan)
@@ -146,7 +153,7 @@ fn understand(
         _ => part,
     };
     let command = asks_for.unwrap_or(Command::TellPlan { verb, part });
-    Ok((command, format!("Received cmd: {message}")))
+    Ok((command, format!("Received cmd: {message}"), is_dry_run))
 }
 
 /// The part of a plan that phase and step name, by name or by id.

@@ -23,6 +23,7 @@ use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Jobs;
 use crate::controllers::options::marathon::Sandbox;
 use crate::state::clock::Clock;
+use crate::state::commands::SaveOrder;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::{EventLog, NewEvent};
 use crate::told::metrics::Metrics;
@@ -66,6 +67,8 @@ pub(crate) struct Context {
     disk_limit: Option<u64>,
     /// Unset without a state store.
     pub(crate) save_requests: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
+    /// To the event loop. It is closed unless the start has connected it.
+    pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
 }
 
 impl Context {
@@ -91,6 +94,7 @@ impl Context {
             jobs: Arc::default(),
             findings: watch::Sender::default(),
             save_requests: OnceLock::new(),
+            volume_orders: mpsc::channel(1).0,
             sandbox: None,
             scratch: Scratch {
                 directory,

@@ -34,7 +34,7 @@ use crate::controllers::jobs::JobKind;
 use crate::controllers::workers::Backups;
 use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
 use crate::state::clock;
-use crate::state::commands::Order;
+use crate::state::commands::{Order, SaveOrder};
 use crate::state::observer::ObservationReceiver;
 use crate::state::published::Published;
 use crate::told::events::Journal;
@@ -168,6 +168,7 @@ pub struct EventLoop {
     /// The state was deleted. The scheduler only answers questions from then on.
     has_left: bool,
     observations: ObservationReceiver,
+    save_orders: mpsc::Receiver<SaveOrder>,
     /// When the loop has last read its clock.
     awake_at: MonotonicTime,
 }
@@ -192,6 +193,7 @@ impl EventLoop {
             executor_tls: None,
             has_left: false,
             observations: mpsc::channel(1).1,
+            save_orders: mpsc::channel(1).1,
             awake_at: clock::monotonic_time(),
         }
     }
@@ -206,6 +208,13 @@ impl EventLoop {
     pub(crate) fn with_observations(self, observations: ObservationReceiver) -> Self {
         EventLoop {
             observations,
+            ..self
+        }
+    }
+
+    pub(crate) fn with_save_orders(self, save_orders: mpsc::Receiver<SaveOrder>) -> Self {
+        EventLoop {
+            save_orders,
             ..self
         }
     }
@@ -227,6 +236,7 @@ impl EventLoop {
                 Some(order) = self.wiring.commands.recv() => {
                     needs_plan = self.take_order(order);
                 }
+                Some(order) = self.save_orders.recv() => self.take_save_order(order),
                 () = tokio::time::sleep_until(wake_at) => self.apply(Event::Tick),
                 () = tokio::time::sleep(HEARTBEAT) => {
                     if !self.detect_pause() {

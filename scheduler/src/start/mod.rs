@@ -54,7 +54,7 @@ use crate::start::credentials::Credentials;
 use crate::start::doors::Doors;
 use crate::start::subscribing::subscribe;
 use crate::state::clock;
-use crate::state::commands::{Order, QUEUE_LENGTH};
+use crate::state::commands::{Order, QUEUE_LENGTH, SaveOrder};
 use crate::state::observer::Observer;
 use crate::state::published::Published;
 use crate::told::events::Journal;
@@ -136,12 +136,14 @@ async fn run_active(
     let (commands_sender, commands) = mpsc::channel(QUEUE_LENGTH);
     let (results_sender, results) = mpsc::channel(RESULTS_AT_MOST);
     let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
+    let (volume_orders, orders_to_save) = mpsc::channel(QUEUE_LENGTH);
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
     let prepared = prepare(
         started,
         credentials.access,
         store,
         commands_sender,
+        volume_orders,
         &results_sender,
         Observer::EventLoop(observer),
     )
@@ -227,6 +229,7 @@ async fn run_active(
     };
     let event_loop = EventLoop::new(model, api.store, version, wiring)
         .with_observations(observations)
+        .with_save_orders(orders_to_save)
         .with_executor_tls(masters::executor_tls(&options)?);
     event_loop.run(shutdown).await?;
     // First, because the process may be killed soon.
@@ -248,6 +251,7 @@ async fn prepare(
     access: Arc<Access>,
     store: Arc<Store>,
     commands: mpsc::Sender<Order>,
+    volume_orders: mpsc::Sender<SaveOrder>,
     results: &mpsc::Sender<Event>,
     observer: Observer,
 ) -> Result<(ApiState, watch::Sender<Arc<Published>>, Beginning), StartError> {
@@ -294,6 +298,7 @@ async fn prepare(
         Arc::clone(&events),
         Arc::clone(&metrics),
     );
+    context.volume_orders = volume_orders;
     context.sandbox = marathon.sandbox_with_state(options);
     let backups = Backups::open(options, context, &store)?;
     let api = ApiState {

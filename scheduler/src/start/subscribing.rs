@@ -42,12 +42,13 @@ pub(super) async fn subscribe(
     let _ = api
         .master
         .set(OperatorClient::new(masters.clone(), &access)?);
-    tokio::spawn(agents::ask_for_agents(
+    tokio::spawn(agents::watch_agents(
         OperatorClient::new(masters.clone(), &access)?,
         options.service.name.as_str().to_owned(),
         api.agent_list.clone(),
         api.published.clone(),
         results.clone(),
+        api.readers.client.observer(results),
     ));
     let findings = api.backups.context.findings.clone();
     tokio::spawn(crate::adapters::mesos::role::watch(

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use etcd_launch::PodIndex;
+use etcd_planner::changes::restore::retained::SaveError;
 use tokio::sync::oneshot;
 
 pub use etcd_planner::commands::judging::{Command, CommandRefusal};
@@ -22,6 +24,14 @@ pub struct Order {
     pub is_preview: bool,
     /// For the answer.
     pub reply: Reply,
+}
+
+/// The request to save a pod's retained volumes. It is not stored, so it is no [`Command`].
+#[derive(Debug)]
+pub(crate) struct SaveOrder {
+    pub(crate) by: Actor,
+    pub(crate) pod: PodIndex,
+    pub(crate) reply: oneshot::Sender<Result<String, SaveError>>,
 }
 
 /// Who asks through the API: the name of a token, never the token itself.

@@ -2,7 +2,7 @@
 
 use etcd_api::asks::{CommandId, Given};
 use etcd_api::routes::Who;
-use etcd_conditions::{Action, Code, Condition, PlanCommand, Subject};
+use etcd_conditions::{Action, Candidate, Code, Condition, PlanCommand, Subject};
 use etcd_planner::overrides::PlanName;
 use maud::{Markup, html};
 
@@ -33,8 +33,25 @@ pub(super) fn shown(condition: &Condition, advice: &mut Remedies, scope: Who) ->
             div {
                 p.advice { strong { "Next step: " } (advice.render(condition).unwrap_or_default()) }
                 @if !is_headline(condition) { p.faint { (with_code(&condition.statement())) } }
+                (candidates(&condition.candidates))
             }
             @for way in actions.filter_map(|action| way_to(action, scope)) { (way) }
+        }
+    }
+}
+
+/// The copies that the operator has to choose from, if there is a choice.
+fn candidates(rows: &[Candidate]) -> Markup {
+    html! {
+        @if rows.iter().any(|row| row.action.is_some()) {
+            table {
+                thead { tr { th { "Data" } th { "Cluster" } th { "Last entry" } th { "Command" } } }
+                tbody {
+                    @for [data, cluster, last_entry, command] in rows.iter().map(Candidate::cells) {
+                        tr { td { (data) } td { code { (cluster) } } td { (last_entry) } td { code { (command) } } }
+                    }
+                }
+            }
         }
     }
 }

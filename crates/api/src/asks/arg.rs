@@ -132,6 +132,7 @@ args! {
     PACKAGE_VERSION: Text = "package-version",
     PASSWORD: Text = "password",
     PLACE: Text = "place",
+    RETAINED: Text = "retained",
     PLAIN_COPY: Switch = "plain-copy",
     PLAN: Text = "plan",
     POD: Text = "pod",

@@ -221,7 +221,9 @@ pub static ASKS: &[Ask] = {
     ask("backup", "Take, show and download backups in the service's store, and inspect them.").alias("backups"),
     ask("backup create", "A backup of all data is written into the store.\n\nThe command line waits until it is complete.")
         .at(Post, "/v1/backups", Operators).button("back-up", "Back up")
-        .with(&[flag("verify", "Then verify it by a test restore, and wait for the result.").local()])
+        .with(&[flag("verify", "Then verify it by a test restore, and wait for the result.").local(),
+            option("retained", "POD", "Save the retained volumes of this pod instead of the running cluster. No member is \
+                started on them.").local()])
         .answers(&[gives::<Backup>("202", "The backup that was started."),
             refuses("409", "Another backup is in progress.")]),
     ask("backup list", "List all backups, and the time ranges of the continuous backup.")
@@ -278,6 +280,10 @@ pub static ASKS: &[Ask] = {
             parameter("fenced", Text, "As for `restore`.")])
         .answers(&[gives::<RestoreCheck>("200", "The restore would start."), NO_BACKUP,
             refuses("409", "It would be refused."), NO_STORE]),
+    api("Save the retained volumes of a pod as safety backups, and start no member on them.")
+        .at(Post, "/v1/pod/{pod}/retained-volumes/save", Operators).with(&[POD])
+        .answers(&[gives::<Message>("200", "They are being saved. The status has the progress."),
+            refuses("404", "The pod has no retained volume."), refuses("409", "They cannot be saved now.")]),
     ask("backup discard-kept-data", "Delete the data from before a restore, which could not be saved as a backup.\n\n\
             `status` names such data, and why it is not saved.")
         .at(Delete, "/v1/kept-data", Writers).with(&[YES])
@@ -363,10 +369,11 @@ pub static ASKS: &[Ask] = {
             After a failure, this clears the warning in `status`.")
         .at(Delete, "/v1/partial-restore", Writers).answers(PARTIAL_RESTORE),
     ask("reseed", "After permanent quorum loss: re-bootstrap the cluster from the data of one member.\n\n\
-            All other members must be known to have stopped, because they could still serve clients.")
+            All other members must be known to have stopped, because they could still serve clients. --dry-run \
+            shows the ranking of all copies of the data.")
         .at(Post, "/v1/plans/restore/start", Writers).risk("Writes that this member does not have are lost.")
-        .with(&[word("pod", "POD", "The pod whose member still runs, for example etcd-0.").sent(Variable),
-            FENCED, YES]),
+        .with(&[word("pod", "POD", "The pod with the newest data, for example etcd-0.").sent(Variable),
+            FENCED, DRY_RUN.sent(Variable), YES]),
     ask("snapshot", "Save a snapshot of the cluster's data."),
     ask("snapshot save", "Take a snapshot from a follower, check it and save it to a file.\n\n\
             The file appears only when the snapshot is complete and correct. It contains all data of the \
@@ -447,7 +454,8 @@ pub static ASKS: &[Ask] = {
         .said_to_all("\"maintenance\" plan has been started.").button("free-space", "Free space"),
     ask("state", "Recover the scheduler's CAs and options."),
     ask("state restore", "Give a scheduler without state the CAs and options of the lost installation.\n\n\
-        They come from the backup store, and need its CA encryption key. The command line shows the options first.")
+        They come from the backup store, and need its CA encryption key. The command line shows the options first. \
+        With --wait it ends when `health` passes, or says why it cannot.")
         .at(Post, "/v1/state/restore", Writers).follows("deploy")
         .with(&[word("id", "COPY", "A copy. By default, the newest of the lost installation.").required(false),
             DRY_RUN, YES, WAIT])

@@ -1,5 +1,6 @@
 //! Takes in what the scheduler has seen by itself.
 
+use crate::changes::lifecycle::adoption;
 use crate::health::history;
 use crate::model::Model;
 use crate::model::event::Event;
@@ -30,6 +31,8 @@ impl Model {
             Observation::ClientCheck(pod, result) => {
                 history::record_client_check(self, pod, began, result)
             }
+            Observation::Backups(backups) => self.inventory.backups = backups,
+            Observation::Reservations(places) => adoption::take_in_late(self, places),
             other => event = other.into_event(at),
         }
         self.apply(event.unwrap_or(Event::Tick), now.timestamp());

@@ -22,6 +22,8 @@ const OPERATION_EXPIRES_AFTER: Duration = Duration::from_secs(600);
 
 fn call_of(effect: &Effect) -> Option<Call> {
     Some(match effect {
+        // A reader has a backoff of its own, and must not delay its pod's member.
+        Effect::Accept { .. } if effect.reader_launch().is_some() => return None,
         Effect::Accept {
             pod, operations, ..
         } => Call::Operation(*pod, main_operation(operations)?.0),
@@ -91,6 +93,7 @@ fn feedback(operation: &Operation) -> Option<(OperationId, &'static str)> {
 
 pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
     let (pod, (kind, placement), operations) = match effect {
+        Effect::Accept { .. } if effect.reader_launch().is_some() => return,
         Effect::Accept {
             pod, operations, ..
         } => {

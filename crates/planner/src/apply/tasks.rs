@@ -5,6 +5,7 @@ use etcd_launch::fault::Fault;
 use etcd_launch::{Phase, PodIndex, Refusal};
 
 use crate::changes::agents;
+use crate::changes::lifecycle::readers;
 use crate::health::history;
 use crate::members::ended_launches::STEADY_AFTER;
 use crate::members::reached;
@@ -87,6 +88,9 @@ impl Model {
     }
 
     pub(super) fn apply_status(&mut self, status: TaskStatus, now: Timestamp) {
+        if readers::record_status(self, &status) {
+            return;
+        }
         let verification = self.observed.verification.as_ref();
         if verification.is_some_and(|it| it.task_id == status.task_id) {
             if matches!(status.verdict, TaskVerdict::Over(_)) {

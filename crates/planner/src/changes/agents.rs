@@ -16,7 +16,8 @@ use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::record::{
-    Fate, HowToReplace, NewPlace, Paused, Placement, Record, Replace, ReplaceCause, Seat,
+    AbandonedPlacement, Fate, HowToReplace, NewPlace, Paused, Placement, PlacementStage,
+    Record, Replace, ReplaceCause, Seat,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -78,6 +79,13 @@ fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRe
     }
 }
 
+/// Whether this retained volume is on the host, and the advice waits for it because no cluster is known.
+fn is_awaited_on(record: &Record, former: &AbandonedPlacement, host: &Hostname) -> bool {
+    (record.is_adopting() || record.lifecycle().lacks_source())
+        && former.fate != Fate::GiveBack
+        && is_on(&former.placement, host)
+}
+
 /// The pods of a host that is gone for good.
 ///
 /// # Errors
@@ -85,6 +93,15 @@ fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRe
 /// Why it is not.
 pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRefusal> {
     let model = &assess(model);
+    let record = &model.record;
+    let retained = record
+        .abandoned
+        .iter()
+        .filter(|former| is_awaited_on(record, former, host));
+    let retained: Vec<PodIndex> = retained.map(|former| former.pod).collect();
+    if pods_on(record, host).is_empty() && !retained.is_empty() {
+        return Ok(retained);
+    }
     let pods = some_pods_on(model, host)?;
     let mut answering = pods.iter();
     let is_there = |pod: &&PodIndex| {
@@ -99,10 +116,25 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, Agent
 
 /// Notes that a host is gone for good.
 pub(crate) fn note_gone(record: &mut Record, host: &Hostname) {
+    for position in 0..record.abandoned.len() {
+        if is_awaited_on(record, &record.abandoned[position], host) {
+            record.abandoned[position].placement.stage = PlacementStage::GivenUp;
+        }
+    }
     for index in pods_on(record, host) {
         if let Some(seat) = record.seats.get_mut(index) {
             seat.note(|place| place.host_gone = true);
         }
+    }
+}
+
+/// An executor has read this member's WAL, so its host is not gone. Without a quorum, its etcd may never answer, and
+/// a recovery would leave its data out. A restore that has begun relies on the operator's word.
+pub(crate) fn note_returned(model: &mut Model, pod: PodIndex) {
+    let is_needed =
+        model.observed.without_quorum_since.is_some() && !model.record.is_restoring();
+    if let Some(seat) = model.record.seats.get_mut(pod).filter(|_| is_needed) {
+        seat.note(|notes| notes.host_gone = false);
     }
 }
 

@@ -5,9 +5,9 @@
 //! again without etcd. Resuming works the same way. The pause is recorded, so it survives
 //! a restart of the scheduler.
 
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::PodIndex;
 
-use crate::changes::lifecycle::newest_data;
 use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
@@ -50,7 +50,7 @@ pub fn judge(model: &Model, index: PodIndex) -> Result<(), PauseRefusal> {
 
 /// Lets a pod go on.
 pub(crate) fn resume(seat: &mut Seat) {
-    if !newest_data::is_compared(seat) {
+    if !seat.is_being_compared() {
         seat.wish.paused = None;
     }
 }
@@ -78,5 +78,35 @@ pub(crate) fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason
         .running()
         .is_some_and(|launch| launch.paused && launch.seen)
         && !is_staging;
-    newest_data::why_paused(seat).filter(|_| runs_no_etcd)
+    why_paused(seat).filter(|_| runs_no_etcd)
+}
+
+/// Why a pod is paused, if it is.
+pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
+    let by = seat.wish.paused.as_ref()?.by.clone();
+    Some(match seat.is_being_compared() {
+        true => waits!(
+            ComparingVolumes,
+            "finding out which volumes have the newest data. The members with it \
+             start first"
+        ),
+        false => paused(seat, &by).into(),
+    })
+}
+
+/// An operator's pause. A leaving member's task has the same name, so only the ID is safe.
+pub(crate) fn paused(seat: &Seat, by: &str) -> Condition {
+    let enter = seat.running().filter(|launch| launch.paused).map(|launch| {
+        let command = format!("dcos task exec -it {} bash", launch.task_id.0);
+        Remedy::command("Enter it with", Action::Shell { command })
+    });
+    let resume = Action::ResumePod {
+        pod: Pod(seat.name()),
+    };
+    let resume = Remedy::command("When your work in the pod is done, run", resume)
+        .only_if(Precondition::WorkDone);
+    let cause = format!("{by} has paused the pod, and etcd does not run");
+    Condition::new(Code::Paused, seat.name(), cause)
+        .with(enter)
+        .with([resume])
 }

@@ -6,8 +6,8 @@ pub(crate) mod jobs;
 pub(crate) mod judging;
 pub mod notices;
 pub mod preview;
+pub mod retained;
 pub(crate) mod saving;
-pub(crate) mod sources;
 pub mod staging;
 
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};

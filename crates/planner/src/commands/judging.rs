@@ -319,12 +319,18 @@ fn judge(
                 return Ok(Some(text.to_owned()));
             }
             let moving = (place != NewPlace::InPlace).then_some(*pod);
+            let risk = if crate::health::quorum::voter_count(&model.record) == 1 {
+                " For a moment, both members vote. If either host is lost then, the service needs a `reseed`."
+            } else {
+                ""
+            };
             return Ok(Some(
                 way(
                     place,
                     how.force || crate::health::assess(model).health(*pod).is_down,
                 )
                 .to_owned()
+                    + risk
                     + &client_impact::of_move(&model.record, moving),
             ));
         }

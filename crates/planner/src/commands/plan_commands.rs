@@ -9,6 +9,7 @@
 //! | `forceComplete` | treats the part's steps as complete (see [`crate::model::overrides`]) |
 //! | `start` | `restart` if the plan is complete, then `continue` |
 //! | `start` of a plan that changes certificates | begins it, or ends the interruption; only `continue` says that clients are ready |
+//! | `start recovery` while most volumes of an earlier service are missing | adopts the remaining ones |
 //! | `stop` | `interrupt`, then `restart`: the part begins from the start when it is continued. What is complete stays so |
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 use etcd_launch::PodIndex;
 
 use crate::changes;
+use crate::changes::lifecycle::adoption;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -39,6 +41,10 @@ pub use crate::model::plan_command::PlanRefusal;
 pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
     let model = &assess(model);
     let (record, part) = (&model.record, &command.part);
+    let releases = command.verb == PlanVerb::Continue && !kept(record, part).is_empty();
+    if releases || adoption::is_asked_for_minority(model, command) {
+        return Ok(());
+    }
     let plan = view(model, part.plan);
     let steps = selected_steps(&plan, part)?;
     let procedure = changes::of(part.plan);
@@ -61,9 +67,7 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
             (is_early || !is_complete) && !is_interrupted && !waits
         }
         PlanVerb::Continue => {
-            !held_below(record, part).is_empty()
-                || awaits_approval(model, part)
-                || !kept(record, part).is_empty()
+            !held_below(record, part).is_empty() || awaits_approval(model, part)
         }
         PlanVerb::Restart => {
             is_interrupted || steps.iter().any(|step| !is_to_be_done(record, step))
@@ -79,8 +83,16 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
 /// gets an answer.
 pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp) {
     let part = &command.part;
+    if adoption::is_asked_for_minority(model, command) {
+        model.record.adopted = Some(now);
+        return;
+    }
     let plan = view(model, part.plan);
     let Ok(steps) = selected_steps(&plan, part) else {
+        // A retained volume on an absent agent has no phase.
+        if command.verb == PlanVerb::Continue {
+            release(&mut model.record, part);
+        }
         return;
     };
     let pods: Vec<PodIndex> = steps.iter().map(|step| step.pod).collect();
@@ -193,7 +205,7 @@ fn awaits_approval(model: &Assessment<'_>, part: &PlanPart) -> bool {
 /// The old places that wait for an operator to continue this part of a plan.
 fn kept(record: &Record, part: &PlanPart) -> Vec<ReservationId> {
     record
-        .kept_for_operator()
+        .releasable()
         .filter(|place| part.contains(PlanName::Decommission, place.pod))
         // Whoever resumes the whole plan after a scale-in may not know of it.
         .filter(|place| {
@@ -203,6 +215,12 @@ fn kept(record: &Record, part: &PlanPart) -> Vec<ReservationId> {
         })
         .map(|place| place.placement.reservation_id.clone())
         .collect()
+}
+
+fn release(record: &mut Record, part: &PlanPart) {
+    for volume in kept(record, part) {
+        release_guard::release_for_operator(record, &volume);
+    }
 }
 
 /// Ends the widest interruption of this part. Returns whether there was one.
@@ -220,10 +238,7 @@ fn go_on(model: &mut Model, part: &PlanPart) {
     if resume(&mut model.record, part) {
         return;
     }
-    let kept = kept(&model.record, part);
-    for volume in &kept {
-        release_guard::release_for_operator(&mut model.record, volume);
-    }
+    release(&mut model.record, part);
     if awaits_approval(&assess(model), part) {
         changes::of(part.plan).approve(model);
     }

@@ -5,10 +5,10 @@ use etcd_launch::PodIndex;
 
 use super::scheduler_host::has_gaps_only_for_scheduler;
 use crate::health::quorum;
-use crate::model::Model;
+use crate::model::assessment::Assessment;
 
 /// If most members have the fault, it is the cluster's, and replacing one would not help.
-pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let repeated = |pod| model.history(pod).interruptions.repeated(model.clock);
     let mut pods = quorum::voters(&model.record);
     let majority = quorum::majority(pods.len()).max(2);
@@ -16,6 +16,10 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
         repeated(*pod).is_some() && !has_gaps_only_for_scheduler(model, *pod)
     });
     pods.sort_by_key(|pod| std::cmp::Reverse(repeated(*pod)));
+    let mut others = quorum::voters(&model.record)
+        .into_iter()
+        .filter(|voter| !pods.contains(voter));
+    let has_other_fault = others.any(|voter| model.status(voter).is_fault());
     let is_shared = pods.len() >= majority;
     let condition = |&pod: &PodIndex| {
         let ((gaps, elections), placement) = repeated(pod).zip(model.placement(pod))?;
@@ -34,7 +38,13 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
         let check =
             format!("Check {hosts} for packet loss, slow disks and CPU load, and read");
         let remedy = Remedy::command(check, Action::logs(pod));
-        Some(Condition::new(Code::Flapping, subject, cause).with([remedy]))
+        // While another voter is down, every election is a gap for this one. The next step is about that other one.
+        let is_explained =
+            !is_shared && model.status(pod).is_serving() && has_other_fault;
+        Some(
+            Condition::new(Code::Flapping, subject, cause)
+                .with((!is_explained).then_some(remedy)),
+        )
     };
     let shown = pods.iter().take(if is_shared { 1 } else { pods.len() });
     shown.filter_map(condition).collect()

@@ -6,7 +6,6 @@ use etcd_launch::PodIndex;
 use super::failing::{self, ADVISED_AFTER};
 use super::{evidence, waiting};
 use crate::changes::agents;
-use crate::changes::lifecycle::newest_data;
 use crate::changes::lifecycle::rollback;
 use crate::health::{certificates, defragmenting, quorum, quorum_loss};
 use crate::model::Model;
@@ -90,7 +89,7 @@ fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
 /// A member that is out of service for planned work, or has not been seen for a moment.
 fn changing(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     let (seat, status) = (&model.record.seats[pod], model.status(pod));
-    if newest_data::is_compared(seat) {
+    if seat.is_being_compared() {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
     }
     let is_slow_bootstrap = matches!(
@@ -173,6 +172,13 @@ pub(super) fn bring_back_host(
             "Bring back agent {host}, or its connection to the Mesos master. Its member still serves"
         );
         return vec![Remedy::manual(check)];
+    }
+    // The member has no vote yet, so the scheduler needs no permission to give it up.
+    if model.has_quorum() && seat.membership.joins() {
+        let text = format!(
+            "Bring back agent {host}. Otherwise the scheduler gives this new member up after about 1 min, and tries another agent"
+        );
+        return vec![Remedy::manual(text)];
     }
     let is_gone = agents::judge_gone(model, &host).is_ok();
     let host = host.0;

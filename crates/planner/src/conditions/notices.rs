@@ -5,9 +5,11 @@ use etcd_launch::OpenFiles;
 
 use crate::model::Model;
 use crate::model::assessment::Assessment;
+use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
 use crate::model::record::{AbandonedPlacement, Fate};
 use crate::places::placing;
+use crate::view::kept_volumes;
 use crate::view::notes;
 use crate::view::plans::left_undone;
 
@@ -106,10 +108,42 @@ fn many_open_files(model: &Model) -> impl Iterator<Item = Condition> {
     })
 }
 
+/// Offers show them only while the scheduler asks for offers, and the list of agents at any time.
+fn unknown_reservations(model: &Model) -> Vec<String> {
+    let offered = &model.observed.unknown_reservations;
+    if !offered.is_empty() || !model.record.cluster.is_formed() {
+        return offered.iter().cloned().collect();
+    }
+    let is_known = |id: &ReservationId| {
+        model.record.has_reservation(id)
+            || model.inventory.known_reservations.contains(id)
+    };
+    let mut unknown = Vec::new();
+    for agent in model
+        .observed
+        .agents
+        .iter()
+        .flat_map(|agents| agents.values())
+    {
+        let ids = agent
+            .reservations
+            .keys()
+            .filter_map(|owner| owner.id.as_ref());
+        unknown.extend(
+            ids.filter(|id| !is_known(id))
+                .map(|id| format!("{id} on {}", agent.hostname)),
+        );
+    }
+    unknown
+}
+
 fn volumes(model: &Model) -> Vec<Condition> {
     let record = &model.record;
-    let unknown = model.observed.unknown_reservations.iter().map(|reservation| {
-        let cause = format!("Reservation {reservation} has the labels of this service, and the scheduler does not know it");
+    let unknown = unknown_reservations(model).into_iter().map(|reservation| {
+        let cause = format!(
+            "Reservation {reservation} has the labels of this service, and the scheduler does not know it. Its volume may \
+             have writes of an earlier cluster"
+        );
         let remedy = Remedy::command("To free it, add its ID to", Action::ReleaseReservations);
         Condition::of_service(Code::UnknownReservation, cause)
             .with([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
@@ -124,12 +158,18 @@ fn volumes(model: &Model) -> Vec<Condition> {
         .iter()
         .filter(|old| !is_explained(old))
         .map(|old| {
+            if let Some(saving) = kept_volumes::being_saved(model, old) {
+                return saving;
+            }
+            let is_protected = record.protection(&old.placement.reservation_id).is_some();
             let what_follows = if record.is_unwritable(&old.placement) {
                 "The volume is unwritable, and is kept until you release it."
             } else if old.absent_since.is_some() {
                 "The agent no longer offers the volume."
-            } else if record.protection(&old.placement.reservation_id).is_some() {
+            } else if is_protected && old.fate == Fate::GiveBack {
                 "The volume may have data from before a restore, and is kept until that is saved or you release it."
+            } else if is_protected {
+                "The volume may have data that is in no backup, and is kept."
             } else if old.fate == Fate::GiveBack {
                 "The volume is deleted when the agent offers it."
             } else {

@@ -5,8 +5,7 @@ use etcd_conditions::{
 };
 use etcd_launch::PodIndex;
 
-use crate::changes::lifecycle::newest_data;
-use crate::changes::{rotate_ca, switch_tls, update};
+use crate::changes::{pause, rotate_ca, switch_tls, update};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::record::{NewPlace, Seat};
@@ -79,7 +78,7 @@ pub(super) fn paused_by(seat: &Seat) -> Option<&str> {
         .wish
         .paused
         .as_ref()
-        .filter(|_| !newest_data::is_compared(seat))?;
+        .filter(|_| !seat.is_being_compared())?;
     Some(&paused.by)
 }
 
@@ -106,7 +105,7 @@ pub(super) fn of_pod(
             Some(blocked)
         }
         Code::TooLittleMemory => lent_memory::condition(seat?),
-        Code::Paused => Some(newest_data::paused(seat?, paused_by(seat?)?)),
+        Code::Paused => Some(pause::paused(seat?, paused_by(seat?)?)),
         Code::EarlierService => earlier_service::found(model, &model.record),
         Code::ClientsSwitch => Some(switch_tls::awaiting_clients(model)),
         Code::ClientsRenew => Some(rotate_ca::awaiting_clients()),

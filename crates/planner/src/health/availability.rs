@@ -69,6 +69,9 @@ fn stop_reason(model: &Model, pod: PodIndex) -> Option<&'static str> {
         (Some(seat), _) if seat.membership.is_lost() => Some("data lost"),
         (Some(seat), _) if seat.notes().host_gone => Some("host gone"),
         (_, None) => Some("not running"),
+        (Some(seat), Some(launch)) if launch.paused && seat.is_being_compared() => {
+            Some("volume being read")
+        }
         (_, Some(launch)) => launch.paused.then_some("paused"),
     }
 }

@@ -220,7 +220,20 @@ pub(crate) fn restart_remedy(
     let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
     let silent =
         pods.filter(|pod| model.seen(*pod).silent_since.is_some_and(is_long_ago));
-    let pod = silent.min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
+    // An adoption does not know which pods are members, so a second restart helps no more than the first.
+    let is_restarted = |pod: &PodIndex| {
+        let launch = model.running(*pod).filter(|launch| launch.follows_stop);
+        let outage = model
+            .observed
+            .without_quorum_since
+            .filter(|_| model.record.is_adopting());
+        launch
+            .zip(outage)
+            .is_some_and(|(launch, since)| launch.issued >= since)
+    };
+    let pod = silent
+        .filter(|pod| !is_restarted(pod))
+        .min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
     Some(restart_if_hanging(pod))
 }
 

@@ -93,7 +93,10 @@ pub(crate) fn symptom_of_answer(
     });
     let stalled_since = model.history(pod).stalled_since;
     let stalled_for = stalled_since.map(|since| model.clock.since(since));
-    if !is_ours {
+    // Until an adopted cluster has a leader, the record has no IDs to compare with.
+    if !is_ours && model.record.is_adopting() && answer.leader.is_none() {
+        Some(Symptom::NoLeader)
+    } else if !is_ours {
         Some(Symptom::WrongIdentity)
     } else if alarms::is_corrupt(answer) {
         Some(Symptom::Corrupt)

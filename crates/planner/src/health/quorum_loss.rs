@@ -12,6 +12,7 @@ use crate::health::{availability, certificates, links, member_status, quorum};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, Availability};
 use crate::model::member_status::{Gap, Symptom};
+use crate::model::offer::Hostname;
 use crate::model::record::{Record, Seat, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::words::WaitingReason;
@@ -21,9 +22,6 @@ const DEADLOCKED_AFTER: Duration = Duration::from_secs(300);
 
 /// After a task has ended, its agent's first offers may still lack the volume.
 const VOLUME_IS_OFFERED_WITHIN: Duration = Duration::from_secs(10);
-
-/// Volumes are compared, and their members start, within this time after an adoption.
-const ADOPTED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Advises what to do if too few voters can come back.
 type Recovery = fn(&Model) -> Vec<Remedy>;
@@ -117,7 +115,6 @@ pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<O
         && !record.seats.values().any(Seat::votes);
     (has_lost_all && !record.is_restoring() && record.cluster.is_formed()).then(|| {
         no_quorum(
-            model,
             "the data of all members is lost".to_owned(),
             recovery(model),
         )
@@ -183,7 +180,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
     }
     if do_not_meet(model, &voters) {
         let cause = "the hosts have other addresses than before, so the members do not find each other";
-        return Some(no_quorum(model, cause.to_owned(), recovery(model)));
+        return Some(no_quorum(cause.to_owned(), recovery(model)));
     }
     let with_data: Vec<PodIndex> = voters
         .iter()
@@ -193,7 +190,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
     if with_data.len() >= needed
         && let Some(link) = links::conditions(model).into_iter().next()
     {
-        return Some(no_quorum(model, link.cause, link.remedies));
+        return Some(no_quorum(link.cause, link.remedies));
     }
     let is_deadlocked = is_deadlocked(model);
     if left.len() >= needed && !is_deadlocked {
@@ -248,7 +245,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
         "{} of {count} voters are up, and {needed} are needed",
         left.len()
     );
-    Some(no_quorum(model, cause, remedies))
+    Some(no_quorum(cause, remedies))
 }
 
 /// An etcd that runs unhindered and answers nobody may only be cut off from its clients.
@@ -306,24 +303,10 @@ fn without_leader(
         "{} voters answer, but {pod} {symptom}, and none serves",
         answering.len()
     );
-    Some(no_quorum(model, cause, remedies))
+    Some(no_quorum(cause, remedies))
 }
 
-fn no_quorum(model: &Assessment<'_>, cause: String, mut remedies: Vec<Remedy>) -> Outage {
-    // The record may have been lost before the cluster had formed.
-    if model.record.is_cluster_unknown()
-        && model
-            .record
-            .adopted
-            .is_none_or(|at| model.clock.since(at) >= ADOPTED_WITHIN)
-    {
-        let uninstall = Action::Uninstall {
-            skip_lost_agents: false,
-        };
-        let text =
-            format!("If the service never had data, {uninstall} it and start it again");
-        remedies.push(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData));
-    }
+fn no_quorum(cause: String, remedies: Vec<Remedy>) -> Outage {
     Outage::NoQuorum { cause, remedies }
 }
 
@@ -468,7 +451,7 @@ fn authentication_rejects() -> Condition {
 }
 
 /// A recovery gives up the data that a repair could bring back.
-fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
+pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
     for remedy in &mut remedies {
         remedy.only_if.get_or_insert(Precondition::NothingElseHelps);
     }
@@ -492,12 +475,20 @@ pub(crate) fn is_host_away(model: &Model, pod: PodIndex) -> bool {
 pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
     let placement = model.placement(pod)?;
     let answers = quorum::fresh_answer(model, pod).is_some();
-    let host = &placement.hostname.0;
-    (is_host_away(model, pod) && !answers && !placement.notes.host_gone).then(|| {
-        let gone = Action::AgentGone { host: host.clone() };
-        Remedy::command(format!("If host {host} is permanently lost, run"), gone)
-            .only_if(Precondition::HostLost { host: host.clone() })
-    })
+    (is_host_away(model, pod) && !answers && !placement.notes.host_gone)
+        .then(|| declare_gone(&placement.hostname))
+}
+
+/// The advice for a host that may never return.
+pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
+    let gone = Action::AgentGone {
+        host: host.0.clone(),
+    };
+    Remedy::command(format!("If host {host} is permanently lost, run"), gone).only_if(
+        Precondition::HostLost {
+            host: host.0.clone(),
+        },
+    )
 }
 
 /// Whether all voters with data run and reach each other, and still elect no leader. Then etcd has other

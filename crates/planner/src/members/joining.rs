@@ -2,11 +2,12 @@
 //! learner first. Members are matched by id and peer URL, never by name.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex, SupersededIdentity};
 
 use crate::floor::plan_order;
-use crate::health::{member_list, quorum};
+use crate::health::{member_list, quorum, quorum_loss};
 use crate::members::peer_url::{self, is_same_address};
 use crate::members::removal::DueRemovals;
 use crate::members::{by_hand, removal};
@@ -18,6 +19,9 @@ use crate::model::retries::Call;
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
+
+/// The agent of a pod that waits to join offers its volume again every few seconds.
+const OFFERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Does the next step of the present membership change, or the first step of the next
 /// one.
@@ -156,9 +160,20 @@ fn needed_change(
             is_vacant.then_some(MembershipChange::ContinueAdding)
         }
         Membership::Absent => {
-            (is_placed && is_vacant && is_wanted).then_some(MembershipChange::Add)
+            let is_due =
+                is_placed && is_vacant && is_wanted && !is_agent_away(draft, pod);
+            is_due.then_some(MembershipChange::Add)
         }
     }
+}
+
+/// etcd accepts one learner at a time, so one that cannot start would keep all others out. An offer is proof of the
+/// agent's presence, and may be newer than the list of agents.
+fn is_agent_away(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let is_offered = draft.volume_seen(pod).is_some_and(|volume| {
+        volume.present && draft.now().since(volume.newest) < OFFERED_WITHIN
+    });
+    !is_offered && quorum_loss::is_host_away(draft.model, pod)
 }
 
 /// Whether a paused plan or the order of pods holds back the change that this pod needs.

@@ -6,7 +6,7 @@
 //!
 //! A host can return with another address. If only some members have moved, they still reach the others, and
 //! etcd's member list is changed. If all have moved, no member reaches another, and an operator has to begin
-//! anew with the newest data (`changes/restore.rs`).
+//! anew with the newest data (`changes/lifecycle/reseed.rs`).
 
 use etcd_launch::PodIndex;
 

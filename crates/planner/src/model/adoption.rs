@@ -1,6 +1,6 @@
 //! What Mesos and etcd know of a service whose record is lost.
 
-use etcd_conditions::{Action, Precondition, Remedy};
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Precondition, Remedy};
 use etcd_launch::PodIndex;
 use thiserror::Error;
 
@@ -168,9 +168,12 @@ impl NotAdopted {
                     .as_ref()
                     .map(|stop| format!("stop the last members with {stop}, and then "));
                 let release = Action::ReleaseReservations;
+                let read = Remedy::command(
+                    "If they are permanently lost, have the remaining volumes compared with the backups, which starts no member:",
+                    Action::plan(PlanCommand::Start, "recovery"),
+                );
                 let text = format!(
-                    "The volumes that are left may have writes that no backup has: \
-                     see \"Rebuild from a backup\" in the manual. To delete them, {}run {release}",
+                    "To delete those volumes instead, with any writes that no backup has, {}run {release}",
                     first.unwrap_or_default()
                 );
                 (
@@ -179,6 +182,7 @@ impl NotAdopted {
                     ),
                     vec![
                         Remedy::manual("Bring back the agents"),
+                        read.only_if(Precondition::NothingElseHelps),
                         Remedy::new(text, stop.into_iter().chain([release]))
                             .only_if(Precondition::DataNotNeeded),
                     ],
@@ -256,6 +260,21 @@ impl NotAdopted {
             ),
         }
     }
+}
+
+/// What [`NotAdopted::NoAuthorities`] means once `state restore` has succeeded.
+pub(crate) fn silent_with_restored_cas(framework: &FrameworkId) -> Condition {
+    let cause = "the CAs are restored, but no member answers, although Mesos lists most of them as running. They \
+                 may have lost their quorum, or use a CA from after the restored copy";
+    let stop = teardown(&framework.0);
+    let text = format!(
+        "Otherwise stop the members with {stop}. They start again with their data and the restored CAs, so only \
+         clients of a later CA are locked out"
+    );
+    Condition::of_service(Code::NotAdopted, cause).with([
+        Remedy::manual("If hosts are off, wait until Mesos has noticed that, and the scheduler continues by itself"),
+        Remedy::new(text, [stop]).only_if(Precondition::NothingElseHelps),
+    ])
 }
 
 /// A state that seems lost may only be at another path, and setting that back costs nothing.

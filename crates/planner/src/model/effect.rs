@@ -297,6 +297,19 @@ pub struct LaunchOrder {
 }
 
 impl Effect {
+    /// The order, if this launches a reader task and no member.
+    pub(crate) fn reader_launch(&self) -> Option<&LaunchOrder> {
+        let Effect::Accept { operations, .. } = self else {
+            return None;
+        };
+        match operations.as_slice() {
+            [Operation::Launch(order)] if order.spec.generation.is_reader() => {
+                Some(order)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the planner must wait for the result before it issues the same effect
     /// again. The other effects have no result. If one is lost, a later turn issues it
     /// again.
@@ -597,6 +610,9 @@ impl fmt::Display for Operation {
                     "resize the volume from {} to {to}",
                     placement.needs.volume
                 )
+            }
+            Operation::Launch(order) if order.spec.generation.is_reader() => {
+                f.write_str("launch a reader")
             }
             Operation::Launch(order) => match order.spec.start {
                 etcd_launch::ClusterStart::New => f.write_str("launch as new"),

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
+use super::adoption::PlaceFound;
 use super::event::Event;
 use super::evidence::{AuthState, ClientCheckError};
+use super::inventory::StoredBackups;
 use super::observed::{HashRound, HashSeen, MemberAnswer, NoAnswer, Probe};
 use super::time::Timestamp;
 
@@ -58,10 +60,14 @@ pub enum Observation {
     HostError(String),
     /// The scheduler has not run since the time of this observation.
     Pause,
+    /// What the backup store has of the service's clusters.
+    Backups(StoredBackups),
+    /// The reservations of this service's framework that the master lists on its agents.
+    Reservations(Vec<PlaceFound>),
 }
 
 impl Observation {
-    /// The released form of an observation of the members. Those of the scheduler's own host have none.
+    /// The released form of an observation of the members. The others have none.
     #[must_use]
     pub fn into_event(self, at: MonotonicTime) -> Option<Event> {
         let at = at.timestamp();
@@ -82,7 +88,10 @@ impl Observation {
                 revision,
                 hashes,
             }),
-            Self::HostError(_) | Self::Pause => return None,
+            Self::HostError(_)
+            | Self::Pause
+            | Self::Backups(_)
+            | Self::Reservations(_) => return None,
         })
     }
 }

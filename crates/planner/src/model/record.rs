@@ -234,11 +234,26 @@ impl Record {
         cluster.is_some_and(|it| it.cluster_id == ClusterId(0))
     }
 
+    /// Whether an operator has allowed a scheduler without state to adopt a minority of the volumes.
+    #[must_use]
+    pub fn may_adopt_minority(&self) -> bool {
+        self.adopted.is_some() && !self.has_begun()
+    }
+
     /// The volumes that an operator may give up. After the loss of the record, one of them may have a
     /// voter's data, until a quorum has told who the members are.
     pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &AbandonedPlacement> {
         let places = self.abandoned.iter();
         places.filter(|it| it.fate == Fate::KeepForOperator && !self.is_cluster_unknown())
+    }
+
+    /// The volumes that an operator's command releases. An unread one is among them before its agent offers it.
+    pub(crate) fn releasable(&self) -> impl Iterator<Item = &AbandonedPlacement> {
+        let unread = self.abandoned.iter().filter(|former| {
+            former.fate == Fate::GiveBack
+                && self.is_unread(&former.placement.reservation_id)
+        });
+        self.kept_for_operator().chain(unread)
     }
 
     /// Whether the pod runs as it was found, and its options are not known.
@@ -251,7 +266,10 @@ impl Record {
     /// found is not known.
     pub fn is_present(&self, index: PodIndex, generation: PodGeneration) -> bool {
         let seat = self.seats.get(index);
-        seat.is_some_and(|seat| seat.generation == generation || self.runs_as_found(seat))
+        !generation.is_reader()
+            && seat.is_some_and(|seat| {
+                seat.generation == generation || self.runs_as_found(seat)
+            })
     }
 
     /// Whether the cluster is being re-bootstrapped from the data in this member slot.

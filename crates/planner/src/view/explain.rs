@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use etcd_launch::{OpenFiles, Phase, PodIndex};
 
+use crate::changes::lifecycle::advice;
 use crate::changes::pause;
-use crate::changes::restore::sources;
 use crate::floor::plan_order;
-use crate::health::{member_status, planned, quorum_loss};
+use crate::health::{member_status, planned};
 use crate::members::recipe;
 use crate::model::member_status::{MemberStatus, Operation, Symptom};
 use crate::model::observed::{TaskSeen, TaskState};
@@ -30,16 +30,15 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
         draft.service_waiting,
         None | Some(WaitingReason::NoSpace { .. } | WaitingReason::DataDiffers { .. })
     ) {
-        draft.service_waiting =
-            quorum_loss::unplanned_outage(draft.model, sources::remedies)
-                .map(|outage| outage.reason())
-                .or(draft.service_waiting.take())
-                .or_else(|| {
-                    risks::conditions(draft.model)
-                        .into_iter()
-                        .next()
-                        .map(Into::into)
-                });
+        draft.service_waiting = advice::outage(draft.model)
+            .map(|outage| outage.reason())
+            .or(draft.service_waiting.take())
+            .or_else(|| {
+                risks::conditions(draft.model)
+                    .into_iter()
+                    .next()
+                    .map(Into::into)
+            });
     }
     if let Some((pod, _)) = recipe::failed(draft.model, &draft.record)
         && draft.status(pod).is_serving()
@@ -159,7 +158,8 @@ fn reason_of_task(
             phase: "the agent prepares the container".into(),
         },
         TaskState::Starting | TaskState::Running
-            if planned::is_being_removed(draft.model, index) =>
+            // Without a quorum, nothing removes it.
+ if planned::is_being_removed(draft.model, index) && draft.model.observed.without_quorum_since.is_none() =>
         {
             WaitingReason::Stopping
         }

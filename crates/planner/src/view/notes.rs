@@ -19,7 +19,7 @@ pub fn notes(model: &Model) -> Vec<String> {
 }
 
 pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
-    let mut notes: Vec<Condition> = notices::notes(&model.record).collect();
+    let mut notes: Vec<Condition> = notices::notes(model).collect();
     notes.extend(model.record.unmanaged.iter().map(|member| {
         let cause =
             format!("The cluster has {member}, which the scheduler does not manage");

@@ -3,20 +3,19 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use etcd_launch::{ClusterId, FORMAT, Phase, PodIndex, Report};
+use etcd_launch::PodIndex;
 use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use etcd_planner::changes::replace;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::{MemberSeen, Probe, TaskState};
+use etcd_planner::observed::{MemberSeen, Probe};
 use etcd_planner::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
 use etcd_planner::programs::{EtcdVersion, ExecutorProgram};
-use etcd_planner::record::{HowToReplace, Launch, Membership, Record, Seat, TargetId};
+use etcd_planner::record::{HowToReplace, Membership, Record, TargetId};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 
+use super::hosts::{Host, Hosts};
 use super::lost_hosts::facts;
-use super::resizing::Run;
 use super::{NOW, Parallel, member_id, pod, service, target, turn_at};
 
 /// Three members at rest.
@@ -255,72 +254,30 @@ type Volume = (u16, u64, u64, usize);
 /// A volume of etcd-0 whose host does not come back.
 const SILENT: Volume = (0, 0, 0, 0);
 
-/// Lets the executors of paused pods tell what is on the volumes, each on an agent of its own.
-/// Returns the agents whose members may start in the end.
+/// Returns the agents whose members are started. A later cluster of several members has had no leader.
 fn compare(volumes: &[Volume]) -> Vec<u16> {
-    let mut run = Run::new(|_| {});
-    let mut found = found();
-    (found.places, found.tasks, found.answers) = Default::default();
-    for (agent, (of_pod, ..)) in (0..).zip(volumes) {
-        add_place(&mut found, *of_pod, agent, false);
-    }
-    run.model.record = adopted(&found, &run.model.target).unwrap();
-    let agent_of = |seat: &Seat| -> u16 {
-        let agent = &seat.placement.as_ref().unwrap().agent_id.0;
-        agent["agent-".len()..].parse().unwrap()
+    let host = |&(pod, cluster, started_ms, members): &Volume| Host {
+        started_ms,
+        members,
+        is_up: cluster != 0,
+        ..Host::new(
+            pod,
+            cluster,
+            if cluster > 1 && members > 1 { 0 } else { 11 },
+        )
     };
-    for second in 0..90 {
-        run.wait(1);
-        let seats: Vec<Seat> = run.model.record.seats.values().cloned().collect();
-        for seat in seats.iter().filter(|seat| seat.wish.paused.is_some()) {
-            let (agent, name) = (agent_of(seat), seat.name());
-            let is_stopped = seat.running().is_some_and(|it| it.stop_asked.is_some());
-            if is_stopped {
-                run.ends(name.0);
-            } else if !seat.runs() && volumes[usize::from(agent)] != SILENT {
-                let (_, cluster, started_ms, members) = volumes[usize::from(agent)];
-                let phase = Phase::Holds {
-                    cluster_id: ClusterId(cluster),
-                    member_id: member_id(agent),
-                    started_ms,
-                    members: Some(members),
-                };
-                let task_id = TaskId(format!("task-{agent}-{second}"));
-                let launch = pod(agent).launch.map(|launch| Launch {
-                    task_id: task_id.clone(),
-                    generation: seat.generation,
-                    paused: true,
-                    ..launch
-                });
-                run.model.record.seats.get_mut(name).unwrap().launch = launch;
-                let status = TaskStatus {
-                    task_id,
-                    agent_id: None,
-                    verdict: TaskVerdict::Alive(TaskState::Running),
-                    words: "TASK_RUNNING".into(),
-                    report: Some(Report {
-                        format: FORMAT,
-                        pod: name,
-                        generation: seat.generation,
-                        phase,
-                    }),
-                };
-                run.model.apply(Event::TaskStatus(status), run.now);
-            }
-        }
-        let decision = plan(&run.model, &turn_at(run.now));
-        run.model.absorb(decision, run.now);
-    }
-    let record = &run.model.record;
+    let hosts = Hosts::adopted(&volumes.iter().map(host).collect::<Vec<_>>());
+    let record = &hosts.run.model.record;
+    let in_slots = record
+        .seats
+        .values()
+        .filter(|seat| seat.placement.is_some());
     assert_eq!(
-        record.seats.names().count() + record.abandoned.len(),
-        volumes.len(),
+        in_slots.count() + record.abandoned.len(),
+        volumes.iter().filter(|volume| **volume != SILENT).count(),
         "no volume is forgotten"
     );
-    let seats = record.seats.values();
-    let starting = seats.filter(|seat| seat.wish.paused.is_none());
-    let agents: BTreeSet<u16> = starting.map(agent_of).collect();
-    agents.into_iter().collect()
+    hosts.started.into_iter().collect()
 }
 
 #[test]
@@ -374,8 +331,8 @@ fn what_is_not_taken_over() {
             found.places.truncate(1);
         },
         "it has no quorum, and no agent shows the volume of etcd-1, etcd-2. Bring back the agents. \
-         The volumes that are left may have writes that no backup has: see \"Rebuild from a backup\" in the manual. \
-         To delete them, stop the last members with `curl -d frameworkId=f \
+         If they are permanently lost, have the remaining volumes compared with the backups, which starts no member: \
+         `plan start recovery`. To delete those volumes instead, with any writes that no backup has, stop the last members with `curl -d frameworkId=f \
          http://MASTER:5050/master/teardown`, and then run `debug reservations --release`. On a secured Mesos, use https:// and add `--cacert CA_FILE -u PRINCIPAL`",
     );
     check(
@@ -385,8 +342,8 @@ fn what_is_not_taken_over() {
             found.places.truncate(1);
         },
         "it has no quorum, and no agent shows the volume of etcd-1, etcd-2. Bring back the agents. \
-         The volumes that are left may have writes that no backup has: see \"Rebuild from a backup\" in the manual. \
-         To delete them, run `debug reservations --release`",
+         If they are permanently lost, have the remaining volumes compared with the backups, which starts no member: \
+         `plan start recovery`. To delete those volumes instead, with any writes that no backup has, run `debug reservations --release`",
     );
     // Its task would be killed.
     check(

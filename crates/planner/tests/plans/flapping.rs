@@ -106,3 +106,17 @@ fn the_wait_for_a_start_is_no_gap() {
         Verdict::Healthy
     );
 }
+
+#[test]
+fn a_serving_member_is_not_the_next_step_while_another_one_is_down() {
+    let mut service = Service::healthy(3);
+    flap(&mut service, 4, 5, only(ONE, refused));
+    let remedies = |service: &Service| {
+        let mut conditions = service.conditions.iter();
+        let flapping = conditions.find(|condition| condition.code == Code::Flapping);
+        flapping.unwrap().remedies.len()
+    };
+    assert_ne!(remedies(&service), 0);
+    service.pass(20, only(PodIndex(2), refused));
+    assert_eq!(remedies(&service), 0);
+}

@@ -142,3 +142,24 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
         assert_eq!(is_replaced, has_changed);
     }
 }
+
+/// etcd accepts one learner, so one that cannot start would keep the other pods out.
+#[test]
+fn no_learner_is_added_on_an_agent_that_is_away() {
+    for (agents, is_added) in [(3, true), (2, false)] {
+        let mut run = Run::new(|_| {});
+        let seat = run.model.record.seats.get_mut(TWO).unwrap();
+        (seat.membership, seat.launch) = (Membership::Absent, None);
+        run.model.see(TWO, |seen| seen.probe = None);
+        for probe in run.model.observed.probes_mut() {
+            probe.answer.as_mut().unwrap().members.truncate(2);
+        }
+        let listed = (0..agents).map(super::lost_hosts::facts);
+        run.model.apply(Event::Agents(listed.collect()), run.now);
+        let effects = run.decides().effects;
+        let adds = effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::AddLearner { .. }));
+        assert_eq!(adds, is_added, "{effects:?}");
+    }
+}

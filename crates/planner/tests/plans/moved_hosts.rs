@@ -153,13 +153,20 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         model.apply(Event::RoomTold(report), NOW);
     }
     let decision = plan(&model, &turn_at(NOW));
-    let said = decision.service_waiting.unwrap().to_string();
+    let said = decision.service_waiting.as_ref().unwrap().to_string();
     assert_eq!(
         said,
         "no quorum: the hosts have other addresses than before, so the members do not find each \
-         other. Re-bootstrap from the remaining data: `reseed etcd-1`. Last raft entries: \
-         etcd-1 (term 2, index 12), etcd-0 (term 2, index 11)"
+         other. Re-bootstrap from the remaining data: `reseed etcd-1`"
     );
+    let reason = decision.service_waiting.as_ref();
+    let conditions =
+        etcd_planner::conditions::all(&model, &decision.waiting, reason, &[]);
+    let rows = conditions
+        .iter()
+        .flat_map(|condition| &condition.candidates);
+    let ranked: Vec<_> = rows.map(|row| (row.pod.unwrap().0, row.index)).collect();
+    assert_eq!(ranked, [(PodIndex(1), Some(12)), (PodIndex(0), Some(11))]);
     let judge = |model: &Model| restore::judge_member(model, PodIndex(1), &[]);
     assert_eq!(judge(&model), Ok(()));
 
@@ -169,7 +176,15 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let (pod, fenced, by) = (PodIndex(1), Vec::new(), String::new());
     reseeded.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
     let restore = plan(&reseeded, &turn_at(NOW)).record.restore;
-    assert_eq!(restore.unwrap().before.len(), 3);
+    let sources = restore
+        .unwrap()
+        .before
+        .into_iter()
+        .map(|source| match source {
+            etcd_planner::record::RestoreSource::Member { pod, .. } => pod.0,
+            other => panic!("{other:?}"),
+        });
+    assert_eq!(sources.collect::<Vec<_>>(), [1, 0], "etcd-2 has no WAL");
 
     // One that is where it was brings the others together.
     model.apply(Event::Agents(vec![moved(0), moved(1), stays(2)]), NOW);

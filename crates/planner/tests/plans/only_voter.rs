@@ -80,3 +80,18 @@ fn a_successor_that_is_left_alone_serves_on() {
     let decision = plan(&asked(Exchange::LeaveFirst), &turn_at(NOW));
     assert_eq!(decision.record.seats[PodIndex(0)].duty, Duty::Serve);
 }
+
+#[test]
+fn the_dry_run_of_its_replacement_names_the_risk() {
+    for (members, is_named) in [(1, true), (3, false)] {
+        let mut model = service(Parallel, members);
+        model.target.members = members;
+        let command = etcd_planner::commands::judging::Command::ReplacePod {
+            pod: PodIndex(0),
+            how: Default::default(),
+            dry_run: true,
+        };
+        let (_, text) = command.judge(&model, "alice".into()).unwrap();
+        assert_eq!(text.unwrap().contains("needs a `reseed`"), is_named);
+    }
+}

@@ -169,7 +169,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         (backup(2, 11), "`reseed etcd-0`", member),
         (
             backup(2, 12),
-            "data`. Last raft entries: backup b (term 2, index 12), etcd-0 (term 2, index 11)",
+            "A backup is newer than the remaining data: `restore b --without-saving-present-data`",
             Some("b"),
         ),
         (backup(3, 10), "`restore b ", Some("b")),

@@ -59,6 +59,12 @@ impl Run {
     }
 
     pub(super) fn decides(&mut self) -> Decision {
+        let decision = self.decide_without_absorbing();
+        self.model.absorb(decision.clone(), self.now);
+        decision
+    }
+
+    pub(super) fn decide_without_absorbing(&self) -> Decision {
         let turn = Turn {
             identify_founders: |_, founders| {
                 Ok((
@@ -69,9 +75,7 @@ impl Run {
             entropy: self.now.0.into(),
             ..turn_at(self.now)
         };
-        let decision = plan(&self.model, &turn);
-        self.model.absorb(decision.clone(), self.now);
-        decision
+        plan(&self.model, &turn)
     }
 
     pub(super) fn report_disk(&mut self, pod: u16, free_bytes: u64, data_bytes: u64) {

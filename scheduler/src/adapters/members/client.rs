@@ -84,6 +84,17 @@ impl Client {
         )
     }
 
+    /// The way of observations to the event loop. A client that has none drops all that are no events.
+    pub(crate) fn observer(
+        &self,
+        events: &tokio::sync::mpsc::Sender<etcd_planner::Event>,
+    ) -> Observer {
+        match &self.service {
+            Some((_, observer)) => observer.clone(),
+            None => Observer::Events(events.clone()),
+        }
+    }
+
     /// Tells the planner what was seen of the members, in requests that began `at` that time.
     pub(crate) async fn report(&self, at: MonotonicTime, observation: Observation) {
         if let Some((_, observer)) = &self.service {

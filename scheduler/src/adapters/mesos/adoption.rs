@@ -10,9 +10,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_planner::adoption::NotAdopted;
+use etcd_planner::adoption::{Found, NotAdopted, TaskFound};
 use etcd_planner::offer::FrameworkId;
-use etcd_planner::{Event, Record, adopt};
+use etcd_planner::{Event, Record, Target, adopt, adopt_remaining, quorum};
 use futures_util::future::join_all;
 use mesos_v1::master::response::get_frameworks::Framework;
 use mesos_v1::{OperatorClient, OperatorError, SessionEvent, SubscriptionError, v1};
@@ -370,14 +370,33 @@ impl Looker {
         let answers = join_all(urls.iter().map(|url| probing::ask_once(url))).await;
         found.answers = answers.into_iter().flatten().collect();
         // The copy may be from before a CA rotation.
-        if needs_cas
-            && found.answers.is_empty()
-            && found.tasks.iter().any(|task| task.has_answered)
-        {
+        if needs_cas && found.answers.is_empty() && may_have_quorum(&found, &now.target) {
             return Err(NotAdopted::NoAuthorities(found.framework_id));
         }
-        adopt(&found, (&now.target_id, &now.target), clock::monotonic()).map(Some)
+        let target = (&now.target_id, &now.target);
+        if now.record.may_adopt_minority() {
+            adopt_remaining(&found, target, clock::monotonic()).map(Some)
+        } else {
+            adopt(&found, target, clock::monotonic()).map(Some)
+        }
     }
+}
+
+/// Whether enough members run within reach that their silence may be a rejection of the scheduler's certificate.
+///
+/// With fewer it needs no explanation: an etcd that has restarted without a quorum answers nobody.
+fn may_have_quorum(found: &Found, target: &Target) -> bool {
+    let is_reachable = |task: &TaskFound| {
+        found.places.iter().any(|place| {
+            place.placement.reservation_id == task.reservation_id
+                && !place.placement.address.is_empty()
+        })
+    };
+    let running = found
+        .tasks
+        .iter()
+        .filter(|task| task.has_answered && is_reachable(task));
+    running.count() >= quorum::majority(target.members.into())
 }
 
 #[cfg(test)]

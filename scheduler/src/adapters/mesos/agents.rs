@@ -3,18 +3,22 @@
 //! Offers show only agents with free resources. The planner needs all agents to tell
 //! whether a pod can be placed at all.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::MesosLink;
-use etcd_planner::offer::AgentFacts;
 use etcd_planner::{Event, WaitingReason};
+use mesos_v1::master::response::GetAgents;
 use mesos_v1::{OperatorClient, OperatorError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::adapters::mesos::translate::found;
 use crate::adapters::mesos::translate::{agents, agents_page};
 use crate::state::clock;
+use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
 
 /// Pause between two questions, for each agent: the answer of a large cluster has
@@ -96,14 +100,30 @@ pub async fn ask_for_agents(
     master: OperatorClient,
     service: String,
     age: ListAge,
+    published: PublishedReceiver,
+    results: mpsc::Sender<Event>,
+) {
+    let observer = Observer::Events(results.clone());
+    watch_agents(master, service, age, published, results, observer).await;
+}
+
+/// Asks until the event loop ends. After an adoption, `observer` also gets the service's reservations, since those on
+/// absent agents were not found.
+pub(crate) async fn watch_agents(
+    master: OperatorClient,
+    service: String,
+    age: ListAge,
     mut published: PublishedReceiver,
     results: mpsc::Sender<Event>,
+    observer: Observer,
 ) {
     let mut silent = false;
     let mut schedule = mesos_v1::maintenance::Schedule::default();
     loop {
-        let due = match list(&master, &service).await {
-            Ok(mut agents) => {
+        let asked = clock::monotonic_time();
+        let due = match list(&master).await {
+            Ok(answer) => {
+                let mut agents = agents::agents(&answer, &service);
                 // A master may demand a credential for it. A lost answer ends no window.
                 schedule = master.get_maintenance_schedule().await.unwrap_or(schedule);
                 agents::note_maintenance(&mut agents, &schedule, clock::now());
@@ -114,6 +134,14 @@ pub async fn ask_for_agents(
                 let sent = clock::now();
                 if results.send(Event::Agents(agents)).await.is_err() {
                     return;
+                }
+                let now = Arc::clone(&published.borrow());
+                if now.record.adopted.is_some() {
+                    let places =
+                        found::own_places(&answer.agents, &now.record, &now.target);
+                    observer
+                        .send(asked, Observation::Reservations(places))
+                        .await;
                 }
                 if *age.0.borrow() != Age::Young {
                     // Changes of options are judged by the picture.
@@ -148,21 +176,15 @@ pub async fn ask_for_agents(
 
 /// All agents. If only the operator API demands a credential, the master's page has them,
 /// too.
-async fn list(
-    master: &OperatorClient,
-    service: &str,
-) -> Result<Vec<AgentFacts>, OperatorError> {
+async fn list(master: &OperatorClient) -> Result<GetAgents, OperatorError> {
     let refusal = match master.get_agents().await {
-        Ok(answer) => return Ok(agents::agents(&answer, service)),
+        Ok(answer) => return Ok(answer),
         Err(refusal) if refusal.is_forbidden() => refusal,
         Err(error) => return Err(error),
     };
     let page = master.agents_page().await.ok();
-    let answer = page.and_then(|page| agents_page::read(&page).ok());
-    match answer {
-        Some(answer) => Ok(agents::agents(&answer, service)),
-        None => Err(refusal),
-    }
+    page.and_then(|page| agents_page::read(&page).ok())
+        .ok_or(refusal)
 }
 
 /// When the next question is due: at the latest moment, or from the earliest on

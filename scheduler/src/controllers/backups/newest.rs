@@ -1,24 +1,62 @@
 //! Tells the planner how far the newest backup goes, so that it can rank it with the members' volumes.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_backup::catalog::{Latest, RecoveryPoint};
-use etcd_launch::LogPosition;
+use etcd_conditions::{Action, Code};
+use etcd_launch::{ClusterId, LogPosition};
+use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::NewestBackup;
 use etcd_planner::{Event, WaitingReason};
 use futures_util::StreamExt;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::recorder::{Recorder, RecorderStatus};
 use super::repository::Repository;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{self, JobKind};
+use crate::state::clock;
+use crate::state::published::Published;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The clusters whose volumes an operator can choose, or `None` while no list of backups is needed.
+///
+/// That of a known cluster is read for [`Event::NewestBackup`]. An adoption that needs no operator reads no archive.
+fn clusters_to_compare(published: &Published) -> Option<BTreeSet<ClusterId>> {
+    let record = &published.record;
+    let mut outages = published.conditions.iter().filter(|condition| {
+        condition.code == Code::NoQuorum
+            || condition.code == Code::NoCluster && condition.needs_operator()
+    });
+    let outage = outages.next();
+    if outage.is_none() && !record.is_cluster_unknown() {
+        return None;
+    }
+    let current = record
+        .cluster
+        .incarnation()
+        .map(|cluster| cluster.cluster_id);
+    let candidates = outage.into_iter().flat_map(|outage| &outage.candidates);
+    let choices = candidates.filter(|row| {
+        matches!(
+            row.action,
+            Some(Action::Reseed { .. } | Action::SaveVolume { .. })
+        )
+    });
+    let clusters = choices.filter_map(|row| row.cluster_id.as_ref()?.parse().ok());
+    Some(
+        clusters
+            .filter(|cluster| Some(*cluster) != current)
+            .collect(),
+    )
+}
 
 pub(crate) struct NewestFinder {
     context: Arc<Context>,
@@ -37,6 +75,98 @@ impl NewestFinder {
 
     /// Runs as long as the event loop. An archive is read only while the cluster has no quorum.
     pub(crate) async fn watch_newest(&self) {
+        tokio::join!(self.watch_current(), self.watch_all_clusters());
+    }
+
+    /// Reports the best backup of each cluster while none serves. A scheduler without state starts no volume before
+    /// it has looked, since a backup may be the only sign of a newer cluster.
+    async fn watch_all_clusters(&self) {
+        let report = async |backups: &StoredBackups| {
+            let observation = Observation::Backups(backups.clone());
+            let client = &self.context.readers.client;
+            client.report(clock::monotonic_time(), observation).await;
+        };
+        let mut last = StoredBackups::Pending;
+        report(&last).await;
+        let mut last_look: Option<(Instant, BTreeSet<ClusterId>)> = None;
+        while !self.context.results.is_closed() {
+            sleep(POLL_INTERVAL).await;
+            let to_compare = clusters_to_compare(&self.context.published.borrow());
+            let backups = match to_compare {
+                None => {
+                    last_look = None;
+                    StoredBackups::Pending
+                }
+                Some(clusters) => {
+                    let is_fresh = last_look.as_ref().is_some_and(|(at, compared)| {
+                        at.elapsed() < REFRESH_INTERVAL && *compared == clusters
+                    });
+                    if is_fresh {
+                        continue;
+                    }
+                    let reading = caught(self.read_all_clusters(&clusters, &last));
+                    let read = self
+                        .context
+                        .jobs
+                        .run(JobKind::NewestBackup, Box::pin(reading))
+                        .await;
+                    last_look = Some((Instant::now(), clusters));
+                    match read.flatten() {
+                        Ok(backups) => backups,
+                        Err(why) => StoredBackups::Unreadable(why.to_string()),
+                    }
+                }
+            };
+            if backups != last {
+                last = backups;
+                report(&last).await;
+            }
+        }
+    }
+
+    /// Reads the archives of `to_compare`, and only the manifests of the other clusters.
+    async fn read_all_clusters(
+        &self,
+        to_compare: &BTreeSet<ClusterId>,
+        last: &StoredBackups,
+    ) -> Result<StoredBackups, NoBackup> {
+        self.repository.look().await?;
+        self.repository.list_segments(REFRESH_INTERVAL).await?;
+        let catalog = self.repository.catalog();
+        if let Some((url, why)) = catalog.listing().unreadable_stores.first() {
+            return Ok(StoredBackups::Unreadable(format!("{url}: {why}")));
+        }
+        let known = match last {
+            StoredBackups::Listed(known) => known.as_slice(),
+            _ => &[],
+        };
+
+        let mut backups = Vec::new();
+        for (point, served_at_ms) in catalog.best_of_each_cluster() {
+            let Ok(cluster_id) = point.base.cluster_id.parse() else {
+                continue;
+            };
+            let mut backup = StoredBackup::new(cluster_id, point.to_string());
+            backup.served_at_ms = served_at_ms;
+            let earlier = known.iter().find(|known| known.id == backup.id);
+            backup.position = earlier.and_then(|earlier| earlier.position);
+            if backup.position.is_none() && to_compare.contains(&cluster_id) {
+                match self.raft_position(point).await {
+                    Ok(Some(position)) => backup.position = Some(position),
+                    // The catalog now knows of a damaged one, and the next look gets another point.
+                    Ok(None)
+                    | Err(NoBackup::Damaged { .. } | NoBackup::DamagedSegment { .. }) => {
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            backups.push(backup);
+        }
+        Ok(StoredBackups::Listed(backups))
+    }
+
+    async fn watch_current(&self) {
         let mut published = self.context.published.clone();
         let has_no_quorum =
             |it: &Option<_>| matches!(it, Some(WaitingReason::NoQuorum { .. }));

@@ -2,13 +2,16 @@
 //! decision, and is answered then.
 
 use etcd_launch::{PodIndex, TlsStage};
+use etcd_planner::changes::restore::retained;
 use etcd_planner::overrides::PlanName;
 use etcd_planner::{Event, plan_commands};
 use tracing::info;
 
 use super::EventLoop;
 use crate::state::clock;
-use crate::state::commands::{Actor, Command, CommandRefusal, Order, Reply, Taken};
+use crate::state::commands::{
+    Actor, Command, CommandRefusal, Order, Reply, SaveOrder, Taken,
+};
 
 /// An answer that waits until the command is stored.
 pub(super) struct Answer {
@@ -64,6 +67,31 @@ impl EventLoop {
             reply,
         });
         is_of_plan
+    }
+
+    /// Has the retained volumes of a pod saved, and answers at once.
+    pub(super) fn take_save_order(&mut self, SaveOrder { by, pod, reply }: SaveOrder) {
+        self.apply(Event::Tick);
+        let request = format!("save the retained volumes of {pod}");
+        info!(%by, command = request, "an operator sent a command");
+        let answer = retained::save(&mut self.model, pod).map(|hosts| {
+            let hosts: Vec<String> = hosts.into_iter().map(|host| host.0).collect();
+            format!(
+                "Saving the retained volume of {pod} on {}. See `status`.",
+                hosts.join(" and on ")
+            )
+        });
+        if answer.is_ok() {
+            self.wiring.journal.note_request(
+                &by,
+                &request,
+                None,
+                &Ok(None),
+                clock::now(),
+            );
+        }
+        // The client may have disconnected. The request stays valid.
+        let _ = reply.send(answer);
     }
 
     /// Answers the commands that are stored.

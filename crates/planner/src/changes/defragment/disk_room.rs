@@ -61,6 +61,9 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
             etcd: report.etcd,
         };
         model.see(index, |it| it.disk_room = Some(room));
+        if log_end.is_some() {
+            crate::changes::agents::note_returned(model, index);
+        }
         let seat = model.record.seats.get_mut(index);
         if let Some(launch) = seat.and_then(|seat| seat.launch.as_mut()) {
             // If the record was lost, Mesos tells only that the task runs.

@@ -6,26 +6,25 @@
 //! * **The options of running members.** They count as the present ones until the next launch.
 //! * **Who was in an old place before.** The executor sets any data aside that it finds there.
 //!
-//! If too few members run for a quorum, those of the newest cluster start again on their own volumes, as
-//! the members that the volumes name. That is what etcd expects after a crash, and a member that was removed
-//! before can neither vote nor lead. Once they have a quorum, they tell who all members are.
-//! Members without a volume are replaced. Most volumes must be there: fewer could be what an earlier
-//! cluster has left.
+//! If too few members run for a quorum, [`super::selection`] decides which volumes start again, as the members that
+//! they name. That is what etcd expects after a crash, and a member that was removed before can neither vote nor lead.
+//! Once they have a quorum, they tell who all members are. Members without a volume are replaced.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::{
-    ClusterId, MemberId, PodGeneration, PodIndex, SupersededIdentity, TlsStage,
-};
+use etcd_launch::{MemberId, PodGeneration, PodIndex, SupersededIdentity, TlsStage};
 
-use super::transition::{self, Input, UNKNOWN_CLUSTER};
-use super::{newest_data, third_volumes};
+use super::transition::{self, Input};
+use super::{comparison, fencing};
 use crate::health::quorum;
 use crate::members::peer_url::is_same_address;
 use crate::model::Model;
 use crate::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use crate::model::observed::{MemberAnswer, MemberSeen};
 use crate::model::offer::{Hostname, Offer};
+use crate::model::overrides::{PlanName, PlanPart};
+use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::programs::EtcdVersion;
 use crate::model::record::{
     AbandonedPlacement, Enrolled, Fate, Launch, Membership, Placement, Record, Seat,
@@ -39,8 +38,42 @@ use crate::words::Cause;
 ///
 /// # Errors
 ///
-/// Why it cannot be taken over. Its members run on.
+/// Why it cannot be taken over. Its members run on. Without a quorum, most volumes must be there: fewer could be what
+/// an uninstalled service has left.
 pub fn adopt(
+    found: &Found,
+    (target_id, target): (&TargetId, &Target),
+    now: Timestamp,
+) -> Result<Record, NotAdopted> {
+    if newest_answer(&found.answers)?.is_none() {
+        validate_volumes(found, target)?;
+    }
+    adopt_remaining(found, (target_id, target), now)
+}
+
+fn validate_volumes(found: &Found, target: &Target) -> Result<(), NotAdopted> {
+    let has_volume = |pod: &PodIndex| found.places.iter().any(|place| place.pod == *pod);
+    let pods = (0..target.members).map(PodIndex);
+    let missing = pods.filter(|pod| !has_volume(pod));
+    let missing: Vec<String> = missing.map(|pod| pod.to_string()).collect();
+    let wanted = usize::from(target.members);
+    if wanted - missing.len() >= quorum::majority(wanted) {
+        return Ok(());
+    }
+    let is_running = !found.tasks.is_empty();
+    Err(NotAdopted::VolumesMissing {
+        volumes: missing.join(", "),
+        running: is_running.then(|| found.framework_id.clone()),
+    })
+}
+
+/// The record of a service that was found, however few of its volumes are left. An operator has to ask for this: see
+/// [`Record::may_adopt_minority`].
+///
+/// # Errors
+///
+/// Why it cannot be taken over. Its members run on.
+pub fn adopt_remaining(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
@@ -48,7 +81,7 @@ pub fn adopt(
     judge_version(&found.answers, target)?;
     let record = match newest_answer(&found.answers)? {
         Some(newest) => take_over(found, newest, (target_id, target), now)?,
-        None => start_again(found, (target_id, target), now)?,
+        None => without_quorum(found, (target_id, target), now),
     };
     let last = record.seats.names().map(|index| index.successor().0).max();
     let count = last.map_or(0, |last| last + 1);
@@ -71,7 +104,7 @@ fn take_over(
     seat_members(
         &mut record,
         newest,
-        found.places.clone(),
+        found.places.iter().cloned().map(without_notes).collect(),
         now,
         |member, place| {
             let task = place.as_ref().and_then(|place| task_in(found, place));
@@ -83,6 +116,12 @@ fn take_over(
         true => Err(NotAdopted::PlacesUnknown),
         false => Ok(record),
     }
+}
+
+/// What a volume was thought to have no longer matters once a quorum has named the members.
+fn without_notes(mut place: PlaceFound) -> PlaceFound {
+    place.placement.notes.holds = None;
+    place
 }
 
 /// Gives each member that a quorum has named the seat at its address. The other places are left over.
@@ -133,62 +172,121 @@ fn begin(
     record
 }
 
-/// The ids of members that have not told them yet.
-const UNKNOWN: (ClusterId, MemberId) = (UNKNOWN_CLUSTER, MemberId(0));
+/// The ID of a member that has not told it yet.
+const UNKNOWN_MEMBER: MemberId = MemberId(0);
 
-/// The record of a service without a quorum, whose volumes are there. [`newest_data`] finds out which
-/// of them belong together.
-fn start_again(
+/// The record of a service without a quorum. Each pod's slot gets the volume that was used last, as far as Mesos
+/// knows. Its other volumes are retained, and so count as no voters, until they have been read.
+fn without_quorum(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<Record, NotAdopted> {
-    let (_, member_id) = UNKNOWN;
+) -> Record {
     let mut record = begin(found, (target_id, target), now);
     // During a restore, no member of the old cluster runs any more.
     if let Some(answer) = found.answers.first() {
         transition::apply(&mut record, Input::Select(answer.cluster_id));
     }
-    for place in &found.places {
+
+    let is_reachable = |place: &PlaceFound| !place.placement.address.is_empty();
+    let mut places: Vec<&PlaceFound> = found.places.iter().collect();
+    places.sort_by_key(|place| {
+        let task = task_in(found, place);
+        Reverse(task.map(|task| (is_reachable(place), task.since)))
+    });
+    for place in places {
         let task = task_in(found, place);
         let mut seat = unknown_seat(place.clone(), task, (target_id, target), now);
         // An etcd that has answered may serve clients. One that starts may found a new cluster.
-        seat.wish.paused = newest_data::pause(now)
-            .filter(|_| task.is_none_or(|task| !task.has_answered));
-        // A member that was being replaced has a successor.
-        if record.seats.has(place.pod) {
-            seat = seat.into_predecessor(now);
+        if task.is_none_or(|task| !task.has_answered) {
+            seat.wish.paused = comparison::pause(now);
         }
-        match record.seats.has(place.pod.leaving()) {
-            false => drop(record.seats.insert(place.pod, seat)),
-            true => {
-                let third = third_volumes::without_seat(place.clone(), now);
-                record.abandoned.push(third);
-            }
+        // A member that was being replaced runs beside its successor.
+        let runs_too = task.is_some() && is_reachable(place);
+        if !record.seats.has(place.pod) {
+            record.seats.insert(place.pod, seat);
+        } else if runs_too && !record.seats.has(place.pod.leaving()) {
+            record.seats.insert(place.pod, seat.into_predecessor(now));
+        } else {
+            retain(&mut record, place.clone(), now);
         }
     }
-    let wanted = (0..target.members).map(PodIndex);
-    let missing = wanted.filter(|index| !record.seats.has(*index));
-    let missing: Vec<PodIndex> = missing.collect();
-    let wanted = usize::from(target.members);
-    if wanted - missing.len() < quorum::majority(wanted) {
-        let missing: Vec<String> = missing.iter().map(PodIndex::to_string).collect();
-        let is_running = !found.tasks.is_empty();
-        return Err(NotAdopted::VolumesMissing {
-            volumes: missing.join(", "),
-            running: is_running.then(|| found.framework_id.clone()),
-        });
+    for pod in (0..target.members).map(PodIndex) {
+        if !record.seats.has(pod) {
+            record.seats.insert(pod, seat_without_volume());
+        }
     }
-    for index in missing {
-        let pod = Seat {
-            generation: PodGeneration(1),
-            membership: without_place(member_id),
-            deployed: true,
-            ..Seat::default()
-        };
-        record.seats.insert(index, pod);
+    record
+}
+
+/// The slot of a pod that has no volume of the cluster that is adopted.
+pub(super) fn seat_without_volume() -> Seat {
+    Seat {
+        generation: PodGeneration(1),
+        membership: without_place(UNKNOWN_MEMBER),
+        deployed: true,
+        ..Seat::default()
     }
-    Ok(record)
+}
+
+/// Keeps a volume that has no slot, and whose data nobody has saved.
+pub(super) fn retain(record: &mut Record, mut place: PlaceFound, now: Timestamp) {
+    fencing::keep_declaration(&mut place.placement);
+    record.mark_unread(&place.placement.reservation_id);
+    record.abandoned.push(AbandonedPlacement {
+        fate: Fate::KeepForOperator,
+        ..left_over(place, now)
+    });
+}
+
+/// Retains the volumes on agents that were away during the adoption. They may have the newest data.
+pub(crate) fn take_in_late(model: &mut Model, places: Vec<PlaceFound>) {
+    let record = &mut model.record;
+    if record.adopted.is_none() || !record.has_begun() || record.uninstall.is_some() {
+        return;
+    }
+    for place in places {
+        let id = &place.placement.reservation_id;
+        let is_new = !record.has_reservation(id)
+            && !model.inventory.known_reservations.contains(id);
+        if is_new && !place.placement.volume_id.0.is_empty() {
+            retain(record, place, model.clock);
+            model.inventory.grown_at = model.clock;
+            // An offer may have shown it first. Those that stay unknown are offered again.
+            model.observed.unknown_reservations.clear();
+        }
+    }
+}
+
+/// Remembers the record's reservations, so that one that was just released does not count as unknown.
+pub(crate) fn record_pass(model: &mut Model) {
+    let record = &model.record;
+    let known = &mut model.inventory.known_reservations;
+    let in_slots = record
+        .seats
+        .values()
+        .filter_map(|seat| seat.placement.as_ref());
+    for placement in
+        in_slots.chain(record.abandoned.iter().map(|former| &former.placement))
+    {
+        // One that is only known by its task has not been released: its agent was never seen.
+        if !placement.volume_id.0.is_empty() && !known.contains(&placement.reservation_id)
+        {
+            known.insert(placement.reservation_id.clone());
+        }
+    }
+}
+
+/// Whether `plan start recovery` now means that the remaining volumes are to be adopted.
+pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> bool {
+    let lacks_volumes = matches!(
+        model.observed.not_adopted,
+        Some(NotAdopted::VolumesMissing { .. })
+    );
+    lacks_volumes
+        && !model.record.has_begun()
+        && command.verb == PlanVerb::Start
+        && command.part == PlanPart::plan(PlanName::Recovery)
 }
 
 /// The seat of whichever member the volume names.
@@ -200,7 +298,7 @@ pub(super) fn unknown_seat(
 ) -> Seat {
     let (address, port) = (&place.placement.address, place.placement.needs.peer_port);
     let member = MemberSeen {
-        member_id: UNKNOWN.1,
+        member_id: UNKNOWN_MEMBER,
         name: place.pod.task_name(),
         peer_urls: vec![format!("{}://{address}:{port}", target.tls.peer_scheme())],
         is_learner: false,
@@ -231,7 +329,7 @@ pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
 /// Learns from the first member with a quorum who all members are, if they have started again.
 pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Timestamp) {
     let old = &model.record;
-    if !old.cluster.is_formed() || !old.is_cluster_unknown() || !answer.linearizable {
+    if !old.is_adopting() || !answer.linearizable {
         return;
     }
     let places = old
@@ -242,10 +340,9 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         .abandoned
         .iter()
         .map(|it| (it.pod, it.placement.clone()));
-    let places = places.chain(left).map(|(pod, mut placement)| {
-        placement.notes.holds = None;
-        PlaceFound { pod, placement }
-    });
+    let places = places
+        .chain(left)
+        .map(|(pod, placement)| without_notes(PlaceFound { pod, placement }));
     let mut learned = old.clone();
     transition::apply(&mut learned, Input::MembersNamed(answer.cluster_id, now));
     seat_members(
@@ -260,6 +357,16 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     );
     if lacks_task(&learned, answer, answer.member_id) {
         return;
+    }
+    // A running member's report lists only what it has set aside, and not its own data.
+    for seat in old.seats.values() {
+        let is_of_other_cluster = seat
+            .notes()
+            .holds
+            .is_some_and(|holds| holds.cluster_id != answer.cluster_id);
+        if let Some(placement) = seat.placement.as_ref().filter(|_| is_of_other_cluster) {
+            learned.mark_unread(&placement.reservation_id);
+        }
     }
     // Former members have started, too. Mesos has told of their tasks before.
     let strays = &mut model.observed.stray_tasks;
@@ -427,7 +534,7 @@ fn enter(record: &mut Record, index: PodIndex, mut members: Vec<Seat>, now: Time
 }
 
 /// A place without a member. It may be kept for a pod that has none.
-pub(super) fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
+fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
     let why = cause!("found without a member").to_string();
     AbandonedPlacement {
         superseded: BTreeSet::from([SupersededIdentity::ANY]),

@@ -361,6 +361,10 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
                 member_id,
             });
         }
+        if seat.is_being_compared() {
+            seat.wish.paused = None;
+        }
+        seat.note(|notes| notes.holds = None);
         seat.membership = Membership::Absent;
         seat.launch = None;
         seat.generation = seat.generation.next();

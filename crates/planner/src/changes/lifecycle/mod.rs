@@ -1,16 +1,52 @@
-//! The life of the cluster: which data it starts from, and when.
+//! The life of the cluster: which data it starts from, and when. One state machine owns that decision.
+//!
+//! The states are in `model/record/lifecycle.rs`, and [`transition`] alone changes them.
+//!
+//! # Guarantees
+//!
+//! * **A cluster forms once.** Its IDs are stored before its first launch, and a formed cluster is given up only for a
+//!   restore, a reseed or `service.reseed_after`.
+//! * **Nothing changes before the members stop.** A restore that fails or is withdrawn until then leaves no trace.
+//! * **Replaced data stays** on its volumes until a backup or the new cluster covers it, or an operator discards it.
+//! * **A replaced cluster does not start unasked** while a task, a volume or a backup shows a newer one.
+//! * **Every choice of data follows [one ranking](crate::copies).** A copy that may be newer and cannot be read is
+//!   waited for until its host returns or is declared gone.
+//! * **Each state without service has a way out** as long as one copy can be read, and `status` names it.
+//!
+//! They assume that a fenced host is really off, and that Mesos lists the tasks of unreachable agents. If the state, the
+//! framework and all hosts of the newest cluster are lost together, only a backup can show that it existed.
+//!
+//! # Flow
+//!
+//! 1. **Absent.** A scheduler without state first looks for an earlier service. If there is none, [`bootstrap`] chooses
+//!    the initial members, and the service is **bootstrapping** until one of them proves a quorum.
+//! 2. **Adopting.** If there is one, [`adoption`] rebuilds the record. Without a quorum to ask, [`comparison`] and
+//!    [`readers`] have the volumes read, and [`selection`] decides which may start. In doubt, an operator chooses.
+//! 3. **Running.** Members come and go, and other modules look after them. If no quorum can return, [`advice`] names
+//!    the newest copy.
+//! 4. **Staging.** An operator has asked for a restore or a [`reseed`]. [`switching`] has the source checked and staged
+//!    while the members serve.
+//! 5. **Switching.** All members stop, [`fencing`] leaves the absent ones behind, and [`bootstrap`] forms a new cluster
+//!    from the source. Once it has a quorum, the others are **joining**, and the replaced data is saved.
+//! 6. **Rolling back.** Until then, [`rollback`] can bring the former data back. If neither source is usable, the
+//!    service is **awaiting a source**: readers report the idle volumes, and an operator chooses again.
 
 pub(crate) mod adoption;
+pub(crate) mod advice;
 pub(crate) mod bootstrap;
+pub(crate) mod candidates;
+pub(crate) mod comparison;
 pub(crate) mod fencing;
-pub(crate) mod newest_data;
+pub(crate) mod readers;
+pub(crate) mod reseed;
 mod reseed_policy;
 pub(crate) mod rollback;
+mod selection;
+mod slots;
 pub(crate) mod switching;
-mod third_volumes;
 pub(crate) mod transition;
 
-use crate::changes::restore::{jobs, saving, sources, staging};
+use crate::changes::restore::{jobs, saving, staging};
 use crate::health::quorum_loss;
 use crate::model::record::{Lifecycle, Source, SwitchStep};
 use crate::turn::draft::Draft;
@@ -18,7 +54,7 @@ use crate::turn::draft::Draft;
 /// Takes the next step of a restore, a reseed or a rollback.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     reseed_policy::request_if_due(draft);
-    if let Some(outage) = quorum_loss::total_loss(draft.model, sources::remedies) {
+    if let Some(outage) = quorum_loss::total_loss(draft.model, advice::remedies) {
         draft.service_waiting = Some(outage.reason());
     }
     staging::forget_unneeded(draft);

@@ -1,89 +1,112 @@
 //! `service.reseed_after`: the one case in which the scheduler gives up a formed cluster unasked.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use super::switching;
+use super::selection::{self, Doubt, Selection};
 use super::transition::Request;
-use crate::changes::restore::{judge_member, judge_unsaved, sources};
+use super::{advice, reseed, switching};
+use crate::changes::restore::{judge_member, judge_unsaved};
+use crate::copies::{self, Access, KnownCopy, Location};
 use crate::health::quorum;
-use crate::model::record::{Initiator, Seat, VolumeFault};
+use crate::model::Model;
+use crate::model::record::{Initiator, Record, Seat, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
-/// Lets the cluster begin anew with the newest data that is left, where operators allow it. Most
-/// members must have lost their data for good, and the one that is left must have answered all that
-/// time.
+/// Lets the cluster begin anew with the newest data that is left, where operators allow it. Most members must have
+/// lost their data for good, and the one that is left must have stood still all that time.
 pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
-    let Some(after) = model.target.reseed_after_ms.map(Duration::from_millis) else {
+    let Some(delay) = model.target.reseed_after_ms.map(Duration::from_millis) else {
         return;
     };
     let is_over =
-        |since: Option<Timestamp>| since.is_some_and(|it| now >= it.plus(after));
-    // Others may come back with newer data.
-    let has_data = |seat: &&Seat| {
-        seat.votes()
-            && !seat.notes().host_gone
-            && draft.record.volume_fault(seat.name()) != Some(VolumeFault::Missing)
-    };
-    let with_data = draft.record.seats.values().filter(has_data).count();
-    let voters = quorum::voters(&draft.record).len();
-    let can_return = with_data >= quorum::majority(voters);
-    if can_return || !is_over(model.observed.without_quorum_since) {
+        |since: Option<Timestamp>| since.is_some_and(|since| now >= since.plus(delay));
+    if quorum_may_return(&draft.record) || !is_over(model.observed.without_quorum_since) {
         return;
     }
-    let seats = draft.record.seats.names();
-    // An etcd that was started without a quorum never answers. Its log tells that it stands still.
-    let stands_since = |index: &PodIndex| {
-        let answering = model.seen(*index).answering_since;
-        let log = || {
-            model
-                .seen(*index)
-                .disk_room
-                .filter(|it| it.log_end.is_some())
-        };
-        answering.or_else(|| log().map(|it| it.log_since))
+    let ranking = copies::rank(model);
+    if model.record.is_adopting() {
+        let selection = selection::select(model, &ranking);
+        let has_one_choice = matches!(
+            selection,
+            Selection::Start {
+                held_back: None,
+                ..
+            } | Selection::Doubt(Doubt::Minority { .. })
+        );
+        if !has_one_choice {
+            return;
+        }
+    }
+
+    let survivor = |copy: &KnownCopy| {
+        let pod = copy.in_place().filter(|volume| !volume.is_retained)?.pod;
+        let qualifies = copy.access == Access::Readable
+            && is_over(standing_since(model, pod))
+            && judge_member(model, pod, &[]).is_ok();
+        qualifies.then_some(pod)
     };
-    let left = seats
-        .filter(|index| is_over(stands_since(index)))
-        .filter(|index| judge_member(model, *index, &[]).is_ok());
-    let left: Vec<PodIndex> = left.collect();
-    let end = |index: &PodIndex| {
-        let end = model.seen(*index).disk_room?.log_end?;
-        Some((end.term, end.index))
+    let Some((pod, copy)) = ranking
+        .iter()
+        .find_map(|copy| Some((survivor(copy)?, copy)))
+    else {
+        return;
     };
-    let knows_all = left.iter().all(|index| end(index).is_some());
-    let newest = left.into_iter().min_by_key(|index| {
-        let answer = quorum::fresh_answer(model, *index);
-        let end = end(index).filter(|_| knows_all);
-        Reverse((end, answer.map(|answer| answer.raft_index)))
-    });
+    if advice::compare_with_backups(model, &ranking, copy).is_err() {
+        return;
+    }
+
     let request = Request {
         by: Initiator::ReseedPolicy.as_str().to_owned(),
         since: now,
         ..Request::default()
     };
-    // A restore that has failed needs an operator.
-    let has_failed = draft.record.restore.as_ref().is_some_and(|restore| {
-        restore.lacks_source()
-            && Initiator::parse(&restore.by) == Some(Initiator::ReseedPolicy)
+    let mut newer = ranking.iter().take_while(|other| *other != copy);
+    let newer_backup = newer.find_map(|other| match &other.location {
+        Location::Backup(id) if other.cluster == copy.cluster => Some(id.clone()),
+        _ => None,
     });
-    match newest.and_then(|pod| sources::newer(model, pod).ok()) {
-        Some(sources::Source::Member(pod)) => {
-            switching::request_reseed(&mut draft.record, pod, request)
+    match newer_backup {
+        None => {
+            reseed::record_request(&mut draft.record, pod, Some(copy), request);
         }
-        Some(sources::Source::Backup(id))
-            if !has_failed && judge_unsaved(model, &[]).is_ok() =>
-        {
+        Some(id) if !has_failed(&draft.record) && judge_unsaved(model, &[]).is_ok() => {
             let request = Request {
                 without_saving: true,
                 ..request
             };
-            switching::request_restore(&mut draft.record, id.to_owned(), request);
+            switching::request_restore(&mut draft.record, id, request);
         }
-        _ => {}
+        Some(_) => {}
     }
+}
+
+/// Whether a majority may still have its data. Those members may come back with newer writes.
+fn quorum_may_return(record: &Record) -> bool {
+    let has_data = |seat: &&Seat| {
+        seat.votes()
+            && !seat.notes().host_gone
+            && record.volume_fault(seat.name()) != Some(VolumeFault::Missing)
+    };
+    let with_data = record.seats.values().filter(has_data).count();
+    with_data >= quorum::majority(quorum::voters(record).len())
+}
+
+/// An etcd that was started without a quorum never answers, but its WAL shows that it stands still.
+fn standing_since(model: &Model, pod: PodIndex) -> Option<Timestamp> {
+    let seen = model.seen(pod);
+    let with_wal = seen.disk_room.filter(|report| report.log_end.is_some());
+    seen.answering_since
+        .or(with_wal.map(|report| report.log_since))
+}
+
+/// After the policy's own restore has failed, an operator has to look.
+fn has_failed(record: &Record) -> bool {
+    record.restore.as_ref().is_some_and(|restore| {
+        restore.lacks_source()
+            && Initiator::parse(&restore.by) == Some(Initiator::ReseedPolicy)
+    })
 }

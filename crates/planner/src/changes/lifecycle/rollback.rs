@@ -6,12 +6,15 @@
 //! | are stopping | starts them again on their untouched data |
 //! | have all stopped | reseeds from the newest former data on a host that is up |
 
+use std::cmp::Reverse;
+
 use etcd_conditions::Remedy;
-use etcd_launch::PodIndex;
+use etcd_launch::{ClusterId, PodIndex};
 
 use super::fencing;
 use super::transition::{self, Input};
 use crate::changes::restore::saving;
+use crate::copies;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::record::{
@@ -50,8 +53,14 @@ pub(super) fn can_resume(record: &Record) -> bool {
         return false;
     };
     let id = incarnation.cluster_id;
-    record.replaced.iter().any(|data| data.cluster_id == id && data.replaced_by.is_some())
-        || restore.before.iter().any(|source| matches!(source, RestoreSource::Member { identity, .. } if identity.cluster_id == id))
+    record
+        .replaced
+        .iter()
+        .any(|data| data.cluster_id == id && data.replaced_by.is_some())
+        || restore
+            .before
+            .iter()
+            .any(|source| cluster_of(source) == Some(id))
 }
 
 fn resume(record: &mut Record, why: &str) {
@@ -82,6 +91,64 @@ fn next_source(record: &Record, restore: &Restore) -> Option<RestoreSource> {
     }
     let mut former = restore.before.iter();
     former.find(|source| current != Some(source)).cloned()
+}
+
+/// Orders the sources of a rollback by where their WALs end, as far as executors have reported that since the stop.
+///
+/// Enough reports include every acknowledged write, so an absent member then comes last. With fewer, it keeps the
+/// place that it had before the stop.
+pub(crate) fn rank_sources(model: &mut Model) {
+    let Some(restore) = model
+        .record
+        .restore
+        .as_ref()
+        .filter(|restore| restore.is_under_way())
+    else {
+        return;
+    };
+    let ranking = copies::rank(model);
+    let end_of = |source: &RestoreSource| {
+        let RestoreSource::Member { identity, .. } = source else {
+            return None;
+        };
+        let mut copies = ranking.iter().filter(|copy| copy.in_place().is_none());
+        let end = copies
+            .find(|copy| copy.owner() == Some(*identity))?
+            .position?;
+        Some((end.term, end.index))
+    };
+    let (mut reported, unreported): (Vec<_>, Vec<_>) = restore
+        .before
+        .iter()
+        .cloned()
+        .partition(|source| end_of(source).is_some());
+    reported.sort_by_key(|source| Reverse(end_of(source)));
+
+    let has_all_writes = model.record.replaced.iter().any(|entry| {
+        let is_of_entry =
+            |source: &RestoreSource| cluster_of(source) == Some(entry.cluster_id);
+        reported.iter().any(is_of_entry) && reported.len() >= entry.copies_to_read()
+    });
+    let ranked = if has_all_writes {
+        [reported, unreported].concat()
+    } else {
+        let mut newest = reported.into_iter();
+        let in_turn = |source: &RestoreSource| match end_of(source) {
+            Some(_) => newest.next(),
+            None => Some(source.clone()),
+        };
+        restore.before.iter().filter_map(in_turn).collect()
+    };
+    if let Some(restore) = &mut model.record.restore {
+        restore.before = ranked;
+    }
+}
+
+fn cluster_of(source: &RestoreSource) -> Option<ClusterId> {
+    match source {
+        RestoreSource::Member { identity, .. } => Some(identity.cluster_id),
+        RestoreSource::Backup { .. } => None,
+    }
 }
 
 fn pod_of(source: &RestoreSource) -> Option<PodIndex> {

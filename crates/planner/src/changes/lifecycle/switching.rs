@@ -6,12 +6,12 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use super::transition::{self, Input, Request};
-use super::{fencing, rollback};
-use crate::changes::replacement;
+use super::{fencing, reseed, rollback};
 use crate::changes::restore::judging::{self, CurrentData};
 use crate::changes::restore::preview::{self, SafetyBackup};
 use crate::changes::restore::staging::{self, Verdict};
-use crate::changes::restore::{self, disk_space, saving, sources};
+use crate::changes::restore::{self, disk_space, saving};
+use crate::copies::{self, Access};
 use crate::health::{alarms, quorum};
 use crate::members::recipe;
 use crate::model::effect::Effect;
@@ -27,18 +27,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Records the request to restore a backup.
 pub(crate) fn request_restore(record: &mut Record, backup: String, request: Request) {
     transition::apply(record, Input::RequestRestore(backup, request));
-}
-
-/// Records the request to begin a new cluster with the data of a pod.
-pub(crate) fn request_reseed(record: &mut Record, pod: PodIndex, request: Request) {
-    let Some(identity) = record.ids_of(pod) else {
-        return;
-    };
-    if pod.is_leaving() {
-        replacement::cancel(record, pod.successor());
-    }
-    let source = RestoreSource::Member { pod, identity };
-    transition::apply(record, Input::RequestReseed(source, request));
 }
 
 /// Takes in the result of a backup's check. `since` names the restore, since another one may have overtaken it.
@@ -147,7 +135,7 @@ fn validate(
     data: CurrentData,
     gets_safety_backup: bool,
 ) -> Verdict {
-    match sources::validate_reseed(draft, restore) {
+    match reseed::validate_source(draft, restore) {
         Verdict::Stop => {}
         Verdict::Wait => {
             draft.wake_in(POLL_INTERVAL);
@@ -209,36 +197,48 @@ fn stop(
     }
 }
 
-/// Voters with data, the one with the newest data first. Of several, the first pod comes last: it
-/// begins the new cluster, and deletes its old data.
+/// The members that a rollback can start from, the best one first.
+///
+/// Writes go on until the stop, so this order holds only until the executors report where each WAL ends. Of equals,
+/// the first pod comes last: it may have to delete its data to begin the new cluster.
 fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
-    let is_reseed = matches!(
-        draft.record.restore_source(),
-        Some(RestoreSource::Member { .. })
-    );
-    // Pods that leave the service are forgotten when their members have stopped.
-    let stays =
-        |index: &PodIndex| !index.is_leaving() && draft.model.target.wants(*index);
-    let pods = draft.record.seats.iter().filter(|(index, seat)| {
-        stays(index) && seat.wish.paused.is_none() && seat.votes()
-    });
-    let mut found: Vec<_> = pods
-        .filter_map(|(pod, _)| {
-            let position = match quorum::fresh_answer(draft.model, pod) {
-                Some(answer) if alarms::is_corrupt(answer) => return None,
-                Some(answer) if !is_reseed => (0, answer.raft_applied_index),
-                // An etcd that was started without a quorum never answers.
-                _ if is_reseed => sources::last_entry(draft.model, pod)
-                    .map(|end| (end.term, end.index))?,
-                _ => return None,
-            };
-            let identity = draft.record.ids_of(pod)?;
-            Some((position, pod, identity))
-        })
-        .collect();
-    found.sort_by_key(|(applied, pod, _)| Reverse((*applied, *pod)));
+    let (model, record) = (draft.model, &draft.record);
+    let ranking = copies::rank(model);
+    let reseeded = match record.restore_source() {
+        Some(RestoreSource::Member { identity, .. }) => Some(identity.cluster_id),
+        _ => None,
+    };
+    let newest = ranking
+        .iter()
+        .find_map(|copy| copy.in_place().and(copy.cluster));
+    let cluster = record.known_cluster().or(reseeded).or(newest);
+
+    let mut members = Vec::new();
+    for copy in ranking.iter().filter(|copy| copy.cluster == cluster) {
+        let (Some(volume), Some(identity)) = (copy.in_place(), copy.owner()) else {
+            continue;
+        };
+        let pod = volume.pod;
+        // Pods that leave the service are forgotten when their members have stopped.
+        let stays = !volume.is_retained && !pod.is_leaving() && model.target.wants(pod);
+        if !stays || copy.access != Access::Readable || record.seats[pod].is_held_paused()
+        {
+            continue;
+        }
+        let needs_answer = reseeded.is_none() && !record.is_adopting();
+        let progress = match quorum::fresh_answer(model, pod) {
+            Some(answer) if alarms::is_corrupt(answer) => None,
+            answer if needs_answer => answer.map(|answer| (0, answer.raft_applied_index)),
+            // An etcd that was started without a quorum never answers.
+            _ => copy
+                .position
+                .map(|position| (position.term, position.index)),
+        };
+        members.extend(progress.map(|progress| (progress, pod, identity)));
+    }
+    members.sort_by_key(|(progress, pod, _)| Reverse((*progress, *pod)));
     let source = |(_, pod, identity)| RestoreSource::Member { pod, identity };
-    found.into_iter().map(source).collect()
+    members.into_iter().map(source).collect()
 }
 
 /// Rolls back if a majority cannot begin with the backup, as an operator can with `plan stop restore`.

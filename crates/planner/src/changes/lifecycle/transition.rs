@@ -14,7 +14,7 @@ use crate::model::time::Timestamp;
 const ADOPTED_TOKEN_PREFIX: &str = "adopted-";
 
 /// The stored ID of a cluster that is being adopted. etcd uses no ID 0.
-pub(super) const UNKNOWN_CLUSTER: ClusterId = ClusterId(0);
+const UNKNOWN_CLUSTER: ClusterId = ClusterId(0);
 
 /// What has happened, or what has been decided.
 #[derive(Clone, Debug)]
@@ -118,13 +118,8 @@ pub(super) fn transition(state: Lifecycle, input: &Input) -> Option<Lifecycle> {
         (Input::Select(_), Adopting | Staging(Current::Adopting, _)) => state,
         (Input::Select(_), _) => return None,
 
-        (Input::MembersNamed(..), Adopting) => Running,
-        (Input::MembersNamed(..), Staging(Current::Adopting, Unchecked)) => {
-            Staging(Current::Running, Unchecked)
-        }
-        (Input::MembersNamed(..), Staging(Current::Adopting, Checked | Previous)) => {
-            Joining
-        }
+        // A restore was asked for because there was no quorum, so it fails.
+        (Input::MembersNamed(..), Adopting | Staging(Current::Adopting, _)) => Running,
         (Input::MembersNamed(..), _) => return None,
 
         (Input::RequestRestore(..), Adopting) => Staging(Current::Adopting, Unchecked),
@@ -144,6 +139,7 @@ pub(super) fn transition(state: Lifecycle, input: &Input) -> Option<Lifecycle> {
             Staging(Current::Running, Checked)
         }
         (Input::RequestReseed(..), Staging(current, _)) => Staging(current, Checked),
+        (Input::RequestReseed(..), AwaitingSource(Stopped)) => Switching(Stopped),
         (Input::RequestReseed(..), _) => return None,
 
         (Input::SourceChecked(_), Staging(current, Unchecked)) => {
@@ -266,7 +262,12 @@ fn write(record: &mut Record, input: Input) {
             let since = incarnation.map(|cluster| cluster.since).unwrap_or_default();
             record.cluster = adopted(UNKNOWN_CLUSTER, selected, since);
         }
-        Input::MembersNamed(id, now) => record.cluster = adopted(id, id, now),
+        Input::MembersNamed(id, now) => {
+            record.cluster = adopted(id, id, now);
+            if record.is_restoring() {
+                fail(record, "the cluster has regained its quorum".to_owned());
+            }
+        }
 
         Input::RequestRestore(backup, request) => {
             begin_restore(record, backup, RestoreStage::Preparing, request)

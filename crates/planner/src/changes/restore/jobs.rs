@@ -6,6 +6,7 @@ use etcd_launch::PodIndex;
 use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
 
 use super::{saving, staging};
+use crate::changes::lifecycle::rollback;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::record::{Cluster, Lifecycle, SwitchStep};
@@ -13,7 +14,7 @@ use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
 /// Executors report changes by themselves, so this only makes up for lost messages.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
+pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Sends a request to each executor that has, or should have, a job.
 pub(crate) fn ask(draft: &mut Draft<'_>) {
@@ -29,7 +30,10 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
                 .is_formed()
                 .then(|| staging::job(draft, pod))
                 .flatten(),
-            export: saving::job(&draft.record, pod),
+            export: draft
+                .record
+                .reservation_of(pod)
+                .and_then(|volume| saving::job(&draft.record, volume)),
             released: saving::released(&draft.record, pod)
                 .filter(|data| data.is_released)
                 .map(|data| data.cluster_id)
@@ -55,7 +59,7 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         let launch = draft
             .seat(pod)
             .running()
-            .filter(|it| is_needed && !it.paused);
+            .filter(|it| is_needed && (!it.paused || awaits_comparison(draft, pod)));
         let Some(launch) =
             launch.filter(|_| draft.model.task(pod).is_some() && draft.is_reachable(pod))
         else {
@@ -80,6 +84,11 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
     }
 }
 
+/// What a volume has set aside is evidence of which cluster has replaced which.
+fn awaits_comparison(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    draft.seat(pod).is_being_compared() && report(draft.model, pod).is_none()
+}
+
 /// Whether an upload has begun since the last request, or the member has started and set former data aside.
 fn is_outdated(draft: &Draft<'_>, pod: PodIndex, asked: Timestamp) -> bool {
     let uploads = draft
@@ -98,11 +107,14 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
     let Some(pod) = pod.filter(|pod| model.runs(*pod)) else {
         return;
     };
-    if let Some(kept) = &report.kept {
+    // The data in place there is in no report, so that volume stays unread.
+    let is_compared = model.record.seats[pod].is_being_compared();
+    if let Some(kept) = report.kept.as_ref().filter(|_| !is_compared) {
         saving::note_kept(model, pod, kept);
     }
     let now = model.clock;
     model.see(pod, |seen| seen.volume = Some((now, report)));
+    rollback::rank_sources(model);
 }
 
 /// The newest report of the pod's current executor.

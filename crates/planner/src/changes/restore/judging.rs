@@ -6,11 +6,13 @@ use etcd_launch::{Phase, PodIndex};
 
 use super::preview::{self, SafetyBackup};
 use super::saving;
+use crate::changes::lifecycle::reseed;
+use crate::copies;
 use crate::floor::stopping;
 use crate::health::{assess, availability, links, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, Availability, Serves};
-use crate::model::record::{Cluster, Lifecycle, Restore, RestoreStage, Seat};
+use crate::model::record::{Cluster, Lifecycle, Restore, RestoreStage, Seat, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Members that restore a backup form a cluster within seconds.
@@ -266,7 +268,14 @@ pub fn judge_member(
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     if !model.record.cluster.is_formed() {
-        return Err(RestoreRefusal::NotFormed);
+        return match (model.record.lifecycle(), &model.record.restore) {
+            (Lifecycle::AwaitingSource(SwitchStep::Stopped), _) => validate_source(model, index, fenced),
+            (Lifecycle::AwaitingSource(_), _) => Err(RestoreRefusal::Unreachable(
+                "members of the failed restore still run. Restore a backup, or wait until they have stopped".to_owned(),
+            )),
+            (_, Some(restore)) => Err(RestoreRefusal::UnderWay(restore.what.clone())),
+            (_, None) => Err(RestoreRefusal::NotFormed),
+        };
     }
     let voters = quorum::voters(&model.record);
     // One is enough: it has just answered a read that needs a quorum.
@@ -277,7 +286,10 @@ pub fn judge_member(
         return Err(RestoreRefusal::Serves(members));
     }
     let may_vote = |voter: &&PodIndex| {
-        **voter == index || (!fenced.contains(voter) && may_run(model, **voter))
+        // An adoption that holds a volume back will not start it by itself.
+        let is_source =
+            **voter == index && !model.record.seats[index].is_being_compared();
+        is_source || (!fenced.contains(voter) && may_run(model, **voter))
     };
     let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
     let count = quorum::voter_count(&model.record);
@@ -292,10 +304,22 @@ pub fn judge_member(
     }
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Reseeded)?;
+    validate_source(model, index, fenced)
+}
+
+/// Whether a pod has data that a reseed can begin with.
+fn validate_source(
+    model: &Model,
+    index: PodIndex,
+    fenced: &[PodIndex],
+) -> Result<(), RestoreRefusal> {
     let seat = model.record.seats.get(index);
     let votes = seat.is_some_and(|seat| seat.votes() && seat.runs());
     if fenced.contains(&index) {
         return Err(RestoreRefusal::SourceFenced(index));
+    }
+    if reseed::source(model, &copies::rank(model), index).is_some() {
+        return Ok(());
     }
     if links::is_data_deleted(model, index) || model.record.volume_fault(index).is_some()
     {

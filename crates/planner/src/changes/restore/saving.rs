@@ -4,13 +4,13 @@
 //! that data and report where each WAL ends. The executor with the newest one uploads it, and so on until the
 //! [ledger](ReplacedData::step) covers all copies.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::{Export, JobState, KeptData};
 use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
 use super::{jobs, preview};
+use crate::copies;
 use crate::health::{alarms, links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -49,7 +49,7 @@ pub(crate) fn of_current_cluster(
     // The operator has given up what `status` could rank, and not what turns up later.
     for copy in data.copies.iter_mut().filter(|_| restore.without_saving) {
         let end = pod_with(record, &copy.reservation_id)
-            .and_then(|pod| super::sources::last_entry(model, pod));
+            .and_then(|pod| copies::last_entry(model, pod));
         copy.is_expendable = end.is_some() || copy.reached == u64::MAX;
     }
     Some(ReplacedData {
@@ -107,6 +107,10 @@ pub(crate) fn record_stop(
     restore: &Restore,
 ) {
     let (model, record) = (draft.model, &mut draft.record);
+    // A retained volume of this cluster may have an entry of its own, and is unread again from now on.
+    record
+        .replaced
+        .retain(|entry| entry.cluster_id != data.cluster_id);
     let of_members = record
         .seats
         .values()
@@ -159,7 +163,7 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[PodIndex]) -> Option<St
     let (read, unread): (Vec<PodIndex>, Vec<PodIndex>) = pods.partition(|pod| {
         !pod.is_leaving()
             && model.target.wants(*pod)
-            && record.seats[*pod].wish.paused.is_none()
+            && !record.seats[*pod].is_held_paused()
     });
     let pod = unread
         .iter()
@@ -214,30 +218,38 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
                 model.target.members.into(),
                 volumes.map(DataCopy::unreported).collect(),
             );
-            record.replaced.push(data);
+            // The entries are in the order in which this scheduler has replaced their clusters.
+            record.replaced.insert(0, data);
         }
     }
     record.step_entries(|_| true, LedgerInput::Reported(&id, kept));
-    rank_for_rollback(record);
 }
 
-/// A rollback loses no write if it starts from the newest WAL.
-fn rank_for_rollback(record: &mut Record) {
-    let Some(restore) = &mut record.restore else {
-        return;
-    };
-    let end = |source: &RestoreSource| {
-        let RestoreSource::Member { identity, .. } = source else {
-            return None;
-        };
-        let copies = record.replaced.iter().flat_map(|data| &data.copies);
-        let mut found = copies.filter_map(|it| it.found);
-        let (_, end) = found.find(|(member, _)| *member == identity.member_id)?;
-        Some((end.term, end.index))
-    };
-    if restore.before.iter().all(|it| end(it).is_some()) {
-        restore.before.sort_by_key(|it| Reverse(end(it)));
+/// Takes in what a reader has found on a retained volume that an operator wants saved.
+pub(crate) fn note_retained(
+    record: &mut Record,
+    volume: &ReservationId,
+    kept: &[KeptData],
+) {
+    record.clear_unread(volume, Clearance::Reported);
+    // An operator may have declared its host gone.
+    for former in &mut record.abandoned {
+        if former.placement.reservation_id == *volume {
+            former.placement.stage = PlacementStage::Confirmed;
+        }
     }
+    for cluster_id in kept.iter().map(|copy| copy.owner.cluster_id) {
+        if record
+            .replaced
+            .iter()
+            .all(|data| data.cluster_id != cluster_id)
+        {
+            record
+                .replaced
+                .insert(0, ReplacedData::new(cluster_id, 1, Vec::new()));
+        }
+    }
+    record.step_entries(|_| true, LedgerInput::Reported(volume, kept));
 }
 
 /// Takes in how an upload has ended. One that was given up releases nothing: newer copies may have turned up.
@@ -352,7 +364,9 @@ fn forget_deleted(record: &mut Record) {
             }
         }
     }
-    for data in all.extract_if(.., |it| it.copies.is_empty()) {
+    // Until the next cluster has formed, an entry also tells which cluster was the last one.
+    let is_formed = record.cluster.is_formed();
+    for data in all.extract_if(.., |it| it.copies.is_empty() && is_formed) {
         let was_known = data.cluster_id != ClusterId(0) && data.replaced_by.is_some();
         let restore = record.restore.as_mut().filter(|it| !it.without_saving);
         if let Some(restore) = restore.filter(|_| was_known && !data.is_released) {
@@ -373,7 +387,8 @@ fn may_upload(draft: &Draft<'_>) -> bool {
                     || draft.now().since(new.since) >= REPORTS_WITHIN)
         }
         Cluster::Forming(_) => waits_for_space(record),
-        Cluster::Unborn | Cluster::Abandoning { .. } => false,
+        Cluster::Unborn => !draft.model.inventory.to_save.is_empty(),
+        Cluster::Abandoning { .. } => false,
     }
 }
 
@@ -410,7 +425,10 @@ pub(crate) fn why_no_space(record: &Record) -> Option<String> {
 
 /// The pod whose executor can read this volume now.
 fn reader(draft: &Draft<'_>, id: &ReservationId) -> Option<PodIndex> {
-    let pod = pod_with(&draft.record, id)?;
+    let Some(pod) = pod_with(&draft.record, id) else {
+        let task = draft.model.inventory.readers.get(id)?.task.as_ref()?;
+        return task.is_running.then_some(task.pod);
+    };
     let runs = draft.seat(pod).running().is_some_and(|it| !it.paused);
     (runs && draft.is_reachable(pod)).then_some(pod)
 }
@@ -421,10 +439,19 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
         return draft.wake_at(at);
     }
     let born = draft.record.cluster.incarnation().map(|it| it.since);
+    // A member that joins late reports a copy that nobody knew of, and the others are asked only then.
+    let seats = draft.record.seats.values();
+    let steady =
+        seats.filter(|seat| seat.failures.in_a_row == 0 && seat.wish.updating.is_none());
+    let joined =
+        steady.filter_map(|seat| seat.running().filter(|launch| !launch.follows_stop));
     let since = born
         .max(draft.model.session().map(|it| it.since))
+        .max(joined.map(|launch| launch.issued).max())
         .unwrap_or(now);
     let is_early = now.since(since) < REPORTS_WITHIN;
+    let is_requested =
+        |copy: &DataCopy| draft.model.inventory.to_save.contains(&copy.reservation_id);
     let is_readable = |copy: &DataCopy| reader(draft, &copy.reservation_id).is_some();
     if is_early
         && data
@@ -437,7 +464,8 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     let mut sources = data.sources();
     // The first safety backup is the one that operators take for complete.
     sources.retain(|copy| {
-        is_readable(copy) && (!data.releases.is_empty() || data.is_complete(copy))
+        is_readable(copy)
+            && (!data.releases.is_empty() || data.is_complete(copy) || is_requested(copy))
     });
     if sources.iter().any(|it| !it.is_corrupt) {
         sources.retain(|it| !it.is_corrupt);
@@ -456,7 +484,7 @@ fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
                 .record
                 .step_entry(data, LedgerInput::UploadBegan(&upload));
         }
-        None if is_early => {}
+        None if is_early || data.uncovered().any(is_requested) => {}
         None if set_former_volumes_apart(draft, data) => {
             draft.wake_in(Duration::from_secs(1))
         }
@@ -470,6 +498,7 @@ fn set_former_volumes_apart(draft: &mut Draft<'_>, data: &mut ReplacedData) -> b
     let uncovered = data.uncovered().map(|copy| copy.reservation_id.clone());
     let former: Vec<ReservationId> = uncovered
         .filter(|id| pod_with(&draft.record, id).is_none())
+        .filter(|id| !draft.model.inventory.to_save.contains(id))
         .collect();
     for volume in &former {
         draft.record.step_entry(data, LedgerInput::Unread(volume));
@@ -491,10 +520,12 @@ fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     }
     let why = match reader(draft, &upload.from) {
         None => "the task that uploaded it has ended or is unreachable".to_owned(),
-        Some(pod) => match state(draft.model, pod, upload) {
+        Some(pod) => match state(draft.model, upload) {
             Some(JobState::Failed(why) | JobState::NoCapacity(why)) => {
                 format!("{pod}: {why}")
             }
+            // A reader that is silent is ended.
+            _ if pod_with(&draft.record, &upload.from).is_none() => return,
             _ if jobs::silence(draft, pod, upload.since) >= REPORTS_WITHIN => {
                 format!("the executor of {pod} does not answer")
             }
@@ -508,14 +539,17 @@ fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
         .step_entry(data, LedgerInput::NotSaved { secret, why, at });
 }
 
-fn state<'m>(model: &'m Model, pod: PodIndex, upload: &Upload) -> Option<&'m JobState> {
-    let job = jobs::report(model, pod)?.export.as_ref()?;
+fn state<'m>(model: &'m Model, upload: &Upload) -> Option<&'m JobState> {
+    let report = match pod_with(&model.record, &upload.from) {
+        Some(pod) => jobs::report(model, pod)?,
+        None => model.inventory.readers.get(&upload.from)?.report.as_ref()?,
+    };
+    let job = report.export.as_ref()?;
     (job.id == upload.since.0.to_string()).then_some(&job.state)
 }
 
-/// The upload that a pod's executor has to do. The scheduler completes its URL.
-pub(super) fn job(record: &Record, pod: PodIndex) -> Option<Export> {
-    let id = record.reservation_of(pod)?;
+/// The upload that the executor on this volume has to do. The scheduler completes its URL.
+pub(crate) fn job(record: &Record, id: &ReservationId) -> Option<Export> {
     record.replaced.iter().find_map(|data| {
         let upload = data.upload.as_ref().filter(|it| it.from == *id)?;
         Some(Export {
@@ -555,11 +589,11 @@ pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
 pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> {
     let record = &model.record;
     let data = to_be_saved(record)
-        .filter(|it| it.failures.in_a_row == 0)
+        .filter(|it| it.failures.in_a_row == 0 && !is_only_retained(model, it))
         .last()?;
     let upload = data.upload.as_ref();
     let uploader = upload.and_then(|it| Some((pod_with(record, &it.from)?, it)));
-    let progress = match uploader.map(|(pod, upload)| (pod, state(model, pod, upload))) {
+    let progress = match uploader.map(|(pod, upload)| (pod, state(model, upload))) {
         None => "it is kept on the volumes until the members have reported it".to_owned(),
         Some((pod, Some(JobState::Transferring { percent }))) => {
             format!("{pod} has sent {percent}%")
@@ -577,9 +611,17 @@ pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> 
     Some((pod.unwrap_or(PodIndex(0)), reason))
 }
 
+/// Whether all that is left to save of this data is on volumes that `backup create --retained` has named.
+pub(super) fn is_only_retained(model: &Model, data: &ReplacedData) -> bool {
+    let is_requested =
+        |copy: &DataCopy| model.inventory.to_save.contains(&copy.reservation_id);
+    data.uncovered().next().is_some() && data.uncovered().all(is_requested)
+}
+
 /// Unsaved data, but for that from which a reseed is just starting.
 pub(super) fn to_be_saved(record: &Record) -> impl Iterator<Item = &ReplacedData> {
-    record.unsaved().filter(|data| {
+    let on_volumes = record.unsaved().filter(|data| !data.copies.is_empty());
+    on_volumes.filter(|data| {
         !is_source(record, data)
             || !data.releases.is_empty()
             || data.failures.last.is_some()

@@ -9,7 +9,7 @@ use etcd_launch::PodIndex;
 use super::state::{Input, Restart};
 use super::trial::{self, TrialPermit, Tried};
 use super::{apply, failure, moving};
-use crate::changes::lifecycle::newest_data;
+use crate::changes::pause;
 use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, member_list, member_status, quorum};
 use crate::members::recipe;
@@ -160,7 +160,7 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
         return Some(found.into());
     }
     // An operator works in the pod's container.
-    if let Some(paused) = newest_data::why_paused(draft.seat(due.pod)) {
+    if let Some(paused) = pause::why_paused(draft.seat(due.pod)) {
         return Some(paused);
     }
     due.procedure.held_back(draft, due.pod)

@@ -2,6 +2,8 @@
 //!
 //! `changes/lifecycle/` has the guarantees and the flow, and only its `transition.rs` changes the state.
 
+use etcd_launch::ClusterId;
+
 use super::{Cluster, Record, Restore, RestoreStage};
 
 /// Where the service stands between its first launch and its current data.
@@ -149,6 +151,21 @@ impl Record {
                 Lifecycle::RollingBack(step)
             }
             Some(RestoreStage::Restoring { .. }) => Lifecycle::Switching(step),
+        }
+    }
+
+    /// Whether the members of an unknown cluster may start or run, also while a restore is staged.
+    pub(crate) fn is_adopting(&self) -> bool {
+        self.cluster.is_formed() && self.is_cluster_unknown()
+    }
+
+    /// The cluster that has formed, unless it is still being adopted.
+    pub(crate) fn known_cluster(&self) -> Option<ClusterId> {
+        match &self.cluster {
+            Cluster::Formed(cluster) if !self.is_cluster_unknown() => {
+                Some(cluster.cluster_id)
+            }
+            _ => None,
         }
     }
 

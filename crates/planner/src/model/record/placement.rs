@@ -77,7 +77,7 @@ pub struct PlaceNotes {
     pub host_gone: bool,
     /// The begin of the planned maintenance for which the member was moved or stopped.
     pub left_for: Option<Timestamp>,
-    /// What is on the volume, noted before it has to give up its seat after the loss of the record.
+    /// What is on the volume, while the service is being adopted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holds: Option<Holds>,
 }

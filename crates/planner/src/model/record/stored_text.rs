@@ -14,6 +14,16 @@ named! {
 }
 
 impl Seat {
+    /// Whether an adoption keeps etcd from starting on the volume. No operator can end that pause.
+    pub(crate) fn is_being_compared(&self) -> bool {
+        self.is_paused_by(Initiator::VolumeComparison)
+    }
+
+    /// Whether the pod stays paused when its cluster is replaced.
+    pub(crate) fn is_held_paused(&self) -> bool {
+        self.wish.paused.is_some() && !self.is_being_compared()
+    }
+
     pub(crate) fn is_paused_by(&self, initiator: Initiator) -> bool {
         let paused = self.wish.paused.as_ref();
         paused.and_then(|paused| Initiator::parse(&paused.by)) == Some(initiator)

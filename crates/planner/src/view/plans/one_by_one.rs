@@ -134,7 +134,7 @@ pub(super) fn decommissioning(
         };
         (pod, status, waiting.get(&pod).cloned())
     });
-    let kept = kept_volumes::conditions(record).filter_map(|condition| {
+    let kept = kept_volumes::conditions(model).filter_map(|condition| {
         Some((condition.pod()?, Status::Waiting, Some(condition.into())))
     });
     leaving

@@ -10,12 +10,12 @@ use etcd_planner::offer::{
     AgentId, Attributes, Disk, Domain, ExecutorId, FrameworkId, Hostname, ReservationId,
     ReservedBundle, TaskId, VolumeId,
 };
-use etcd_planner::record::{Placement, PlacementStage};
-use etcd_planner::{Target, Timestamp};
+use etcd_planner::record::{Holds, Placement, PlacementStage};
+use etcd_planner::{Record, Target, Timestamp};
 use mesos_v1::master::response::get_agents::Agent;
 use mesos_v1::v1;
 
-use super::{agents, bases, disks, offers, statuses};
+use super::{agents, bases, disks, offers, statuses, tasks};
 
 /// The variable of executors that says where their etcd serves clients.
 const CLIENT_URL: &str = "ETCDCTL_ENDPOINTS";
@@ -85,6 +85,7 @@ impl Known<'_> {
                 place.placement.needs.client_port = client;
                 place.placement.needs.peer_port = peer;
             }
+            place.placement.notes.holds = used_by.and_then(labelled_cluster);
             let user = used_by.and_then(|task| self.user_of(task));
             place.placement.user =
                 Some(user.unwrap_or_else(|| self.framework.user.clone()));
@@ -130,14 +131,50 @@ impl Known<'_> {
     }
 }
 
+/// The reservations on these agents that the service's own framework has made.
+pub(crate) fn own_places(
+    agents: &[Agent],
+    record: &Record,
+    target: &Target,
+) -> Vec<PlaceFound> {
+    let own = record.reserved_as.as_ref().or(record.framework_id.as_ref());
+    let mut places = Vec::new();
+    for agent in agents {
+        for (framework, mut place) in
+            Site::of(agent).places(&agent.total_resources, target)
+        {
+            if framework.as_ref() == own {
+                place.placement.user.clone_from(&record.framework_user);
+                places.push(place);
+            }
+        }
+    }
+    places
+}
+
+/// What a task's label says of the data on its volume.
+fn labelled_cluster(task: &v1::Task) -> Option<Holds> {
+    let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
+    let label = labels.find(|label| label.key == tasks::CLUSTER_LABEL)?;
+    Some(Holds {
+        cluster_id: label.value.as_ref()?.parse().ok()?,
+        started_ms: first_status_at(task).0,
+        members: None,
+    })
+}
+
+fn first_status_at(task: &v1::Task) -> Timestamp {
+    let first = task.statuses.first().and_then(|status| status.timestamp);
+    Timestamp((first.unwrap_or_default().max(0.0) * 1000.0) as u64)
+}
+
 fn reservation(task: &v1::Task) -> Option<ReservationId> {
     let mut resources = task.resources.iter();
     resources.find_map(offers::reservation_of)
 }
 
 fn task(task: &v1::Task) -> Option<TaskFound> {
-    let first = task.statuses.first().and_then(|status| status.timestamp);
-    let since = Timestamp((first.unwrap_or_default().max(0.0) * 1000.0) as u64);
+    let since = first_status_at(task);
     Some(TaskFound {
         reservation_id: reservation(task)?,
         task_id: TaskId(task.task_id.value.clone()),

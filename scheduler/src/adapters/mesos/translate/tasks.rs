@@ -34,8 +34,13 @@ pub fn task_info(
 ) -> Result<v1::TaskInfo, serde_json::Error> {
     let pod = order.spec.pod;
     let placement = &order.placement;
+    let is_reader = order.spec.generation.is_reader();
     Ok(v1::TaskInfo {
-        name: pod.task_name(),
+        name: if is_reader {
+            pod.reader_name()
+        } else {
+            pod.task_name()
+        },
         task_id: v1::TaskId {
             value: order.task_id.0.clone(),
         },
@@ -45,8 +50,28 @@ pub fn task_info(
         resources: frame.reserver.of_task(pod, placement),
         executor: Some(executor_info(frame, order, fetch)),
         data: Some(serde_json::to_vec(&order.spec)?.into()),
-        discovery: Some(network::discovery(pod, order)),
+        discovery: (!is_reader).then(|| network::discovery(pod, order)),
+        labels: cluster_label(&order.spec),
         ..Default::default()
+    })
+}
+
+/// The label with the ID of a member's cluster.
+///
+/// The master keeps a task's labels while its agent is unreachable, but not its data. A scheduler that has lost its
+/// state learns from it which cluster ran last.
+pub(super) const CLUSTER_LABEL: &str = "etcd_cluster_id";
+
+fn cluster_label(spec: &LaunchSpec) -> Option<v1::Labels> {
+    if spec.identity.is_unknown() {
+        return None;
+    }
+    let label = v1::Label {
+        key: CLUSTER_LABEL.to_owned(),
+        value: Some(spec.identity.cluster_id.to_string()),
+    };
+    Some(v1::Labels {
+        labels: vec![label],
     })
 }
 

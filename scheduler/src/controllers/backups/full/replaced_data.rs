@@ -28,14 +28,32 @@ impl FullBackups {
             .unsaved()
             .filter_map(|it| Some((it, it.upload.as_ref()?)));
         let (data, upload) = uploads.find(|(_, it)| it.secret == secret)?;
-        let pod = record
-            .seats
-            .names()
-            .find(|pod| record.reservation_of(*pod) == Some(&upload.from))?;
-        // That etcd has applied the WAL.
-        let version = record.seats[pod]
-            .launched_recipe()
-            .and_then(|it| it.program.version);
+        let mut slots = record.seats.iter();
+        let slot =
+            slots.find(|(pod, _)| record.reservation_of(*pod) == Some(&upload.from));
+        // The version is that of the etcd that has applied the WAL.
+        let (pod, version, by) = match slot {
+            Some((pod, seat)) => {
+                let replaced_by = data.replaced_by.as_deref();
+                let replaced_by =
+                    replaced_by.unwrap_or("a member's data (a reseed or rollback)");
+                let version = seat
+                    .launched_recipe()
+                    .and_then(|recipe| recipe.program.version);
+                (
+                    pod,
+                    version,
+                    format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX),
+                )
+            }
+            None => {
+                let mut retained = record.abandoned.iter();
+                let former = retained
+                    .find(|former| former.placement.reservation_id == upload.from)?;
+                let by = format!("the retained volume on {}", former.placement.hostname);
+                (former.pod, published.target.program.version, by)
+            }
+        };
         Some(Expected {
             cluster_id: data.cluster_id,
             secret: secret.to_owned(),
@@ -50,13 +68,7 @@ impl FullBackups {
                     .catalog()
                     .info(&data.cluster_id.to_string())
                     .cloned(),
-                by: format!(
-                    "{} {}",
-                    BackupKind::SAFETY_PREFIX,
-                    data.replaced_by
-                        .as_deref()
-                        .unwrap_or("a member's data (a reseed or rollback)")
-                ),
+                by,
                 ..Manifest::default()
             },
         })

@@ -1,0 +1,357 @@
+//! What an operator is advised to do when no quorum can return by itself: the command that recovers the newest copy in
+//! the [ranking](crate::copies), or what has to happen before that is known.
+
+use etcd_conditions::{Action, Pod, Precondition, Remedy};
+use etcd_launch::PodIndex;
+
+use super::reseed;
+use super::selection::{self, Doubt, Selection};
+use super::transition;
+use crate::changes::restore::{
+    RestoreRefusal, judge, judge_member, judge_unsaved, retained,
+};
+use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume};
+use crate::health::quorum_loss::{self, Outage};
+use crate::health::{links, quorum};
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::inventory::StoredBackups;
+use crate::model::observed::NewestBackup;
+use crate::model::record::{Lifecycle, VolumeFault};
+
+const WAITING_FOR_MEMBERS: &str =
+    "Waiting up to 1 min to see which member has the newest data";
+
+/// The placeholder for a backup that the operator has to choose.
+const ANY_BACKUP: &str = "BACKUP";
+
+/// Why a formed cluster serves nobody, unless its members only start or restart as planned.
+pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
+    let outage = quorum_loss::total_loss(model, remedies)
+        .or_else(|| quorum_loss::unplanned_outage(model, remedies))?;
+    if matches!(outage, Outage::NoQuorum { .. })
+        && model.record.lifecycle() == Lifecycle::Adopting
+    {
+        return Some(of_adoption(model).unwrap_or(outage));
+    }
+    Some(outage)
+}
+
+/// Why an adoption starts no volume. `None` if its members are only down, like those of any other cluster.
+fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
+    let ranking = copies::rank(model);
+    let is_selected = transition::selected_cluster(&model.record).is_some();
+    let doubt = match selection::select(model, &ranking) {
+        Selection::Start { held_back, .. } if is_selected => held_back?,
+        Selection::Pending if is_selected => return None,
+        Selection::Start { .. } | Selection::Pending => {
+            return Some(Outage::NoQuorum {
+                cause: "the scheduler has lost its state, and reads the volumes before it starts a member".to_owned(),
+                remedies: vec![Remedy::manual(WAITING_FOR_MEMBERS)],
+            });
+        }
+        Selection::Doubt(doubt) => doubt,
+    };
+    let why = match doubt {
+        Doubt::NoReadableVolume if ranking.iter().next().is_some() => return None,
+        Doubt::NoReadableVolume => "no volume has data".to_owned(),
+        Doubt::NewerCluster { found, newer } => format!(
+            "it starts no volume of cluster {found}, because cluster {newer} ran later"
+        ),
+        Doubt::TaskElsewhere { found, pod } => format!(
+            "it does not start the volume of {pod} from cluster {found}, because that pod last ran on another one, which may have a newer cluster"
+        ),
+        Doubt::Minority { found } => {
+            format!("too few volumes of cluster {found} can be read for a quorum")
+        }
+    };
+    let repairs = model
+        .pods()
+        .flat_map(|pod| quorum_loss::repairs(model, pod));
+    let repairs: Vec<Remedy> = repairs.collect();
+    let mut recovery = remedies(model);
+    if ranking.iter().next().is_none() {
+        // The state may have been lost before the first member had started.
+        let uninstall = Action::Uninstall {
+            skip_lost_agents: false,
+        };
+        let text =
+            format!("If the service never had data, {uninstall} it and start it again");
+        recovery.push(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData));
+    }
+    if !repairs.is_empty() {
+        recovery = quorum_loss::as_last_resort(recovery);
+    }
+    Some(Outage::NoQuorum {
+        cause: format!("the scheduler has lost its state, and {why}"),
+        remedies: [repairs, recovery].concat(),
+    })
+}
+
+/// The command that recovers the newest data, or what has to happen first.
+pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
+    let ranking = copies::rank(model);
+    let recovery = match newest(model, &ranking) {
+        Ok(copy) => recover(model, &ranking, copy),
+        Err(obstacle) => obstacle,
+    };
+    save_deleted_files(model)
+        .into_iter()
+        .chain(recovery)
+        .collect()
+}
+
+/// The copy to continue from, or `None` if there is none. The error says what keeps that from being known.
+fn newest<'r>(
+    model: &Model,
+    ranking: &'r Ranking,
+) -> Result<Option<&'r KnownCopy>, Vec<Remedy>> {
+    let wait = |text: &str| vec![Remedy::manual(text)];
+    let best = ranking.newest_readable();
+    let may_be_newer = |copy: &&KnownCopy| {
+        Some(*copy) != best && best.is_none_or(|best| ranking.may_be_newer(copy, best))
+    };
+    let rivals = || ranking.iter().filter(may_be_newer);
+
+    // A scheduler that has its state knows that a pod's former volumes have nothing that its member lacks.
+    let counts_retained = model.record.known_cluster().is_none();
+    let unreachable = rivals().filter(|copy| copy.access == Access::Unreachable);
+    let mut unreachable = unreachable.filter_map(KnownCopy::volume);
+    if let Some(volume) =
+        unreachable.find(|volume| counts_retained || !volume.is_retained)
+    {
+        return Err(bring_back(model, volume));
+    }
+
+    let is_unranked = |copy: &KnownCopy| match copy.access {
+        Access::Reading => true,
+        Access::Readable => copy.volume().is_some() && copy.position.is_none(),
+        _ => false,
+    };
+    let has_rival =
+        rivals().any(|copy| copy.access == Access::Readable && copy.volume().is_some());
+    if rivals().any(is_unranked) || has_rival && best.is_some_and(is_unranked) {
+        return Err(wait(WAITING_FOR_MEMBERS));
+    }
+
+    match best {
+        Some(best) => {
+            compare_with_backups(model, ranking, best).map_err(|text| wait(&text))?
+        }
+        None if store_state(model) == StoreState::Pending => {
+            return Err(wait("Looking for the newest backup"));
+        }
+        None => {}
+    }
+    Ok(best)
+}
+
+#[derive(PartialEq)]
+enum StoreState<'m> {
+    Pending,
+    Unreadable(&'m str),
+    Read,
+}
+
+fn store_state(model: &Model) -> StoreState<'_> {
+    if model.record.known_cluster().is_some() {
+        return match &model.observed.newest_backup {
+            NewestBackup::Pending => StoreState::Pending,
+            NewestBackup::Unreadable(why) => StoreState::Unreadable(why),
+            NewestBackup::None | NewestBackup::Read { .. } => StoreState::Read,
+        };
+    }
+    match &model.inventory.backups {
+        StoredBackups::Pending => StoreState::Pending,
+        StoredBackups::Unreadable(why) => StoreState::Unreadable(why),
+        StoredBackups::Listed(_) => StoreState::Read,
+    }
+}
+
+/// Checks that the ranking of a volume's copy against the backups is certain. The error says what it waits for.
+pub(super) fn compare_with_backups(
+    model: &Model,
+    ranking: &Ranking,
+    copy: &KnownCopy,
+) -> Result<(), String> {
+    let Some(volume) = copy.volume() else {
+        return Ok(());
+    };
+    let pod = volume.pod;
+    let reading =
+        || format!("Reading the newest backup, to compare it with the data of {pod}");
+    match store_state(model) {
+        StoreState::Pending => return Err(reading()),
+        StoreState::Unreadable(why) => {
+            return Err(format!(
+                "Bring back the backup store first, which may have newer data than {pod}: {why}"
+            ));
+        }
+        StoreState::Read => {}
+    }
+    let mut backups = ranking.iter().filter(|copy| copy.volume().is_none());
+    let Some(backup) = backups.find(|backup| backup.cluster == copy.cluster) else {
+        return Ok(());
+    };
+    // etcd's own answer names the commit index with the current term, and only the WAL tells the last entry.
+    let is_member = !volume.is_retained && model.runs(pod);
+    let knows_wal = model
+        .seen(pod)
+        .disk_room
+        .is_some_and(|report| report.log_end.is_some());
+    if backup.position.is_none() {
+        Err(reading())
+    } else if is_member && !knows_wal {
+        Err(WAITING_FOR_MEMBERS.to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+fn bring_back(model: &Model, volume: &Volume) -> Vec<Remedy> {
+    let (pod, host) = (volume.pod, &volume.host);
+    if !volume.is_retained {
+        let first =
+            format!("Bring back the host of {pod} first, which may have the newest data");
+        let mut remedies = vec![Remedy::manual(first)];
+        remedies.extend(quorum_loss::if_host_is_lost(model, pod));
+        return remedies;
+    }
+    vec![
+        Remedy::manual(format!(
+            "Bring back host {host} first, whose volume of {pod} may have the newest data"
+        )),
+        quorum_loss::declare_gone(host),
+    ]
+}
+
+/// The command that continues from a copy, or why it would be refused now.
+pub(super) fn command(
+    model: &Model,
+    ranking: &Ranking,
+    copy: &KnownCopy,
+) -> Result<Action, RestoreRefusal> {
+    match &copy.location {
+        Location::Backup(id) => {
+            let restore = |without_saving| Action::Restore {
+                backup: id.clone(),
+                without_saving,
+            };
+            // The members that are left may be too few for a complete safety backup.
+            let has_member = model.record.cluster.is_formed()
+                && ranking.iter().any(|copy| {
+                    copy.access == Access::Readable
+                        && copy.in_place().is_some_and(|volume| !volume.is_retained)
+                });
+            if has_member {
+                judge_unsaved(model, &[]).map(|()| restore(true))
+            } else {
+                judge(model, &[]).map(|()| restore(false))
+            }
+        }
+        Location::InPlace(volume) | Location::SetAside(volume) => {
+            let pod = Pod(volume.pod);
+            let is_source = match reseed::source(model, ranking, volume.pod) {
+                Some(source) => source == copy,
+                None => copy.in_place().is_some() && !volume.is_retained,
+            };
+            if is_source {
+                judge_member(model, volume.pod, &[]).map(|()| Action::Reseed { pod })
+            } else if retained::is_unsaved(&model.record, &volume.reservation) {
+                Ok(Action::SaveVolume { pod })
+            } else {
+                Err(RestoreRefusal::DataUnusable(volume.pod))
+            }
+        }
+    }
+}
+
+fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Remedy> {
+    let is_current = |copy: &KnownCopy| {
+        let current = model.record.known_cluster();
+        current.is_none() || copy.cluster == current
+    };
+    let has_volume = ranking
+        .iter()
+        .any(|copy| copy.access == Access::Readable && copy.volume().is_some());
+    // Nobody is advised to go back to a backup of a cluster that an operator has replaced, or to repeat a failed restore.
+    let is_repetition = model.record.lifecycle().lacks_source() && !has_volume;
+    let best =
+        best.filter(|copy| copy.volume().is_some() || is_current(copy) && !is_repetition);
+
+    let remedy = match best {
+        None => without_copy(model),
+        Some(copy) => command(model, ranking, copy).map(|action| {
+            let introduction = match action {
+                Action::SaveVolume { .. } => "Save the remaining data as a backup, to restore that afterwards:",
+                Action::Reseed { .. } if !is_current(copy) => "Only data from before a restore is left. To re-bootstrap from it, run",
+                Action::Reseed { .. } => "Re-bootstrap from the remaining data:",
+                _ if has_volume => "A backup is newer than the remaining data:",
+                _ => "Restore the newest backup:",
+            };
+            Remedy::command(introduction, action)
+        }),
+    };
+    let mut remedies = match remedy {
+        Ok(remedy) => vec![remedy],
+        Err(RestoreRefusal::DataUnusable(_)) if let Ok(remedy) = without_copy(model) => {
+            vec![remedy]
+        }
+        Err(refusal) => {
+            let text = format!("The cluster cannot be recovered yet: {refusal}");
+            let fences = model
+                .pods()
+                .filter_map(|pod| quorum_loss::if_host_is_lost(model, pod));
+            return [Remedy::manual(text)].into_iter().chain(fences).collect();
+        }
+    };
+    if ranking.rests_on_clocks() && best.is_some() {
+        remedies.push(Remedy::manual(
+            "The copies of different clusters cannot be compared, so their order follows the hosts' clocks",
+        ));
+    }
+    remedies.extend(damaged_volume(model));
+    remedies
+}
+
+fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
+    judge(model, &[])?;
+    let restore = |backup: &str| Action::Restore {
+        backup: backup.to_owned(),
+        without_saving: false,
+    };
+    Ok(match store_state(model) {
+        _ if model.record.lifecycle().lacks_source() => {
+            Remedy::command("It waits for a backup. Start", restore(ANY_BACKUP))
+        }
+        StoreState::Unreadable(why) => Remedy::command(
+            format!("The newest backup cannot be read: {why}. Repair that, then run"),
+            restore("latest"),
+        ),
+        StoreState::Pending | StoreState::Read => Remedy::command(
+            "The store has no usable backup of this cluster, so choose another one or a snapshot file:",
+            restore(ANY_BACKUP),
+        ),
+    })
+}
+
+/// An etcd whose files were deleted under it is the only holder of its data.
+fn save_deleted_files(model: &Model) -> Option<Remedy> {
+    let is_only_in_memory = |pod: &PodIndex| {
+        links::is_data_deleted(model, *pod) && quorum::fresh_answer(model, *pod).is_some()
+    };
+    let pod = model.pods().find(is_only_in_memory)?;
+    let backup = Action::CreateBackup;
+    let text = format!("Run {backup} first, since {pod} runs on deleted files");
+    Some(Remedy::new(text, [backup]))
+}
+
+/// A damaged WAL leaves the database readable, but only the next executor on that volume reads it.
+fn damaged_volume(model: &Model) -> Option<Remedy> {
+    let is_damaged =
+        |pod: &PodIndex| model.record.volume_fault(*pod) == Some(VolumeFault::Damaged);
+    let pod = model.pods().find(is_damaged)?;
+    Some(Remedy::manual(format!(
+        "The damaged volume of {pod} may have newer data. What is readable becomes a safety backup, which `status` then names"
+    )))
+}

@@ -1,0 +1,214 @@
+//! Carries out the [`selection`] of an adoption: has the volumes in member slots read, and starts the selected ones.
+//!
+//! A volume in a slot is read by a paused launch of its pod, and any other by a [reader](super::readers).
+
+use etcd_launch::{ClusterId, PodIndex};
+
+use super::selection::{self, Selection};
+use super::transition::{self, Input};
+use super::{readers, slots};
+use crate::copies::{self, Access, Ranking, Volume};
+use crate::floor::stopping;
+use crate::health::quorum;
+use crate::model::Model;
+use crate::model::assessment::Availability;
+use crate::model::observed::TaskState;
+use crate::model::record::{Holds, Initiator, Paused, Seat, StopCause};
+use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
+
+/// The pause of a pod whose volume has to be read before etcd may start on it.
+pub(super) fn pause(since: Timestamp) -> Option<Paused> {
+    let by = Initiator::VolumeComparison.as_str().to_owned();
+    Some(Paused { by, since })
+}
+
+/// Notes the cluster of each volume in a member slot, as its executor or its etcd has reported it.
+///
+/// The note outlasts the task, and keeps the time of the last start from before this adoption.
+pub(crate) fn record_clusters(model: &mut Model) {
+    if !model.record.is_adopting() {
+        return;
+    }
+    for pod in model.pods().collect::<Vec<_>>() {
+        let reported = model.phase(pod).and_then(readers::member_in_place);
+        let noted = model.record.seats[pod].notes().holds;
+        let answered = quorum::fresh_answer(model, pod)
+            .filter(|answer| {
+                noted.is_none_or(|noted| noted.cluster_id != answer.cluster_id)
+            })
+            .zip(model.running(pod))
+            .map(|(answer, launch)| Holds {
+                cluster_id: answer.cluster_id,
+                started_ms: model.to_calendar(launch.issued).0,
+                members: None,
+            });
+        let holds = reported.map(|(_, holds)| holds).or(answered);
+        if let Some(seat) = model.record.seats.get_mut(pod)
+            && holds.is_some()
+        {
+            seat.note(|notes| notes.holds = holds);
+        }
+    }
+}
+
+/// Takes the next step of an adoption without a quorum.
+pub(crate) fn advance(draft: &mut Draft<'_>) {
+    if !draft.record.is_adopting() {
+        return;
+    }
+    let ranking = copies::rank(draft.model);
+    for pod in draft.seat_names() {
+        let seat = draft.seat(pod);
+        // A reseed has chosen this volume, and was withdrawn.
+        if seat.membership.is_lost()
+            && seat.placement.is_some()
+            && !draft.record.is_restoring()
+        {
+            slots::retain_adopted(draft, pod);
+            continue;
+        }
+        slots::complete_peer_url(draft, pod);
+        if needs_reading(draft, &ranking, pod) {
+            draft.seat_mut(pod).wish.paused = pause(draft.now());
+        }
+        if draft.seat(pod).is_being_compared() {
+            restart_for_report(draft, pod);
+        }
+    }
+    // An operator has chosen, and no other etcd may start meanwhile.
+    if draft.record.is_restoring() {
+        return;
+    }
+    match selection::select(draft.model, &ranking) {
+        Selection::Pending => draft.wake_at(selection::deadline(draft.model)),
+        Selection::Doubt(_) => {}
+        Selection::Start {
+            cluster, volumes, ..
+        } => {
+            transition::apply(&mut draft.record, Input::Select(cluster));
+            let pods = draft.seat_names().into_iter();
+            for pod in pods.filter(|pod| !pod.is_leaving()) {
+                let own = volumes
+                    .iter()
+                    .filter(|volume| volume.pod.successor() == pod);
+                start_pod(draft, pod, cluster, own.collect());
+            }
+        }
+    }
+}
+
+/// Whether a member that was found running has to be read after all.
+fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: PodIndex) -> bool {
+    let seat = draft.seat(pod);
+    let is_as_found = seat.launch.as_ref().is_some_and(|launch| {
+        !launch.paused && Some(launch.issued) <= draft.record.adopted
+    });
+    if !is_as_found || seat.wish.paused.is_some() {
+        return false;
+    }
+    // Its host may have been off since before a restore.
+    if !seat.runs() {
+        return true;
+    }
+    // An etcd that was started without a quorum never names its cluster. It serves nobody, so a stop costs nothing.
+    let has_rival = ranking.iter().any(|copy| {
+        copy.cluster.is_some()
+            && copy.volume().is_some()
+            && copy.access == Access::Readable
+    });
+    has_rival
+        && seat.notes().holds.is_none()
+        && draft.model.availability(pod) == Availability::Unresponsive
+}
+
+/// Stops a task that will not report its volume. Mesos repeats statuses to a new scheduler without the executors'
+/// reports, and new options may name an executor that can tell more. Nothing else of them counts yet.
+fn restart_for_report(draft: &mut Draft<'_>, pod: PodIndex) {
+    let executor = &draft.model.target.program.executor;
+    let mut has_other_executor = false;
+    if let Some(recipe) = &mut draft.seat_mut(pod).wish.recipe {
+        has_other_executor = recipe.program.executor != *executor;
+        recipe.program.executor.clone_from(executor);
+    }
+    let task = draft.model.task(pod);
+    let is_silent = task
+        .is_some_and(|task| task.state == TaskState::Running && task.report.is_none());
+    let Some(launch) = draft.seat(pod).running() else {
+        return;
+    };
+    if !launch.paused || is_silent || has_other_executor {
+        stopping::stop_at_once(draft, pod, StopCause::Pause);
+    }
+}
+
+/// Starts the selected volumes of one pod. During a replacement it has two members, and both may be needed.
+fn start_pod(
+    draft: &mut Draft<'_>,
+    pod: PodIndex,
+    cluster: ClusterId,
+    selected: Vec<&Volume>,
+) {
+    let selected = &selected[..selected.len().min(2)];
+    let is_selected = |slot| {
+        selected
+            .iter()
+            .any(|volume| !volume.is_retained && volume.pod == slot)
+    };
+    let waiting: Vec<&Volume> = selected
+        .iter()
+        .copied()
+        .filter(|volume| volume.is_retained)
+        .collect();
+
+    for slot in [pod, pod.leaving()] {
+        let Some(seat) = draft
+            .record
+            .seats
+            .get(slot)
+            .filter(|seat| seat.is_being_compared())
+        else {
+            continue;
+        };
+        let is_of_other_cluster = seat
+            .notes()
+            .holds
+            .is_some_and(|holds| holds.cluster_id != cluster);
+        if is_selected(slot) {
+            let seat = draft.seat_mut(slot);
+            seat.wish.paused = None;
+            seat.note(|notes| notes.host_gone = false);
+            stopping::stop_at_once(draft, slot, StopCause::Pause);
+        } else if is_of_other_cluster
+            || !waiting.is_empty() && !is_being_read(draft, seat)
+        {
+            vacate(draft, slot);
+        }
+    }
+    // The second slot is only for a pod whose first one has a member of this cluster.
+    if draft.seat(pod).is_being_compared() {
+        return;
+    }
+    for volume in waiting {
+        slots::seat_adopted(draft, pod, &volume.reservation);
+    }
+}
+
+/// Whether a task is on its way to report the volume in this slot.
+fn is_being_read(draft: &Draft<'_>, seat: &Seat) -> bool {
+    seat.runs()
+        && draft
+            .model
+            .phase(seat.name())
+            .and_then(readers::member_in_place)
+            .is_none()
+}
+
+/// Retains the volume in a slot, which then counts as no voter's. A task on an unreachable agent is killed if it returns.
+fn vacate(draft: &mut Draft<'_>, slot: PodIndex) {
+    if draft.has_task_to_stop(slot) || draft.accept_in_flight(slot) {
+        stopping::stop_at_once(draft, slot, StopCause::Pause);
+    } else {
+        slots::retain_adopted(draft, slot);
+    }
+}

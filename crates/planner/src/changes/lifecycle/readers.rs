@@ -1,0 +1,312 @@
+//! Reader tasks: executors that report and export what is on an idle volume, and never start etcd on it.
+//!
+//! A reader uses the volume's own reservation. It is not in the record, since nothing depends on it: after a restart of
+//! the scheduler it is killed like any stray task, and another one is launched if it is still needed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
+use etcd_launch::{
+    ClusterId, ClusterStart, ClusterToken, DataHistory, FORMAT, Identity, LaunchSpec,
+    MemberId, Phase, PodGeneration, PodIndex, TlsStage,
+};
+
+use crate::changes::restore::{jobs, retained, saving};
+use crate::copies::READ_WITHIN;
+use crate::copies::idle::{self, IdleVolume};
+use crate::model::Model;
+use crate::model::effect::{Effect, LaunchOrder, Operation};
+use crate::model::event::{TaskStatus, TaskVerdict};
+use crate::model::inventory::{Reader, ReaderTask};
+use crate::model::observed::TaskState;
+use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
+use crate::model::record::{Failures, Holds, Placement};
+use crate::turn::draft::Draft;
+
+/// A reader has nothing to finish, so it needs no time to stop.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+
+/// The volumes that need a reader now.
+fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
+    let inventory = &model.inventory;
+    let are_candidates = idle::are_candidates(model);
+    if !are_candidates && inventory.to_save.is_empty() {
+        return Vec::new();
+    }
+    let is_wanted = |volume: &IdleVolume<'_>| {
+        let id = &volume.placement.reservation_id;
+        let is_read = inventory
+            .readers
+            .get(id)
+            .and_then(Reader::contents)
+            .is_some();
+        inventory.to_save.contains(id) || are_candidates && !is_read
+    };
+    idle::volumes(&model.record).filter(is_wanted).collect()
+}
+
+/// The wanted volumes without a task, unless their readers back off.
+fn due(model: &Model) -> Vec<IdleVolume<'_>> {
+    let mut volumes = wanted(model);
+    volumes.retain(|volume| {
+        let reader = model
+            .inventory
+            .readers
+            .get(&volume.placement.reservation_id);
+        reader.is_none_or(|reader| {
+            reader.task.is_none() && reader.failures.retry_at <= Some(model.clock)
+        })
+    });
+    volumes
+}
+
+/// Whether a reader waits for the offer of its volume.
+pub(crate) fn wants_offers(draft: &Draft<'_>) -> bool {
+    !due(draft.model).is_empty()
+}
+
+/// Launches the readers whose volumes are offered, and repeats the requests to those that run.
+pub(crate) fn advance(draft: &mut Draft<'_>) {
+    let model = draft.model;
+    for volume in due(model) {
+        let pod = volume.pod;
+        let is_idle = |now: IdleVolume<'_>| now.placement == volume.placement;
+        // This pass may have given the volume to a member.
+        if !idle::volumes(&draft.record).any(is_idle)
+            || draft.accepts.contains_key(&pod)
+            || draft.accept_in_flight(pod)
+        {
+            continue;
+        }
+        let offers = draft.untaken_offers();
+        if let Some(offer) = offers.iter().find(|offer| has_all(offer, volume.placement))
+        {
+            let order = launch_order(draft, pod, volume.placement);
+            draft.accept(pod, offer, vec![Operation::Launch(Box::new(order))]);
+        }
+    }
+
+    for (volume, reader) in &model.inventory.readers {
+        let Some(task) = reader.task.as_ref().filter(|task| task.is_running) else {
+            continue;
+        };
+        match task.asked_at.map(|at| at.plus(jobs::ASK_AGAIN)) {
+            Some(next) if next > draft.now() => draft.wake_at(next),
+            _ => draft.effects.push(Effect::AskVolume {
+                pod: task.pod,
+                agent_id: task.agent_id.clone(),
+                executor_id: task.executor_id.clone(),
+                request: Box::new(VolumeRequest {
+                    export: saving::job(&draft.record, volume),
+                    ..VolumeRequest::default()
+                }),
+            }),
+        }
+    }
+}
+
+fn has_all(offer: &Offer, placement: &Placement) -> bool {
+    let reserved = offer.reserved.get(&placement.reservation_id);
+    offer.agent_id == placement.agent_id
+        && placement.is_in(offer)
+        && reserved
+            .is_some_and(|reserved| reserved.resources.covers(&placement.amounts()))
+}
+
+/// A paused launch without an identity. Even an executor that knows no readers starts no etcd with it.
+fn launch_order(
+    draft: &mut Draft<'_>,
+    pod: PodIndex,
+    placement: &Placement,
+) -> LaunchOrder {
+    let target = &draft.model.target;
+    let service = target.service.trim_start_matches('/').replace('/', ".");
+    let name = format!("{service}__{}__{}", pod.reader_name(), draft.names.next());
+    let spec = LaunchSpec {
+        format: FORMAT,
+        pod,
+        generation: PodGeneration::of_reader(draft.turn.entropy as u32),
+        etcd: target.program.etcd(),
+        identity: Identity {
+            token: ClusterToken(String::new()),
+            cluster_id: ClusterId(0),
+            member_id: MemberId(0),
+        },
+        start: ClusterStart::Existing,
+        restore_from: None,
+        snapshot_url: None,
+        reseed_from: None,
+        new_revisions: 0,
+        first_raft_index: None,
+        restored_bytes: 0,
+        kept_clusters: vec![ClusterId(0)],
+        history: DataHistory {
+            was_started: false,
+            superseded: Vec::new(),
+            superseded_can_go: false,
+            volume_bytes: placement.volume_size().0 << 20,
+            reached: None,
+        },
+        peers: Vec::new(),
+        tls: TlsStage::Off,
+        service: target.service.clone(),
+        certificate_directory: None,
+        advertise_host: placement.address.clone(),
+        listen_host: None,
+        client_port: placement.needs.client_port,
+        peer_port: placement.needs.peer_port,
+        metrics_port: placement.needs.metrics_port,
+        tuning: target.tuning.clone(),
+        stop_grace_ms: STOP_GRACE.as_millis() as u64,
+        paused: true,
+    };
+    LaunchOrder {
+        task_id: TaskId(name.clone()),
+        executor_id: ExecutorId(name),
+        placement: placement.clone(),
+        spec,
+        programs: target.program.clone(),
+    }
+}
+
+/// Notes the launches of readers, and the requests to them.
+pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
+    let (now, readers) = (model.clock, &mut model.inventory.readers);
+    if let Some(order) = effect.reader_launch() {
+        let volume = order.placement.reservation_id.clone();
+        readers.entry(volume).or_default().task = Some(ReaderTask {
+            pod: order.spec.pod,
+            generation: order.spec.generation,
+            task_id: order.task_id.clone(),
+            executor_id: order.executor_id.clone(),
+            agent_id: order.placement.agent_id.clone(),
+            is_running: false,
+            heard_at: now,
+            asked_at: None,
+        });
+    } else if let Effect::AskVolume { executor_id, .. } = effect {
+        for task in readers
+            .values_mut()
+            .filter_map(|reader| reader.task.as_mut())
+        {
+            if task.executor_id == *executor_id {
+                task.asked_at = Some(now);
+            }
+        }
+    }
+}
+
+/// Takes in the status of a reader's task, and returns whether it is one.
+pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
+    let now = model.clock;
+    for reader in model.inventory.readers.values_mut() {
+        let Some(task) = &mut reader.task else {
+            continue;
+        };
+        if task.task_id != status.task_id {
+            continue;
+        }
+        let phase = status.report.as_ref().map(|report| &report.phase);
+        match (status.verdict, phase) {
+            (TaskVerdict::Alive(TaskState::Running), Some(phase)) if !task.is_running => {
+                task.is_running = true;
+                reader.in_place = member_in_place(phase);
+            }
+            (TaskVerdict::Alive(state), _) if !state.is_out_of_reach() => {}
+            // A task that returns is then a stray one.
+            (TaskVerdict::Alive(_) | TaskVerdict::Over(_), _) => {
+                reader.task = None;
+                reader.failures.note(&status.words, now);
+            }
+        }
+        return true;
+    }
+    false
+}
+
+/// The member that an executor without an identity has found in its volume's guard file.
+pub(super) fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
+    match *phase {
+        Phase::Holds {
+            cluster_id,
+            member_id,
+            started_ms,
+            members,
+        } => Some((
+            member_id,
+            Holds {
+                cluster_id,
+                started_ms,
+                members,
+            },
+        )),
+        _ => None,
+    }
+}
+
+/// Takes in what a reader reports of its volume.
+pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
+    let now = model.clock;
+    let is_sender = |task: &ReaderTask| {
+        task.is_running && (task.pod, task.generation) == (report.pod, report.generation)
+    };
+    let mut readers = model.inventory.readers.iter_mut();
+    let Some((volume, reader)) =
+        readers.find(|(_, reader)| reader.task.as_ref().is_some_and(is_sender))
+    else {
+        return;
+    };
+    let Some(kept) = report.kept.clone() else {
+        return;
+    };
+    if let Some(task) = &mut reader.task {
+        task.heard_at = now;
+    }
+    if report.export.is_some() {
+        // An export may set the data aside, and no member can start on it then.
+        reader.in_place = None;
+    }
+    (reader.report, reader.failures) = (Some(report), Failures::default());
+
+    let volume = volume.clone();
+    if model.inventory.to_save.contains(&volume) {
+        saving::note_retained(&mut model.record, &volume, &kept);
+    }
+}
+
+/// Ends the readers that are done or silent, and forgets what a member may have changed since it was read.
+pub(crate) fn record_pass(model: &mut Model) {
+    if model.inventory.readers.is_empty() && !idle::are_candidates(model) {
+        return;
+    }
+    let id_of = |volume: IdleVolume<'_>| volume.placement.reservation_id.clone();
+    let idle: BTreeSet<ReservationId> = idle::volumes(&model.record).map(id_of).collect();
+    retained::end_requests(model);
+    let wanted: BTreeSet<ReservationId> = wanted(model).into_iter().map(id_of).collect();
+
+    let (now, readers) = (model.clock, &mut model.inventory.readers);
+    for volume in &wanted {
+        readers.entry(volume.clone()).or_insert_with(|| Reader {
+            wanted_since: now,
+            ..Reader::default()
+        });
+    }
+    for (volume, reader) in readers.iter_mut() {
+        let is_silent = |task: &ReaderTask| now.since(task.heard_at) >= READ_WITHIN;
+        if reader.task.as_ref().is_some_and(is_silent) {
+            reader.failures.note("its executor does not answer", now);
+        } else if wanted.contains(volume) {
+            continue;
+        }
+        if let Some(task) = reader.task.take() {
+            model
+                .observed
+                .stray_tasks
+                .insert(task.task_id, task.agent_id);
+        }
+    }
+    readers.retain(|volume, reader| {
+        wanted.contains(volume) || idle.contains(volume) && reader.contents().is_some()
+    });
+}

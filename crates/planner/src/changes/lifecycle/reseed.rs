@@ -1,0 +1,102 @@
+//! Finds the copy that `reseed POD` means, and records the request.
+
+use std::time::Duration;
+
+use etcd_launch::health::REPORT_INTERVAL;
+use etcd_launch::{PodIndex, SupersededIdentity};
+
+use super::slots;
+use super::transition::{self, Input, Request};
+use crate::changes::replacement;
+use crate::changes::restore::RestoreRefusal;
+use crate::changes::restore::staging::Verdict;
+use crate::copies::{self, Access, KnownCopy, Ranking, idle};
+use crate::health::links;
+use crate::model::Model;
+use crate::model::record::{Record, Restore, RestoreSource};
+use crate::turn::draft::Draft;
+
+/// An executor has reported whether its etcd has loaded the data within this time.
+const LOADED_WITHIN: Duration = REPORT_INTERVAL.saturating_mul(3);
+
+/// The newest readable copy on any volume of a pod.
+///
+/// `None` also for the member of a known cluster that still has its data. Its own checks apply then.
+pub(crate) fn source<'r>(
+    model: &Model,
+    ranking: &'r Ranking,
+    pod: PodIndex,
+) -> Option<&'r KnownCopy> {
+    if !idle::are_candidates(model) || !model.record.seats.has(pod) {
+        return None;
+    }
+    ranking.iter().find(|copy| {
+        copy.volume().is_some_and(|volume| volume.pod == pod)
+            && copy.access == Access::Readable
+            && copy.position.is_some()
+            && !copy.is_empty()
+    })
+}
+
+/// Takes in an operator's request to begin a new cluster with the data of a pod.
+pub(crate) fn request(model: &mut Model, pod: PodIndex, request: Request) {
+    let ranking = copies::rank(model);
+    let copy = source(model, &ranking, pod);
+    let Some(identity) = record_request(&mut model.record, pod, copy, request) else {
+        return;
+    };
+    let Some(volume) = copy.and_then(KnownCopy::volume) else {
+        return;
+    };
+    if volume.is_retained {
+        slots::seat_source(model, pod, &volume.reservation);
+    }
+    // After an adoption, the stop makes all data in a slot that of a former member.
+    if !model.record.is_adopting() {
+        slots::supersede(&mut model.record, pod, identity);
+    }
+}
+
+/// Records a reseed from this copy, or else from the pod's member. Returns whose data that is.
+pub(super) fn record_request(
+    record: &mut Record,
+    pod: PodIndex,
+    copy: Option<&KnownCopy>,
+    request: Request,
+) -> Option<SupersededIdentity> {
+    let identity = copy.and_then(KnownCopy::owner).or(record.ids_of(pod))?;
+    let source = RestoreSource::Member { pod, identity };
+    if !transition::apply(record, Input::RequestReseed(source, request)) {
+        return None;
+    }
+    if pod.is_leaving() {
+        replacement::cancel(record, pod.successor());
+    }
+    Some(identity)
+}
+
+/// A last look at the source before the members stop. Its etcd may not have loaded the data yet, or its executor may
+/// not have reported to this scheduler.
+pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
+    let (model, record) = (draft.model, &draft.record);
+    let Some(&RestoreSource::Member { pod, identity }) = restore.source() else {
+        return Verdict::Stop;
+    };
+    if record.ids_of(pod) != Some(identity) {
+        return Verdict::Stop;
+    }
+    if record.volume_fault(pod).is_some() || links::is_data_deleted(model, pod) {
+        return Verdict::Fail(RestoreRefusal::DataUnusable(pod).to_string());
+    }
+
+    let report = links::report(model, pod);
+    let is_loaded = report.is_some_and(|(_, report)| !report.links.outgoing.is_empty());
+    let launched = record.seats[pod].running().map(|launch| launch.issued);
+    let since = launched.max(model.session().map(|session| session.since));
+    let is_early = since.is_some_and(|since| draft.now().since(since) < LOADED_WITHIN);
+    if is_early && !is_loaded {
+        Verdict::Wait
+    } else {
+        Verdict::Stop
+    }
+}

@@ -1,0 +1,193 @@
+//! Decides which volumes may start while a service is adopted without a quorum.
+//!
+//! Restores and reseeds leave the volumes of replaced clusters behind, and those may be enough for a quorum of their
+//! own. Started, they would serve old data and fork the history. So no etcd starts on a volume before an executor has
+//! read it, and none at all while there is evidence of a newer cluster. The members that do start tell who the others
+//! are as soon as they have a quorum.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use etcd_launch::{ClusterId, PodIndex};
+
+use super::transition;
+use crate::copies::{Access, KnownCopy, Ranking, Volume};
+use crate::health::quorum;
+use crate::model::Model;
+use crate::model::inventory::StoredBackups;
+use crate::model::record::VolumeFault;
+
+/// Volumes and backups that have not been read after this time are no longer waited for.
+pub(super) const ALL_WITHIN: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Selection {
+    /// More evidence is on its way.
+    Pending,
+    Start {
+        cluster: ClusterId,
+        /// Its volumes that may start, the most recently used one first.
+        volumes: Vec<Volume>,
+        /// Why another one of them may not.
+        held_back: Option<Doubt>,
+    },
+    /// An operator has to bring hosts back, or choose.
+    Doubt(Doubt),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// The volumes that can be read are of `found`, and a task, volume or backup shows that `newer` came later.
+    NewerCluster {
+        found: ClusterId,
+        newer: ClusterId,
+    },
+    /// The majority needs a volume of this pod, whose last task ran on another one.
+    TaskElsewhere {
+        found: ClusterId,
+        pod: PodIndex,
+    },
+    /// So few volumes could be what an earlier cluster has left.
+    Minority {
+        found: ClusterId,
+    },
+    NoReadableVolume,
+}
+
+pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
+    let selected = transition::selected_cluster(&model.record);
+    let may_wait = model.clock < deadline(model);
+    let is_pending = |copy: &KnownCopy| {
+        let is_of_other = selected
+            .zip(copy.cluster)
+            .is_some_and(|(own, its)| own != its);
+        copy.access == Access::Reading && !is_of_other
+            || copy.access == Access::Readable && copy.cluster.is_none()
+    };
+    let lacks_backups = model.inventory.backups == StoredBackups::Pending;
+    if may_wait && (lacks_backups || ranking.iter().any(is_pending)) {
+        return Selection::Pending;
+    }
+
+    let startable = || {
+        let copies = ranking.iter();
+        copies.filter(|copy| copy.access == Access::Readable && copy.in_place().is_some())
+    };
+    let mut clusters = startable().filter_map(|copy| copy.cluster);
+    let newest = clusters.clone().next();
+    let formed = clusters.find(|cluster| !has_never_formed(ranking, *cluster));
+    let Some(found) = selected.or(formed).or(newest) else {
+        return Selection::Doubt(Doubt::NoReadableVolume);
+    };
+
+    let is_newer = |cluster: &ClusterId| {
+        ranking.is_later(*cluster, found) && !has_never_formed(ranking, *cluster)
+    };
+    if let Some(newer) = ranking
+        .iter()
+        .filter_map(|copy| copy.cluster)
+        .find(is_newer)
+    {
+        return Selection::Doubt(Doubt::NewerCluster { found, newer });
+    }
+
+    let mut own: Vec<&KnownCopy> = startable()
+        .filter(|copy| copy.cluster == Some(found))
+        .collect();
+    own.sort_by_key(|copy| std::cmp::Reverse(copy.used_at_ms));
+    let size = own.first().and_then(|copy| copy.members);
+    let (contested, volumes): (Vec<&Volume>, Vec<&Volume>) = own
+        .iter()
+        .filter_map(|copy| copy.in_place())
+        .partition(|volume| has_task_elsewhere(model, ranking, volume));
+
+    let held_back = contested.first().map(|volume| Doubt::TaskElsewhere {
+        found,
+        pod: volume.pod.successor(),
+    });
+    // A cluster is selected for good, so a minority that cannot serve must not take the place of a later majority.
+    if selected.is_none() && !is_majority(model, ranking, &volumes, size) {
+        return Selection::Doubt(held_back.unwrap_or(Doubt::Minority { found }));
+    }
+    Selection::Start {
+        cluster: found,
+        volumes: volumes.into_iter().cloned().collect(),
+        held_back,
+    }
+}
+
+/// The end of the wait for evidence. It begins again whenever more may be read.
+pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
+    let adopted = model.record.adopted.unwrap_or_default();
+    adopted.max(model.inventory.grown_at).plus(ALL_WITHIN)
+}
+
+/// Whether a restore was interrupted before its cluster could serve. The proof needs every volume: those of this
+/// cluster are too few for a quorum and have seen no leader, and no other one could be of it.
+fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
+    let is_unknown = |copy: &KnownCopy| copy.cluster.is_none();
+    let own = || ranking.iter().filter(|copy| copy.cluster == Some(cluster));
+    let has_had_no_leader = |copy: &KnownCopy| {
+        copy.in_place().is_some()
+            && copy.position.is_some_and(|position| position.term <= 1)
+    };
+    let size = own().filter_map(|copy| copy.members).max();
+    !ranking.iter().any(is_unknown)
+        && own().all(has_had_no_leader)
+        && size.is_some_and(|size| own().count() < quorum::majority(size))
+}
+
+/// Whether Mesos knows a task of the volume's pod on another volume that cannot be read. That task is then the pod's
+/// last member, and this volume is what an earlier one has left.
+fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool {
+    let record = &model.record;
+    let has_had_task = |other: &Volume| {
+        if other.is_retained {
+            // A slot has the volume of the pod's last task. The master knows a volume on an unreachable agent only by
+            // its task, and not its ID.
+            volume.is_retained
+                && record.abandoned.iter().any(|former| {
+                    former.placement.reservation_id == other.reservation
+                        && former.placement.volume_id.0.is_empty()
+                })
+        } else {
+            record.seats[other.pod].launch.is_some()
+        }
+    };
+    ranking.iter().any(|copy| {
+        let is_unread = copy.access != Access::Readable || copy.cluster.is_none();
+        copy.in_place().is_some_and(|other| {
+            other.pod.successor() == volume.pod.successor()
+                && other != volume
+                && is_unread
+                && has_had_task(other)
+        })
+    })
+}
+
+/// Whether these volumes can form a quorum, and most pods of the service are accounted for.
+fn is_majority(
+    model: &Model,
+    ranking: &Ranking,
+    volumes: &[&Volume],
+    size: Option<usize>,
+) -> bool {
+    let wanted = usize::from(model.target.members);
+    let readable = || {
+        ranking
+            .iter()
+            .filter(|copy| copy.access == Access::Readable)
+    };
+    let read = readable().filter_map(|copy| Some(copy.in_place()?.pod));
+    let empty = model
+        .pods()
+        .filter(|pod| model.record.volume_fault(*pod) == Some(VolumeFault::Missing));
+    let accounted: BTreeSet<PodIndex> =
+        read.chain(empty).map(PodIndex::successor).collect();
+
+    // The guard file has the size at the last start. One of an even number was leaving.
+    let size = size.map_or(wanted, |size| size.min(wanted).saturating_sub(1) | 1);
+    let unidentified = readable().filter(|copy| copy.cluster.is_none()).count();
+    accounted.len() >= quorum::majority(wanted)
+        && volumes.len() + unidentified >= quorum::majority(size)
+}

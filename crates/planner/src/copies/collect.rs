@@ -1,0 +1,333 @@
+//! Finds the copies in what members, executors, the ledger and the backup store have reported.
+
+use std::time::Duration;
+
+use etcd_launch::volume_jobs::KeptData;
+use etcd_launch::{ClusterId, LogPosition, Phase, PodIndex};
+
+use super::idle::{self, IdleVolume};
+use super::{Access, KnownCopy, Location, Volume};
+use crate::health::{links, quorum, quorum_loss};
+use crate::model::Model;
+use crate::model::inventory::{Reader, StoredBackups};
+use crate::model::observed::NewestBackup;
+use crate::model::offer::ReservationId;
+use crate::model::record::{Holds, Placement, PlacementStage, Seat, VolumeFault};
+use crate::model::time::Timestamp;
+
+/// A volume on a listed agent counts as unreadable if no executor has reported it for this long. With its default
+/// flags, Mesos has noticed a dead host by then.
+pub(crate) const READ_WITHIN: Duration = Duration::from_secs(120);
+
+/// A volume is given up after so many attempts in a row to read or save it have failed.
+pub(crate) const READER_ATTEMPTS: u32 = 3;
+
+pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
+    let record = &model.record;
+    let mut copies = Vec::new();
+    for seat in record.seats.values() {
+        if record.cluster.is_formed() && record.is_cluster_unknown() {
+            copies.extend(of_adopted_member(model, seat));
+        } else if record.cluster.is_formed() {
+            copies.extend(of_member(model, seat));
+        }
+        copies.extend(set_aside_beside(model, seat));
+    }
+    for volume in idle::volumes(record) {
+        copies.extend(on_idle_volume(model, volume));
+    }
+    for copy in in_ledger(model) {
+        let is_same = |known: &KnownCopy| {
+            known.volume() == copy.volume() && known.cluster == copy.cluster
+        };
+        if !copies.iter().any(is_same) {
+            copies.push(copy);
+        }
+    }
+    copies.extend(backups(model));
+    copies
+}
+
+/// How far a member's data goes, as its executor or its etcd has reported.
+pub(crate) fn last_entry(model: &Model, pod: PodIndex) -> Option<LogPosition> {
+    let end_of_wal = model.seen(pod).disk_room.and_then(|report| report.log_end);
+    let committed = quorum::fresh_answer(model, pod).map(|answer| LogPosition {
+        term: answer.raft_term,
+        index: answer.raft_index,
+    });
+    end_of_wal.or(committed)
+}
+
+fn unknown(location: Location, access: Access) -> KnownCopy {
+    KnownCopy {
+        location,
+        access,
+        cluster: None,
+        member: None,
+        position: None,
+        used_at_ms: None,
+        members: None,
+    }
+}
+
+fn with_holds(copy: KnownCopy, holds: Holds) -> KnownCopy {
+    KnownCopy {
+        cluster: Some(holds.cluster_id),
+        used_at_ms: Some(holds.started_ms),
+        members: holds.members,
+        ..copy
+    }
+}
+
+fn set_aside(volume: Volume, access: Access, kept: &KeptData) -> KnownCopy {
+    KnownCopy {
+        cluster: Some(kept.owner.cluster_id),
+        member: Some(kept.owner.member_id),
+        position: Some(kept.log_end),
+        ..unknown(Location::SetAside(volume), with_damage(access, kept))
+    }
+}
+
+/// Only a safety backup gets at a database whose WAL is damaged.
+fn with_damage(access: Access, kept: &KeptData) -> Access {
+    if kept.lacks_wal && access == Access::Readable {
+        Access::Unreadable("WAL damaged".to_owned())
+    } else {
+        access
+    }
+}
+
+fn volume(pod: PodIndex, placement: &Placement, is_retained: bool) -> Volume {
+    Volume {
+        pod,
+        reservation: placement.reservation_id.clone(),
+        host: placement.hostname.clone(),
+        is_retained,
+    }
+}
+
+fn has_no_wal(model: &Model, pod: PodIndex) -> bool {
+    let report = model.seen(pod).disk_room;
+    report.is_some_and(|report| report.has_no_log)
+}
+
+/// The data of a voter of the cluster that the record knows.
+fn of_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
+    let (record, pod) = (&model.record, seat.name());
+    let ids = record.ids_of(pod).filter(|_| seat.votes())?;
+    let location = Location::InPlace(volume(pod, seat.placement.as_ref()?, false));
+    let is_away = model
+        .task(pod)
+        .is_none_or(|task| task.state.is_out_of_reach());
+    let position = last_entry(model, pod);
+
+    let access = match record.volume_fault(pod) {
+        Some(VolumeFault::Missing) => return None,
+        _ if links::is_data_deleted(model, pod) => return None,
+        _ if seat.notes().host_gone => Access::Gone,
+        Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
+        None if is_away => Access::Unreachable,
+        // An initial member may not have met the others before its host moved.
+        None if has_no_wal(model, pod) => return None,
+        None => Access::Readable,
+    };
+    Some(KnownCopy {
+        cluster: Some(ids.cluster_id),
+        member: Some(ids.member_id),
+        position: position.filter(|_| access == Access::Readable),
+        ..unknown(location, access)
+    })
+}
+
+/// The data in a member slot while the record does not know the cluster.
+fn of_adopted_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
+    let pod = seat.name();
+    seat.membership.enrolled()?;
+    let location = Location::InPlace(volume(pod, seat.placement.as_ref()?, false));
+    let reported = match model.phase(pod) {
+        Some(Phase::Holds { member_id, .. }) => Some(*member_id),
+        _ => None,
+    };
+    let answer = quorum::fresh_answer(model, pod);
+    let member = reported.or(answer.map(|answer| answer.member_id));
+
+    let is_away = answer.is_none() && quorum_loss::is_host_away(model, pod);
+    let access = match model.record.volume_fault(pod) {
+        Some(VolumeFault::Missing) => return None,
+        _ if seat.notes().host_gone && (is_away || member.is_none()) => Access::Gone,
+        Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
+        None if is_away => Access::Unreachable,
+        None if member.is_some() || runs_etcd(model, seat) => Access::Readable,
+        None => unread(model, model.record.adopted.unwrap_or_default()),
+    };
+    let position = if has_no_wal(model, pod) {
+        Some(LogPosition::default())
+    } else {
+        last_entry(model, pod)
+    };
+    let copy = KnownCopy {
+        member,
+        position: position.filter(|_| access == Access::Readable),
+        ..unknown(location, access)
+    };
+    Some(match seat.notes().holds {
+        Some(holds) => with_holds(copy, holds),
+        None => copy,
+    })
+}
+
+fn runs_etcd(model: &Model, seat: &Seat) -> bool {
+    let is_unpaused = seat.running().is_some_and(|launch| !launch.paused);
+    is_unpaused && seat.wish.paused.is_none() && model.task(seat.name()).is_some()
+}
+
+/// The access to a volume on a listed agent that no executor has reported.
+fn unread(model: &Model, wanted_since: Timestamp) -> Access {
+    let since = wanted_since.max(model.inventory.grown_at);
+    if model.clock.since(since) < READ_WITHIN {
+        Access::Reading
+    } else {
+        Access::Unreadable("no executor has started there".to_owned())
+    }
+}
+
+/// What the executor in a member slot has reported of former members.
+fn set_aside_beside(model: &Model, seat: &Seat) -> Vec<KnownCopy> {
+    let pod = seat.name();
+    let (Some(placement), Some((_, report))) = (&seat.placement, &model.seen(pod).volume)
+    else {
+        return Vec::new();
+    };
+    if !seat.runs() || !model.record.is_present(pod, report.generation) {
+        return Vec::new();
+    }
+    let copy =
+        |kept| set_aside(volume(pod, placement, false), in_slot(model, seat), kept);
+    report.kept.iter().flatten().map(copy).collect()
+}
+
+fn in_slot(model: &Model, seat: &Seat) -> Access {
+    if seat.notes().host_gone {
+        Access::Gone
+    } else if quorum_loss::is_host_away(model, seat.name()) {
+        Access::Unreachable
+    } else if seat.runs() {
+        Access::Readable
+    } else {
+        Access::NotRead
+    }
+}
+
+fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
+    let volume = volume(idle.pod, idle.placement, idle.is_retained);
+    let reader = model.inventory.readers.get(&volume.reservation);
+    let access = idle_access(model, idle, reader);
+    let Some((reader, contents)) =
+        reader.and_then(|reader| Some((reader, reader.contents()?)))
+    else {
+        return vec![unknown(Location::InPlace(volume), access)];
+    };
+
+    let mut copies: Vec<KnownCopy> = contents
+        .iter()
+        .map(|kept| set_aside(volume.clone(), access.clone(), kept))
+        .collect();
+    if let Some((member, holds)) = reader.in_place {
+        let is_in_place = |copy: &KnownCopy| {
+            (copy.cluster, copy.member) == (Some(holds.cluster_id), Some(member))
+        };
+        // A reader lists the data in place last, and not at all if its cluster has had no leader.
+        let listed = copies.pop_if(|copy| is_in_place(copy));
+        let copy = KnownCopy {
+            member: Some(member),
+            position: Some(LogPosition::default()),
+            ..unknown(Location::InPlace(volume.clone()), access)
+        };
+        let copy = KnownCopy {
+            location: Location::InPlace(volume),
+            ..listed.unwrap_or(copy)
+        };
+        copies.push(with_holds(copy, holds));
+    }
+    copies
+}
+
+fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> Access {
+    let placement = idle.placement;
+    let agents = model.observed.agents.as_ref();
+    let is_listed = agents.is_none_or(|agents| agents.contains_key(&placement.agent_id));
+    if !is_listed {
+        let is_gone =
+            placement.stage == PlacementStage::GivenUp || placement.notes.host_gone;
+        return if is_gone {
+            Access::Gone
+        } else {
+            Access::Unreachable
+        };
+    }
+    match reader {
+        Some(reader) if reader.contents().is_some() => Access::Readable,
+        _ if !idle::are_candidates(model) => Access::NotRead,
+        Some(reader) if reader.failures.in_a_row >= READER_ATTEMPTS => {
+            Access::Unreadable(reader.failures.last.clone().unwrap_or_default())
+        }
+        Some(reader) => unread(model, reader.wanted_since),
+        None => Access::Reading,
+    }
+}
+
+/// The replaced data in member slots. The ledger knows it also while no executor runs there.
+fn in_ledger(model: &Model) -> Vec<KnownCopy> {
+    let record = &model.record;
+    let slot_with = |volume: &ReservationId| {
+        let mut seats = record.seats.values();
+        seats.find(|seat| record.reservation_of(seat.name()) == Some(volume))
+    };
+    let is_read = |volume: &ReservationId| {
+        let reader = model.inventory.readers.get(volume);
+        reader.is_some_and(|reader| reader.contents().is_some())
+    };
+
+    let mut copies = Vec::new();
+    for entry in &record.replaced {
+        for copy in &entry.copies {
+            let (Some(kept), Some(seat)) =
+                (entry.kept(copy), slot_with(&copy.reservation_id))
+            else {
+                continue;
+            };
+            if let Some(placement) = &seat.placement
+                && !is_read(&copy.reservation_id)
+            {
+                let volume = volume(seat.name(), placement, false);
+                copies.push(set_aside(volume, in_slot(model, seat), &kept));
+            }
+        }
+    }
+    copies
+}
+
+fn backups(model: &Model) -> Vec<KnownCopy> {
+    let backup = |cluster: ClusterId, id: &String, position| KnownCopy {
+        cluster: Some(cluster),
+        position,
+        ..unknown(Location::Backup(id.clone()), Access::Readable)
+    };
+    let current = model.record.known_cluster();
+    let mut copies = Vec::new();
+    if let (Some(cluster), NewestBackup::Read { id, position }) =
+        (current, &model.observed.newest_backup)
+    {
+        copies.push(backup(cluster, id, Some(*position)));
+    }
+    if let StoredBackups::Listed(all) = &model.inventory.backups {
+        let of_others = all
+            .iter()
+            .filter(|stored| Some(stored.cluster_id) != current);
+        copies.extend(of_others.map(|stored| KnownCopy {
+            used_at_ms: stored.served_at_ms,
+            ..backup(stored.cluster_id, &stored.id, stored.position)
+        }));
+    }
+    copies
+}

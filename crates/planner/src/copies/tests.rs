@@ -1,0 +1,111 @@
+use super::*;
+
+const OLD: ClusterId = ClusterId(0xa);
+const NEW: ClusterId = ClusterId(0xb);
+
+fn volume(pod: u16) -> Volume {
+    Volume {
+        pod: PodIndex(pod),
+        reservation: ReservationId(format!("r-{pod}")),
+        host: Hostname(format!("host-{pod}")),
+        is_retained: false,
+    }
+}
+
+fn copy(location: Location, cluster: ClusterId, term: u64, index: u64) -> KnownCopy {
+    KnownCopy {
+        location,
+        access: Access::Readable,
+        cluster: Some(cluster),
+        member: None,
+        position: Some(LogPosition { term, index }),
+        used_at_ms: None,
+        members: None,
+    }
+}
+
+fn in_place(pod: u16, cluster: ClusterId, term: u64, index: u64) -> KnownCopy {
+    copy(Location::InPlace(volume(pod)), cluster, term, index)
+}
+
+fn backup(cluster: ClusterId, term: u64, index: u64) -> KnownCopy {
+    copy(Location::Backup("b".into()), cluster, term, index)
+}
+
+fn used_at(ms: u64, copy: KnownCopy) -> KnownCopy {
+    KnownCopy {
+        used_at_ms: Some(ms),
+        ..copy
+    }
+}
+
+/// `newest_first` has to come out in this order, whichever order it goes in.
+#[track_caller]
+fn ranked(newest_first: &[KnownCopy], history: &[ClusterId]) -> Ranking {
+    let reversed = newest_first.iter().rev().cloned().collect();
+    assert_eq!(Ranking::new(reversed, history).copies, newest_first);
+    let ranking = Ranking::new(newest_first.to_vec(), history);
+    assert_eq!(ranking.copies, newest_first);
+    ranking
+}
+
+#[test]
+fn within_a_cluster_the_last_entry_decides() {
+    ranked(
+        &[
+            in_place(2, OLD, 3, 10),
+            in_place(0, OLD, 2, 30),
+            in_place(1, OLD, 2, 20),
+        ],
+        &[OLD],
+    );
+    // A backup wins by a later term, or by its index alone. A volume wins a tie, since a reseed reads no archive.
+    ranked(&[backup(OLD, 3, 10), in_place(0, OLD, 2, 30)], &[OLD]);
+    ranked(&[backup(OLD, 0, 31), in_place(0, OLD, 2, 30)], &[OLD]);
+    ranked(&[in_place(0, OLD, 2, 30), backup(OLD, 2, 30)], &[OLD]);
+}
+
+#[test]
+fn between_clusters_positions_mean_nothing() {
+    let (short, long) = (in_place(0, NEW, 2, 5), in_place(1, OLD, 9, 900));
+
+    let late_clock = used_at(99, long.clone());
+    let by_history = ranked(&[short.clone(), late_clock.clone()], &[OLD, NEW]);
+    assert!(!by_history.rests_on_clocks());
+
+    let kept = copy(Location::SetAside(volume(0)), OLD, 9, 800);
+    let by_kept_data = ranked(&[used_at(1, short.clone()), late_clock, kept], &[]);
+    assert!(!by_kept_data.rests_on_clocks());
+
+    let by_clocks = ranked(&[used_at(2, short), used_at(1, long.clone())], &[]);
+    assert!(by_clocks.rests_on_clocks());
+
+    ranked(&[used_at(2, backup(NEW, 2, 5)), used_at(1, long)], &[]);
+}
+
+#[test]
+fn a_copy_that_cannot_be_read_may_be_the_newest() {
+    let readable = used_at(5, in_place(0, NEW, 2, 5));
+    let unreachable = |cluster, used_at_ms| KnownCopy {
+        access: Access::Unreachable,
+        cluster,
+        position: None,
+        used_at_ms,
+        ..in_place(1, NEW, 0, 0)
+    };
+    for (copy, may_be_newer) in [
+        (unreachable(None, None), true),
+        (unreachable(Some(NEW), None), true),
+        (unreachable(Some(OLD), Some(9)), true),
+        (unreachable(Some(OLD), Some(1)), false),
+    ] {
+        let ranking = Ranking::new(vec![copy.clone(), readable.clone()], &[]);
+        assert_eq!(ranking.iter().count(), 2);
+        assert_eq!(ranking.newest_readable(), Some(&readable));
+        assert_eq!(
+            ranking.may_be_newer(&copy, &readable),
+            may_be_newer,
+            "{copy:?}"
+        );
+    }
+}

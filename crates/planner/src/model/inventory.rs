@@ -1,0 +1,107 @@
+//! What the scheduler has learned about data that no running member has. None of it is stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_launch::volume_jobs::{KeptData, VolumeReport};
+use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex};
+
+use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
+use super::record::{Failures, Holds};
+use super::time::Timestamp;
+
+/// The best backup of one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredBackup {
+    /// The cluster that it was taken of.
+    pub cluster_id: ClusterId,
+    /// Its ID, or that of the recovery point.
+    pub id: String,
+    /// When the cluster was last backed up while it served, in milliseconds of Unix time. A safety backup is taken
+    /// later, and does not count.
+    pub served_at_ms: Option<u64>,
+    /// The last Raft entry that it contains. The archive is read for that only if a volume has the same cluster.
+    pub position: Option<LogPosition>,
+}
+
+impl StoredBackup {
+    /// A backup whose time and position are not known.
+    #[must_use]
+    pub fn new(cluster_id: ClusterId, id: String) -> Self {
+        StoredBackup {
+            cluster_id,
+            id,
+            served_at_ms: None,
+            position: None,
+        }
+    }
+}
+
+/// What the backup store has of all clusters of the service. The scheduler looks only while no cluster serves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoredBackups {
+    /// The store has not been listed yet.
+    Pending,
+    /// Why the store cannot be read.
+    Unreadable(String),
+    /// One backup for each cluster.
+    Listed(Vec<StoredBackup>),
+}
+
+impl Default for StoredBackups {
+    fn default() -> Self {
+        StoredBackups::Listed(Vec::new())
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Inventory {
+    pub(crate) backups: StoredBackups,
+    /// The volumes that are being read, or have been.
+    pub(crate) readers: BTreeMap<ReservationId, Reader>,
+    /// The retained volumes that an operator wants saved.
+    pub(crate) to_save: BTreeSet<ReservationId>,
+    /// Why the last attempt to save a retained volume was given up.
+    pub(crate) not_saved: BTreeMap<ReservationId, String>,
+    /// Whether an operator has restored the CAs of the lost state.
+    pub(crate) has_restored_cas: bool,
+    /// When a volume last came within reach. A wait for unread volumes counts from then.
+    pub(crate) grown_at: Timestamp,
+    /// Every reservation that this scheduler has had. An outdated list of agents may still show a released one.
+    pub(crate) known_reservations: BTreeSet<ReservationId>,
+}
+
+/// The reading of one volume on which no member runs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reader {
+    /// Since when the volume has needed a reader without a break.
+    pub(crate) wanted_since: Timestamp,
+    pub(crate) task: Option<ReaderTask>,
+    /// The member whose data is in place, if there is one.
+    pub(crate) in_place: Option<(MemberId, Holds)>,
+    /// The newest report of a reader, which outlasts its task.
+    pub(crate) report: Option<VolumeReport>,
+    pub(crate) failures: Failures,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ReaderTask {
+    pub(crate) pod: PodIndex,
+    pub(crate) generation: PodGeneration,
+    pub(crate) task_id: TaskId,
+    pub(crate) executor_id: ExecutorId,
+    pub(crate) agent_id: AgentId,
+    /// Whether its executor has started, and so takes requests.
+    pub(crate) is_running: bool,
+    /// When it was launched, or has last reported.
+    pub(crate) heard_at: Timestamp,
+    pub(crate) asked_at: Option<Timestamp>,
+}
+
+impl Reader {
+    /// All data on the volume whose cluster has had a leader, in place or set aside.
+    pub(crate) fn contents(&self) -> Option<&[KeptData]> {
+        self.report.as_ref()?.kept.as_deref()
+    }
+}

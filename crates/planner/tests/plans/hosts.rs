@@ -1,0 +1,375 @@
+//! A stand-in for Mesos and the executors on a few hosts, each with one volume of the service.
+//!
+//! No etcd runs here, so no member ever answers. Tests see which volumes etcd would be started on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use etcd_conditions::{Action, Code, Condition};
+use etcd_launch::volume_jobs::{KeptData, VolumeReport, VolumeRequest};
+use etcd_launch::{
+    ClusterId, FORMAT, LaunchSpec, LogPosition, Phase, PodIndex, Report, RoomReport,
+    SupersededIdentity,
+};
+use etcd_planner::adoption::{Found, PlaceFound, TaskFound};
+use etcd_planner::conditions::{self, command_for};
+use etcd_planner::effect::Operation;
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::observed::{NewestBackup, TaskEnd, TaskState};
+use etcd_planner::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
+use etcd_planner::plans::plans;
+use etcd_planner::record::Holds;
+use etcd_planner::{Effect, Event, Outcome, Timestamp, adopt_remaining};
+
+use super::lost_hosts::{facts, offer_of_place};
+use super::resizing::Run;
+use super::{member_id, pod};
+
+/// A host and its volume.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Host {
+    pub(super) pod: u16,
+    /// 0 if the volume is empty. A higher number ran later, unless `started_ms` says otherwise.
+    pub(super) cluster: u64,
+    pub(super) started_ms: u64,
+    pub(super) members: usize,
+    /// The last Raft index. With 0, the member has never seen a leader.
+    pub(super) index: u64,
+    pub(super) is_up: bool,
+    /// Whether Mesos lists a task on it while it is off.
+    pub(super) has_task: bool,
+    /// Whether that task has the label with its cluster, which release 1.5.0 did not set.
+    pub(super) has_label: bool,
+}
+
+impl Host {
+    pub(super) fn new(pod: u16, cluster: u64, index: u64) -> Self {
+        Host {
+            pod,
+            cluster,
+            started_ms: cluster * 1000,
+            members: 3,
+            index,
+            is_up: true,
+            has_task: false,
+            has_label: false,
+        }
+    }
+
+    /// The host was switched off under a running member.
+    pub(super) fn off(self) -> Self {
+        Host {
+            is_up: false,
+            has_task: true,
+            ..self
+        }
+    }
+
+    fn data(self, agent: u16) -> Option<KeptData> {
+        (self.index > 0).then_some(KeptData {
+            owner: SupersededIdentity {
+                cluster_id: ClusterId(self.cluster),
+                member_id: member_id(agent),
+            },
+            log_end: LogPosition {
+                term: 2,
+                index: self.index,
+            },
+            lacks_wal: false,
+        })
+    }
+
+    fn holds(self) -> Holds {
+        Holds {
+            cluster_id: ClusterId(self.cluster),
+            started_ms: self.started_ms,
+            members: Some(self.members),
+        }
+    }
+
+    /// What the master knows of the volume.
+    fn place(self, agent: u16) -> PlaceFound {
+        let mut placement = pod(agent).placement.unwrap();
+        if !self.is_up {
+            placement.address.clear();
+            placement.volume_id.0.clear();
+            placement.notes.holds = self.has_label.then(|| self.holds());
+        }
+        PlaceFound {
+            pod: PodIndex(self.pod),
+            placement,
+        }
+    }
+}
+
+pub(super) struct Hosts {
+    pub(super) run: Run,
+    /// By the number of the agent.
+    hosts: BTreeMap<u16, Host>,
+    tasks: BTreeMap<u16, (TaskId, LaunchSpec)>,
+    /// The agents on which etcd was started.
+    pub(super) started: BTreeSet<u16>,
+    /// The agents whose executors were told to upload, each with the cluster.
+    pub(super) exported: BTreeSet<(u16, u64)>,
+    /// How many tasks were launched in a pod's second member slot.
+    pub(super) second_slot_launches: usize,
+    pub(super) conditions: Vec<Condition>,
+}
+
+impl Hosts {
+    /// A scheduler without its state has found these hosts, and has had time to read them.
+    pub(super) fn adopted(hosts: &[Host]) -> Self {
+        let numbered = || (0..).zip(hosts.iter().copied());
+        let known = || numbered().filter(|(_, host)| host.is_up || host.has_task);
+        let task = |(agent, host): (u16, Host)| TaskFound {
+            reservation_id: host.place(agent).placement.reservation_id,
+            task_id: old_task(agent),
+            executor_id: ExecutorId(old_task(agent).0),
+            agent_id: facts(agent).id,
+            since: Timestamp(host.started_ms),
+            has_answered: true,
+        };
+        let found = Found {
+            framework_id: FrameworkId("f".into()),
+            framework_user: "root".into(),
+            reserved_as: None,
+            places: known().map(|(agent, host)| host.place(agent)).collect(),
+            tasks: known().filter(|(_, host)| !host.is_up).map(task).collect(),
+            answers: Vec::new(),
+        };
+        let mut run = Run::new(|_| {});
+        let target = (&run.model.target_id, &run.model.target);
+        run.model.record = adopt_remaining(&found, target, run.now).unwrap();
+        run.model.observed.seats.clear();
+        let mut adopted = Hosts::beside(run, numbered().collect());
+        for task in found.tasks {
+            adopted.send_status(
+                task.task_id,
+                TaskVerdict::Alive(TaskState::Unreachable),
+                None,
+            );
+        }
+        adopted.pass(90);
+        adopted
+    }
+
+    /// These hosts belong to a service whose members the test looks after.
+    pub(super) fn beside(run: Run, hosts: BTreeMap<u16, Host>) -> Self {
+        Hosts {
+            run,
+            hosts,
+            tasks: BTreeMap::new(),
+            started: BTreeSet::new(),
+            exported: BTreeSet::new(),
+            second_slot_launches: 0,
+            conditions: Vec::new(),
+        }
+    }
+
+    pub(super) fn power_on(&mut self, agent: u16) {
+        self.hosts.get_mut(&agent).unwrap().is_up = true;
+        self.send_status(old_task(agent), TaskVerdict::Over(TaskEnd::Gone), None);
+        self.pass(90);
+    }
+
+    /// Types a command that `status` has advised.
+    #[track_caller]
+    pub(super) fn follow(&mut self, action: &Action) {
+        let command = command_for(action).unwrap();
+        let (event, _) = command.judge(&self.run.model, "alice".into()).unwrap();
+        self.run.model.apply(event, self.run.now);
+        self.pass(15);
+    }
+
+    #[track_caller]
+    pub(super) fn condition(&self, code: Code) -> &Condition {
+        let found = self
+            .conditions
+            .iter()
+            .find(|condition| condition.code == code);
+        found.unwrap_or_else(|| panic!("no {code:?} in {:#?}", self.conditions))
+    }
+
+    pub(super) fn observe(&mut self, observation: Observation) {
+        let now = MonotonicTime::new(self.run.now, Duration::ZERO);
+        self.run.model.observe(observation, now, now);
+    }
+
+    pub(super) fn pass(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.run.wait(1);
+            self.report();
+            self.decide();
+        }
+    }
+
+    fn apply(&mut self, event: Event) {
+        self.run.model.apply(event, self.run.now);
+    }
+
+    fn report(&mut self) {
+        let up: Vec<(u16, Host)> = self
+            .hosts
+            .clone()
+            .into_iter()
+            .filter(|(_, host)| host.is_up)
+            .collect();
+        self.apply(Event::Agents(
+            up.iter().map(|(agent, _)| facts(*agent)).collect(),
+        ));
+        self.observe(Observation::Reservations(
+            up.iter().map(|(agent, host)| host.place(*agent)).collect(),
+        ));
+        self.apply(Event::NewestBackup(NewestBackup::None));
+        for (agent, host) in up {
+            let Some((_, spec)) = self.tasks.get(&agent) else {
+                let mut offer = offer_of_place(PodIndex(agent), self.run.now);
+                for reserved in offer.reserved.values_mut() {
+                    reserved.pod = Some(PodIndex(host.pod));
+                }
+                self.apply(Event::Offers(vec![offer]));
+                continue;
+            };
+            let without_leader = LogPosition {
+                term: 1,
+                index: host.members as u64,
+            };
+            let report = RoomReport {
+                format: FORMAT,
+                pod: spec.pod,
+                generation: spec.generation,
+                volume_free_bytes: 1 << 40,
+                snapshot_bytes: None,
+                log_end: Some(
+                    host.data(agent).map_or(without_leader, |data| data.log_end),
+                ),
+                data_bytes: None,
+                is_paused: spec.paused,
+                etcd: None,
+            };
+            self.apply(Event::RoomTold(report));
+        }
+    }
+
+    fn decide(&mut self) {
+        let decision = self.run.decide_without_absorbing();
+        let (waiting, outage) =
+            (decision.waiting.clone(), decision.service_waiting.clone());
+        let effects = self.run.model.absorb(decision, self.run.now);
+        let model = &self.run.model;
+        self.conditions =
+            conditions::all(model, &waiting, outage.as_ref(), &plans(model, &waiting));
+        for (id, effect) in effects {
+            if effect.awaits_result() {
+                self.apply(Event::EffectDone {
+                    id,
+                    outcome: Outcome::Done,
+                });
+            }
+            match effect {
+                Effect::Accept {
+                    agent_id,
+                    operations,
+                    ..
+                } => {
+                    for operation in operations {
+                        if let Operation::Launch(order) = operation {
+                            self.launch(number(&agent_id), order.task_id, order.spec);
+                        }
+                    }
+                }
+                Effect::Kill {
+                    task_id, agent_id, ..
+                } if self.tasks.remove(&number(&agent_id)).is_some() => {
+                    self.send_status(task_id, TaskVerdict::Over(TaskEnd::Killed), None);
+                }
+                Effect::AskVolume {
+                    agent_id, request, ..
+                } => self.answer(number(&agent_id), &request),
+                _ => {}
+            }
+        }
+    }
+
+    fn launch(&mut self, agent: u16, task_id: TaskId, spec: LaunchSpec) {
+        let host = self.hosts[&agent];
+        self.second_slot_launches += usize::from(spec.pod.is_leaving());
+        let phase = if !spec.paused {
+            self.started.insert(agent);
+            Phase::EtcdStarted
+        } else if host.cluster == 0 {
+            Phase::Paused
+        } else {
+            Phase::Holds {
+                cluster_id: ClusterId(host.cluster),
+                member_id: member_id(agent),
+                started_ms: host.started_ms,
+                members: Some(host.members),
+            }
+        };
+        let report = Report {
+            format: FORMAT,
+            pod: spec.pod,
+            generation: spec.generation,
+            phase,
+        };
+        self.tasks.insert(agent, (task_id.clone(), spec));
+        self.send_status(
+            task_id,
+            TaskVerdict::Alive(TaskState::Running),
+            Some(report),
+        );
+    }
+
+    fn answer(&mut self, agent: u16, request: &VolumeRequest) {
+        let Some((_, spec)) = self.tasks.get(&agent) else {
+            return;
+        };
+        // Only a reader lists the data that is in place.
+        let kept = self.hosts[&agent]
+            .data(agent)
+            .filter(|_| spec.generation.is_reader());
+        self.apply(Event::VolumeTold(Box::new(VolumeReport {
+            format: FORMAT,
+            pod: spec.pod,
+            generation: spec.generation,
+            snapshot_key: String::new(),
+            kept: Some(kept.into_iter().collect()),
+            stage: None,
+            export: None,
+        })));
+        if let Some(export) = &request.export {
+            self.exported.insert((agent, export.owner.cluster_id.0));
+            self.apply(Event::ReplacedDataReceived {
+                cluster_id: export.owner.cluster_id,
+                secret: export.url.clone(),
+                result: Ok(()),
+            });
+        }
+    }
+
+    fn send_status(
+        &mut self,
+        task_id: TaskId,
+        verdict: TaskVerdict,
+        report: Option<Report>,
+    ) {
+        let words = format!("{verdict:?}");
+        self.apply(Event::TaskStatus(TaskStatus {
+            task_id,
+            agent_id: None,
+            verdict,
+            words,
+            report,
+        }));
+    }
+}
+
+fn old_task(agent: u16) -> TaskId {
+    TaskId(format!("old-task-{agent}"))
+}
+
+fn number(agent: &AgentId) -> u16 {
+    agent.0["agent-".len()..].parse().unwrap()
+}

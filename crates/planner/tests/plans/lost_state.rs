@@ -1,0 +1,232 @@
+//! Which data a scheduler without its state starts from, and what it advises if it cannot know.
+
+use etcd_conditions::{Action, Code, Pod};
+use etcd_launch::{ClusterId, PodIndex};
+use etcd_planner::changes::restore::retained::{self, SaveError};
+use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::record::RestoreSource;
+
+use super::hosts::{Host, Hosts};
+
+const OLD: u64 = 1;
+const NEW: u64 = 2;
+
+fn started(hosts: &Hosts) -> Vec<u16> {
+    hosts.started.iter().copied().collect()
+}
+
+/// The commands of the next step.
+fn advised(hosts: &Hosts) -> Vec<Action> {
+    let remedies = &hosts.condition(Code::NoQuorum).remedies;
+    let actions = remedies.iter().flat_map(|remedy| remedy.actions.clone());
+    actions
+        .filter(|action| action.command_line("").is_some())
+        .collect()
+}
+
+fn table(hosts: &Hosts) -> Vec<String> {
+    let rows = hosts.condition(Code::NoQuorum).candidates.iter();
+    rows.map(|row| row.cells().join(" | ")).collect()
+}
+
+fn gone(agent: u16) -> Action {
+    Action::AgentGone {
+        host: format!("10.0.0.{agent}"),
+    }
+}
+
+fn reseed(pod: u16) -> Action {
+    Action::Reseed {
+        pod: Pod(PodIndex(pod)),
+    }
+}
+
+/// A restore has fenced two hosts, which are back. The hosts of the restored cluster are off.
+fn after_fenced_restore(has_label: bool) -> [Host; 5] {
+    let new = |pod| Host {
+        has_label,
+        ..Host::new(pod, NEW, 30 + u64::from(pod)).off()
+    };
+    [
+        Host::new(0, OLD, 90),
+        Host::new(1, OLD, 91),
+        new(0),
+        new(1),
+        new(2),
+    ]
+}
+
+#[test]
+fn a_majority_of_the_only_cluster_starts_also_with_a_host_off() {
+    let hosts = [
+        Host::new(0, OLD, 9),
+        Host::new(1, OLD, 9),
+        Host::new(2, OLD, 9).off(),
+    ];
+    assert_eq!(started(&Hosts::adopted(&hosts)), [0, 1]);
+}
+
+#[test]
+fn a_replaced_cluster_waits_for_the_hosts_of_a_later_one() {
+    for has_label in [true, false] {
+        let mut hosts = Hosts::adopted(&after_fenced_restore(has_label));
+        assert_eq!(started(&hosts), [0; 0], "label: {has_label}");
+        assert!(
+            matches!(advised(&hosts)[..], [Action::AgentGone { .. }]),
+            "{:?}",
+            advised(&hosts)
+        );
+        hosts.power_on(2);
+        hosts.power_on(3);
+        assert_eq!(started(&hosts), [2, 3], "label: {has_label}");
+    }
+}
+
+#[test]
+fn the_table_has_a_command_for_each_candidate() {
+    let mut hosts = Hosts::adopted(&after_fenced_restore(true));
+    assert_eq!(
+        table(&hosts),
+        [
+            "etcd-0 on 10.0.0.2 | 2 | unreachable | agent gone 10.0.0.2",
+            "etcd-1 on 10.0.0.3 | 2 | unreachable | agent gone 10.0.0.3",
+            "etcd-2 on 10.0.0.4 | 2 | unreachable | agent gone 10.0.0.4",
+            "etcd-1 on 10.0.0.1, retained | 1 | term 2, index 91 | -",
+            "etcd-0 on 10.0.0.0, retained | 1 | term 2, index 90 | -",
+        ]
+    );
+    for agent in 2..5 {
+        hosts.follow(&gone(agent));
+    }
+    assert_eq!(
+        table(&hosts)[3..],
+        [
+            "etcd-1 on 10.0.0.1, retained | 1 | term 2, index 91 | reseed etcd-1",
+            "etcd-0 on 10.0.0.0, retained | 1 | term 2, index 90 | reseed etcd-0",
+        ]
+    );
+}
+
+#[test]
+fn one_survivor_of_the_later_cluster_is_advised_over_a_majority_of_the_earlier_one() {
+    let mut hosts = Hosts::adopted(&after_fenced_restore(false));
+    hosts.power_on(4);
+    for agent in [2, 3] {
+        assert_eq!(advised(&hosts), [gone(agent)]);
+        hosts.follow(&gone(agent));
+    }
+    assert_eq!(
+        (started(&hosts), advised(&hosts)),
+        (vec![], vec![reseed(2)])
+    );
+    hosts.follow(&reseed(2));
+    assert_eq!(started(&hosts), [4]);
+}
+
+#[test]
+fn the_earlier_cluster_starts_only_on_request_when_the_later_one_is_gone() {
+    let mut hosts = Hosts::adopted(&after_fenced_restore(true));
+    for agent in 2..5 {
+        hosts.follow(&gone(agent));
+    }
+    assert_eq!(
+        (started(&hosts), advised(&hosts)),
+        (vec![], vec![reseed(1)])
+    );
+    hosts.follow(&reseed(1));
+    assert_eq!(started(&hosts), [1]);
+    let source = hosts.run.model.record.restore.as_ref().unwrap().source();
+    assert!(
+        matches!(source, Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == ClusterId(OLD))
+    );
+}
+
+#[test]
+fn a_backup_of_a_later_cluster_is_evidence_too() {
+    let unlisted = |pod| Host {
+        is_up: false,
+        ..Host::new(pod, OLD, 90)
+    };
+    let mut hosts = Hosts::adopted(&[Host::new(0, OLD, 90), unlisted(1)]);
+    let mut backup = StoredBackup::new(ClusterId(NEW), "b".into());
+    backup.served_at_ms = Some(NEW * 1000);
+    hosts.observe(Observation::Backups(StoredBackups::Listed(vec![backup])));
+    hosts.power_on(1);
+    assert_eq!(started(&hosts), [0; 0]);
+    assert!(
+        matches!(&advised(&hosts)[..], [Action::Restore { backup, .. }] if backup == "b")
+    );
+}
+
+#[test]
+fn a_minority_starts_only_with_a_reseed_or_a_returning_host() {
+    let unlisted = Host {
+        is_up: false,
+        ..Host::new(1, OLD, 9)
+    };
+    let mut hosts = Hosts::adopted(&[Host::new(0, OLD, 9), unlisted]);
+    assert_eq!(
+        (started(&hosts), advised(&hosts)),
+        (vec![], vec![reseed(0)])
+    );
+    hosts.power_on(1);
+    assert_eq!(started(&hosts), [0, 1]);
+}
+
+/// Mesos lists the tasks of fenced hosts for as long as they are off.
+#[test]
+fn an_older_task_on_another_host_holds_no_volume_back() {
+    let mut hosts = Hosts::adopted(&[
+        Host::new(0, OLD, 90).off(),
+        Host::new(0, NEW, 30).off(),
+        Host::new(1, NEW, 30),
+    ]);
+    hosts.power_on(1);
+    assert_eq!(started(&hosts), [1, 2]);
+}
+
+#[test]
+fn a_pods_volume_of_the_later_cluster_gets_its_first_slot() {
+    let mut hosts = Hosts::adopted(&[
+        Host::new(0, OLD, 90),
+        Host::new(0, NEW, 30),
+        Host::new(1, NEW, 30),
+    ]);
+    hosts.pass(10);
+    assert_eq!(
+        (started(&hosts), hosts.second_slot_launches),
+        (vec![1, 2], 0)
+    );
+}
+
+/// Its etcd has no quorum and never answers, so only the executor shows that the host is back.
+#[test]
+fn a_host_that_returns_after_it_was_declared_gone_counts_again() {
+    let mut hosts = Hosts::adopted(&[
+        Host::new(0, OLD, 9),
+        Host::new(1, NEW, 5).off(),
+        Host::new(2, NEW, 5).off(),
+    ]);
+    hosts.follow(&gone(1));
+    hosts.follow(&gone(2));
+    assert_eq!(advised(&hosts), [reseed(0)]);
+    hosts.power_on(2);
+    assert_eq!(advised(&hosts), [reseed(2)]);
+}
+
+#[test]
+fn a_retained_volume_is_saved_without_a_member() {
+    let mut hosts = Hosts::adopted(&after_fenced_restore(true));
+    let save =
+        |hosts: &mut Hosts, pod| retained::save(&mut hosts.run.model, PodIndex(pod));
+    assert_eq!(save(&mut hosts, 2), Err(SaveError::NoVolume(PodIndex(2))));
+    assert_eq!(save(&mut hosts, 1).unwrap().len(), 1);
+    hosts.pass(90);
+    assert_eq!(hosts.exported, [(1, OLD)].into());
+    assert_eq!(started(&hosts), [0; 0]);
+    assert_eq!(
+        save(&mut hosts, 1),
+        Err(SaveError::AlreadySaved(PodIndex(1)))
+    );
+}
