@@ -787,3 +787,19 @@ fn a_disturbed_view_costs_no_member() {
         })
     });
 }
+
+/// After up to two restores, reseeds or shrinks, the state store or hosts are lost at any moment.
+#[test]
+fn a_service_with_a_past_recovers() {
+    check_seeds("a_service_with_a_past_recovers", seeds(300), |seed| {
+        // No other fault is injected, but the operator follows `status`.
+        let faults = Faults {
+            hidden: 1,
+            ..in_peace(0)
+        };
+        let service = service(by_seed(seed, &[3, 3, 3, 5]), by_seed(seed / 4, &[0, 2]));
+        explained(seed, World::new(seed, service, faults), |world| {
+            world.recover_with_a_past().map(|()| Ending::Well)
+        })
+    });
+}

@@ -15,6 +15,7 @@ use etcd_launch::{
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::effect::{Operation, Outcome};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::observed::{
     CertificateSeen, CertificatesSeen, MemberAnswer, MemberSeen, Probe, TaskEnd,
     TaskState,
@@ -50,11 +51,13 @@ mod hidden_faults;
 mod host_away;
 mod injected;
 mod lies;
+mod lineage;
 mod lost_record;
 mod meeting_changes;
 mod mesos;
 mod new_images;
 mod operator;
+mod past;
 mod permanent_faults;
 mod planned_work;
 mod power_cuts;
@@ -122,6 +125,8 @@ struct Task {
     agent: usize,
     placement: Placement,
     spec: LaunchSpec,
+    /// The cluster that its label names.
+    label: Option<ClusterId>,
     /// Its etcd.
     version: EtcdVersion,
     phase: TaskPhase,
@@ -321,6 +326,9 @@ pub(crate) struct World {
     liar: lies::Liar,
     view: disturbed_view::View,
     updates: updates::Updates,
+    lineage: lineage::Lineage,
+    /// Whether tasks name their cluster in a label, as from 1.6.0 on.
+    labels_tasks: bool,
     /// Those of the present pass, if each pass is checked.
     reasons: Option<status::Reasons>,
     /// The codes of all passes, if they are collected.
@@ -454,6 +462,7 @@ impl Shell for World {
         self.may_crash()?;
         let record = self.model.in_calendar_time(&decision.record);
         if self.stored != *record {
+            self.check_choices(&record)?;
             self.note_replaced(&record);
             self.stored = record.into_owned();
         }
@@ -585,6 +594,8 @@ impl World {
             liar: lies::Liar::default(),
             view: disturbed_view::View::default(),
             updates: updates::Updates::default(),
+            lineage: lineage::Lineage::default(),
+            labels_tasks: true,
             reasons: None,
             codes: None,
             obeys,
@@ -647,6 +658,7 @@ impl World {
         self.executors_step()?;
         self.sustain_permanent_faults()?;
         self.etcd.step(self.tick)?;
+        self.check_lineage()?;
         self.save_logs();
         self.copy_volumes();
         self.sources_step();
@@ -672,6 +684,7 @@ impl World {
         self.inbox.push(Event::Tick);
         self.tell_results();
         self.take_backups();
+        self.list_backups();
         if self.faulty()
             && self.faults.restores > 0
             && self.chance.once_in(self.faults.restores)
@@ -691,6 +704,14 @@ impl World {
         self.track_symptoms();
         self.check_faults()?;
         self.check_status()
+    }
+
+    /// What reaches the model beside the events.
+    fn observe(&mut self, observation: Observation) {
+        let now = MonotonicTime::new(self.now, Duration::ZERO);
+        self.model
+            .set_calendar(self.now, self.liar.calendar(self.now));
+        self.model.observe(observation, now, now);
     }
 
     fn tell_results(&mut self) {

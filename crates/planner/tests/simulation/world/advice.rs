@@ -2,6 +2,7 @@
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::PodIndex;
+use etcd_planner::changes::restore::retained;
 use etcd_planner::conditions::command_for;
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
@@ -14,11 +15,13 @@ impl World {
     /// Every command that is advised is accepted in this state.
     pub(super) fn check_advice(&self, conditions: &[Condition]) -> Result<(), String> {
         for condition in conditions.iter().filter(|condition| condition.is_current()) {
-            let commands = advised(condition)
-                .flat_map(|remedy| &remedy.actions)
-                .filter_map(command_for);
-            for command in commands {
-                if let Err(why) = command.judge(&self.model, String::new()) {
+            let of_remedies = advised(condition).flat_map(|remedy| &remedy.actions);
+            let of_candidates = condition
+                .candidates
+                .iter()
+                .filter_map(|row| row.action.as_ref());
+            for action in of_remedies.chain(of_candidates) {
+                if let Some(why) = self.refusal_of(action) {
                     return Err(format!(
                         "the advice of {:?} is refused: {why}",
                         condition.to_string()
@@ -27,6 +30,17 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    fn refusal_of(&self, action: &Action) -> Option<String> {
+        if let Action::SaveVolume { pod } = action {
+            let refusal = retained::save(&mut self.model.clone(), pod.0).err()?;
+            return Some(refusal.to_string());
+        }
+        let refusal = command_for(action)?
+            .judge(&self.model, String::new())
+            .err()?;
+        Some(refusal.to_string())
     }
 
     /// Applies the first remedy that helps. Returns whether there was one.
@@ -44,7 +58,9 @@ impl World {
     }
 
     fn agent_at(&self, host: &str) -> Option<usize> {
-        self.agents.iter().position(|agent| agent.host == host)
+        self.agents
+            .iter()
+            .position(|agent| agent.host == host || agent.id.0 == host)
     }
 
     fn is_true(&self, remedy: &Remedy) -> bool {
@@ -114,11 +130,17 @@ impl World {
                         })
                         .is_ok();
                 }
+                Action::SaveVolume { pod } => {
+                    self.check_followed(action);
+                    return retained::save(&mut self.model, pod.0).is_ok();
+                }
                 Action::CancelUpdate => return self.cancel_update(),
                 Action::ReplaceCertificate { .. } => {
                     return !std::mem::take(&mut self.hidden.expired).is_empty();
                 }
-                Action::AddAgent if self.agents.len() < 10 => {
+                Action::AddAgent
+                    if self.agents.iter().filter(|agent| !agent.is_dead).count() < 10 =>
+                {
                     self.add_an_agent();
                     return true;
                 }
@@ -127,6 +149,7 @@ impl World {
             if let Some(command) = command_for(action)
                 && let Ok((event, _)) = command.judge(&self.model, OBEDIENT.into())
             {
+                self.check_followed(action);
                 self.inbox.push(event);
                 return true;
             }

@@ -21,6 +21,10 @@ impl World {
                 for operation in operations {
                     if let Operation::Launch(order) = operation {
                         self.check_launch(&order.spec, &decision.record)?;
+                        self.note_adopted_start(
+                            &order.spec,
+                            &order.placement.reservation_id,
+                        );
                     }
                 }
             }

@@ -66,6 +66,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
                 agent,
                 placement,
                 spec: sample.tasks[&launch.task_id].clone(),
+                label: None,
                 version: FIRST_ETCD,
                 phase: TaskPhase::Preparing(0),
                 crashes: 0,

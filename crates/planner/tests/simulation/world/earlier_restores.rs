@@ -120,6 +120,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
             agent,
             placement: placement.clone(),
             spec: spec.clone(),
+            label: None,
             version: FIRST_ETCD,
             phase: TaskPhase::Preparing(0),
             crashes: 0,

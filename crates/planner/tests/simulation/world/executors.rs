@@ -128,6 +128,7 @@ impl World {
                     started_ms: disk.started.0,
                     members: Some(disk.started.1),
                 },
+                (None, true) if spec.generation.is_reader() => Phase::Paused,
                 (None, true) => return self.refuse_without_data(id),
             };
             let running = TaskVerdict::Alive(TaskState::Running);
@@ -183,7 +184,7 @@ impl World {
             return Ok(());
         }
         disk.guard = Some((identity.clone(), disk.wal.is_some()));
-        disk.started = (self.tick, spec.peers.len());
+        disk.started = (self.liar.calendar(self.now).0, spec.peers.len());
         let (_, ids) = identify(&identity.token, &spec.peers)?;
         let founders = ids.into_iter().zip(spec.peers.clone());
         let founders: Vec<(MemberId, String, String)> = founders

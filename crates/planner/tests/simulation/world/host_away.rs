@@ -9,7 +9,7 @@ use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::quorum;
 use etcd_planner::record::{Cluster, HowToReplace, RestoreStage};
 
-use super::{TaskPhase, World};
+use super::World;
 
 const DONE_WITHIN: u64 = 2_500;
 /// Mesos and the scheduler have noticed a lost host by then.
@@ -270,7 +270,7 @@ impl World {
         (0..ticks).try_for_each(|_| self.step())
     }
 
-    fn agent_of(&self, pod: PodIndex) -> Option<usize> {
+    pub(super) fn agent_of(&self, pod: PodIndex) -> Option<usize> {
         self.agent_number(&self.stored.seats.get(pod)?.placement.as_ref()?.agent_id)
     }
 
@@ -287,13 +287,9 @@ impl World {
     }
 
     fn power_on_all(&mut self) {
-        self.note(|| "the hosts return".into());
-        for agent in self.agents.iter_mut().filter(|agent| agent.is_dead) {
-            (agent.is_dead, agent.down_until) = (false, self.tick);
-        }
-        for task in self.tasks.values_mut() {
-            if let TaskPhase::HostOff(until) = &mut task.phase {
-                *until = self.tick;
+        for agent in 0..self.agents.len() {
+            if self.agents[agent].is_dead {
+                self.power_on(agent);
             }
         }
     }
@@ -303,7 +299,8 @@ impl World {
             .is_some_and(crate::etcd::Cluster::takes_writes)
     }
 
-    /// Each write that the first cluster has acknowledged is in a new cluster, a backup or on a volume, or was discarded.
+    /// Each write that the first cluster has acknowledged is in a new cluster, a backup or on a volume, or was on a volume that
+    /// the operator has released.
     fn check_writes_remain(&self, cluster: ClusterId) -> Result<(), String> {
         let acknowledged = self.etcd.clusters[&cluster].committed;
         let disks = self
@@ -316,8 +313,9 @@ impl World {
             .filter(|wal| wal.identity.cluster_id == cluster)
             .map(|wal| wal.log)
             .chain(self.restores.protected.get(&cluster).copied())
+            .chain(self.restores.released.get(&cluster).copied())
             .max();
-        if left < Some(acknowledged) && self.restores.warned.is_empty() {
+        if left < Some(acknowledged) {
             return Err(format!(
                 "{left:?} of {acknowledged} acknowledged writes are left"
             ));

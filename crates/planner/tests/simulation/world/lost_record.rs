@@ -1,11 +1,11 @@
 //! The state store is lost, perhaps together with the framework. The next scheduler takes over what
 //! the master and the members tell.
 
-use etcd_planner::adopt;
 use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound, needs_found};
 use etcd_planner::offer::ExecutorId;
-use etcd_planner::record::PlacementStage;
+use etcd_planner::record::{Holds, PlacementStage};
 use etcd_planner::target::Network;
+use etcd_planner::{adopt, adopt_remaining};
 
 use super::*;
 
@@ -30,6 +30,10 @@ pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
     };
     let own = (!spec.identity.is_unknown()).then_some(&spec.identity);
     named.filter(is_its).or(own).cloned()
+}
+
+fn is_there(agent: &Agent) -> bool {
+    !agent.gone && !agent.is_dead
 }
 
 impl World {
@@ -59,7 +63,12 @@ impl World {
             return true;
         }
         let (id, target) = (&self.model.target_id, &self.model.target);
-        match adopt(&found, (id, target), self.now) {
+        let adopted = if self.stored.may_adopt_minority() {
+            adopt_remaining(&found, (id, target), self.now)
+        } else {
+            adopt(&found, (id, target), self.now)
+        };
+        match adopted {
             Ok(record) => {
                 self.note(|| "the service is taken over".into());
                 self.inbox.push(Event::Adopted(Box::new(record)));
@@ -81,7 +90,10 @@ impl World {
             self.set_target(*members, heartbeat);
         }
         // Nothing comes back, so the operator deletes what is left.
-        if let (NotAdopted::VolumesMissing { .. }, false) = (why, self.faulty()) {
+        if matches!(why, NotAdopted::VolumesMissing { .. })
+            && !self.faulty()
+            && !self.lineage.is_checked
+        {
             self.install_again();
         }
     }
@@ -105,27 +117,50 @@ impl World {
         self.frameworks += 1;
     }
 
-    fn found(&self) -> Found {
-        let is_there = |agent: &Agent| !agent.gone && !agent.is_dead;
+    /// The reservations that the master lists.
+    pub(super) fn places_on_agents(&self) -> Vec<PlaceFound> {
         let present = self.agents.iter().filter(|agent| is_there(agent));
         let places = present.flat_map(|agent| {
             let reserved = agent.reserved.values();
             reserved.map(|held| self.place_found(agent, held))
         });
+        places.collect()
+    }
+
+    pub(super) fn found(&self) -> Found {
+        let members = || {
+            self.tasks
+                .iter()
+                .filter(|(_, task)| !task.spec.generation.is_reader())
+        };
         // Of an agent that is lost, the master only knows what its tasks use.
-        let lost = self.tasks.values();
+        let lost = members().map(|(_, task)| task);
         let lost = lost.filter(|task| !is_there(&self.agents[task.agent]));
         let lost = lost.map(|task| PlaceFound {
             pod: task.spec.pod.successor(),
             placement: Placement {
-                hostname: Hostname(String::new()),
+                hostname: Hostname(self.agents[task.agent].id.0.clone()),
                 address: String::new(),
                 volume_id: VolumeId(String::new()),
                 needs: self.model.target.needs,
                 ..task.placement.clone()
             },
         });
-        let tasks = self.tasks.iter().map(|(id, task)| TaskFound {
+        let mut places: Vec<PlaceFound> =
+            self.places_on_agents().into_iter().chain(lost).collect();
+        for place in &mut places {
+            let volume = &place.placement.reservation_id;
+            let task =
+                members().find(|(_, task)| task.placement.reservation_id == *volume);
+            place.placement.notes.holds = task.and_then(|(_, task)| {
+                Some(Holds {
+                    cluster_id: task.label?,
+                    started_ms: self.liar.calendar(task.since).0,
+                    members: None,
+                })
+            });
+        }
+        let tasks = members().map(|(id, task)| TaskFound {
             reservation_id: task.placement.reservation_id.clone(),
             task_id: id.clone(),
             executor_id: ExecutorId(format!("of-{id}")),
@@ -143,7 +178,7 @@ impl World {
             framework_id: self.framework_id(),
             reserved_as: (self.frameworks > 0).then(|| FrameworkId("f0".into())),
             framework_user: USER.into(),
-            places: places.chain(lost).collect(),
+            places,
             tasks: tasks.collect(),
             answers: answers.collect(),
         }

@@ -79,6 +79,9 @@ impl World {
             is_deactivated: false,
         });
         self.inbox.push(Event::Agents(agents.collect()));
+        if self.stored.adopted.is_some() {
+            self.observe(Observation::Reservations(self.places_on_agents()));
+        }
     }
 
     pub(super) fn offer(&mut self) {
@@ -428,8 +431,13 @@ impl World {
             Effect::Defragment { member_id, .. } => self.defragment(*member_id),
             Effect::TakeSnapshot { target } => self.take_snapshot(target),
             Effect::PrepareRestore { since, .. } => self.prepare_restore(*since),
-            Effect::AskVolume { pod, request, .. } => {
-                self.ask_volume(*pod, request);
+            Effect::AskVolume {
+                pod,
+                executor_id,
+                request,
+                ..
+            } => {
+                self.ask_volume(*pod, executor_id, request);
                 Ok(())
             }
             // Nobody asks for it here.
@@ -688,6 +696,9 @@ impl World {
                             agent: number,
                             placement: order.placement.clone(),
                             spec: order.spec.clone(),
+                            label: (self.labels_tasks
+                                && !order.spec.identity.is_unknown())
+                            .then_some(order.spec.identity.cluster_id),
                             version: order.programs.version.unwrap_or(FIRST_ETCD),
                             phase: TaskPhase::Preparing(ready),
                             crashes: 0,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_planner::changes::restore::preview::{self, SafetyBackup};
-use etcd_planner::offer::ReservationId;
-use etcd_planner::record::{Fate, VolumeFault};
+use etcd_planner::offer::{ExecutorId, ReservationId};
+use etcd_planner::record::VolumeFault;
 
 use super::shut_out::OBEDIENT;
 use super::*;
@@ -22,6 +22,10 @@ pub(super) struct Restores {
     pub(super) protected: BTreeMap<ClusterId, u64>,
     /// Volumes that the operator has released, after a warning that they may have unsaved data.
     pub(super) warned: BTreeSet<ReservationId>,
+    /// How many writes of each cluster those volumes had.
+    pub(super) released: BTreeMap<ClusterId, u64>,
+    /// The last entry in the best safety backup of each cluster.
+    pub(super) safety_backups: BTreeMap<ClusterId, LogPosition>,
     /// When a cluster was last given up. Without running tasks, the next one begins in the same decision.
     pub(super) stopped_at: u64,
 }
@@ -30,30 +34,61 @@ impl World {
     /// Applies an event. Only an operator's command can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
         let retained = |record: &Record| -> BTreeSet<ReservationId> {
-            let places = record
-                .abandoned
-                .iter()
-                .filter(|place| place.fate == Fate::KeepForOperator);
+            let places = record.abandoned.iter();
             let ids = places.map(|place| place.placement.reservation_id.clone());
             ids.filter(|id| record.unread_volumes.contains(id))
                 .collect()
         };
         let before =
             matches!(event, Event::PlanCommand(_)).then(|| retained(&self.model.record));
-        if matches!(event, Event::KeptDataDiscarded) && self.faults.restores > 0 {
+        if matches!(event, Event::KeptDataDiscarded)
+            && (self.faults.restores > 0 || self.lineage.is_checked)
+        {
             // Only what `status` has named.
             for data in self.model.record.unsaved() {
                 self.restores.protected.remove(&data.cluster_id);
             }
         }
+        if let Event::VolumeTold(report) = &event
+            && let Some(pod) = self
+                .model
+                .record
+                .seat_of_executor(report.pod, report.generation)
+            && self.model.record.seats[pod].runs()
+            && matches!(self.model.record.cluster, Cluster::Forming(_))
+        {
+            let kept = report.kept.iter().flatten();
+            self.lineage
+                .reported
+                .extend(kept.map(|kept| (kept.owner.member_id, kept.log_end)));
+        }
         self.model
             .set_calendar(self.now, self.liar.calendar(self.now));
         self.model.apply(event, self.now);
         if let Some(before) = before {
-            self.restores
-                .warned
-                .extend(&before - &retained(&self.model.record));
+            for volume in &before - &retained(&self.model.record) {
+                self.note_released(volume);
+            }
         }
+    }
+
+    /// The operator has given up the writes on this volume, and no others.
+    fn note_released(&mut self, volume: ReservationId) {
+        let held = self
+            .agents
+            .iter()
+            .filter_map(|agent| agent.reserved.get(&volume));
+        for disk in held.flat_map(|held| held.volumes.values()) {
+            for wal in disk.wal.iter().chain(&disk.kept) {
+                let writes = self
+                    .restores
+                    .released
+                    .entry(wal.identity.cluster_id)
+                    .or_default();
+                *writes = wal.log.max(*writes);
+            }
+        }
+        self.restores.warned.insert(volume);
     }
 
     /// If the preview promises a safety backup, volumes have every acknowledged write. From the stop on,
@@ -241,14 +276,29 @@ impl World {
     }
 
     /// An executor gets a request. Each one takes its jobs a step further.
-    pub(super) fn ask_volume(&mut self, pod: PodIndex, request: &VolumeRequest) {
+    pub(super) fn ask_volume(
+        &mut self,
+        pod: PodIndex,
+        executor: &ExecutorId,
+        request: &VolumeRequest,
+    ) {
         let launch = self.stored.seats.get(pod).and_then(|it| it.running());
-        let Some(id) = launch
-            .map(|it| it.task_id.clone())
-            .filter(|id| self.answers(id))
-        else {
-            return;
+        // A reader's task has the ID of its executor.
+        let id = match launch {
+            Some(launch) if launch.executor_id == *executor => launch.task_id.clone(),
+            _ => TaskId(executor.0.clone()),
         };
+        if !self.answers(&id) {
+            return;
+        }
+        if let Some(copy) = request.export.as_ref().and_then(|export| export.copy)
+            && self.tasks[&id].spec.generation.is_reader()
+            && let Some(disk) = self.disk_of(&id)
+            && let Some(wal) = disk.wal.take_if(|wal| kept_data(wal) == copy)
+        {
+            disk.guard = None;
+            disk.kept.push(wal);
+        }
         // The executor also reports its free disk space.
         self.shut_out.told.remove(&id);
         let [stage, export] = self.restores.jobs.remove(&id).unwrap_or_default();
@@ -282,8 +332,10 @@ impl World {
 
     fn answers(&self, id: &TaskId) -> bool {
         self.tasks.get(id).is_some_and(|task| {
-            let is_started =
-                matches!(task.phase, TaskPhase::Up { .. } | TaskPhase::Crashed(_));
+            let is_started = matches!(
+                task.phase,
+                TaskPhase::Up { .. } | TaskPhase::Crashed(_) | TaskPhase::Paused
+            );
             is_started
                 && self.agents[task.agent].down_until <= self.tick
                 && !self.is_deaf()
@@ -329,6 +381,21 @@ impl World {
         {
             *saved = log.max(*saved);
         }
+        if let Some(index) = log {
+            // The temporary etcd has elected itself.
+            let end = LogPosition {
+                term: copy.log_end.term + 1,
+                index,
+            };
+            let best = self
+                .restores
+                .safety_backups
+                .entry(owner.cluster_id)
+                .or_insert(end);
+            if index > best.index {
+                *best = end;
+            }
+        }
         // The scheduler reads the backup back. Meanwhile, the attempt may be given up.
         let verified_at = self.tick + self.chance.below(25);
         self.later.push((
@@ -344,12 +411,14 @@ impl World {
     fn report_volume(&mut self, id: &TaskId) {
         let spec = &self.tasks[id].spec;
         let (pod, generation, own) = (spec.pod, spec.generation, spec.identity.clone());
-        let disk = self
-            .disk_of(id)
-            .filter(|it| it.guard.as_ref().is_some_and(|(found, _)| *found == own));
-        let kept = disk.map(|disk| {
-            let kept = disk.kept.iter().map(kept_data);
-            kept.collect()
+        let is_reader = generation.is_reader();
+        let is_settled = |disk: &&mut Disk| {
+            let guard = disk.guard.as_ref();
+            is_reader || guard.is_some_and(|(found, _)| own.is_unknown() || *found == own)
+        };
+        let kept = self.disk_of(id).filter(is_settled).map(|disk| {
+            let in_place = disk.wal.iter().filter(|wal| is_reader && wal.term > 1);
+            disk.kept.iter().chain(in_place).map(kept_data).collect()
         });
         let [stage, export] = self.restores.jobs.get(id).cloned().unwrap_or_default();
         self.inbox.push(Event::VolumeTold(Box::new(VolumeReport {
@@ -385,7 +454,9 @@ impl World {
                 .get(&task.placement.reservation_id);
             let mut disks = held.into_iter().flat_map(|it| it.volumes.values());
             let is_down = self.agents[task.agent].down_until > self.tick;
-            is_down || disks.all(|it| it.staged.is_none() && it.kept.is_empty())
+            is_down
+                || task.spec.generation.is_reader()
+                || disks.all(|it| it.staged.is_none() && it.kept.is_empty())
         };
         self.stored.unsaved().next().is_none() && self.tasks.values().all(is_tidy)
     }

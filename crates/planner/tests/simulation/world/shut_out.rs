@@ -2,7 +2,9 @@
 
 use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
+use etcd_planner::changes::restore::retained;
 use etcd_planner::conditions::command_for;
+use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::observed::{NewestBackup, NoAnswer};
 
 use super::*;
@@ -23,7 +25,9 @@ pub(super) struct ShutOut {
     /// Somebody has switched on etcd's users.
     users_are_on: bool,
     /// The last write in the newest backup of each cluster.
-    backups: BTreeMap<ClusterId, LogPosition>,
+    pub(super) backups: BTreeMap<ClusterId, LogPosition>,
+    /// When each of them was taken.
+    backed_up_at: BTreeMap<ClusterId, Timestamp>,
     /// Whether the operator believes the worst at times.
     pub(super) panics: bool,
     /// Whether etcd serves, as each executor last saw.
@@ -132,8 +136,14 @@ impl World {
             RestoreSource::Backup { .. } if is_protected && !is_advised => return Ok(()),
             RestoreSource::Backup { .. } => backup.unwrap_or_default(),
             RestoreSource::Member { identity, .. } => {
-                let mut own = self.logs_left(replaced);
-                let own = own.find(|it| it.identity.member_id == identity.member_id);
+                let is_source = |wal: &&Wal| wal.identity.member_id == identity.member_id;
+                // Its host may be off for a while.
+                let off = self
+                    .agents
+                    .iter()
+                    .filter(|agent| agent.is_dead && self.lineage.is_checked);
+                let off = off.flat_map(|agent| lineage::wals(agent, true));
+                let own = self.logs_left(replaced).chain(off).find(is_source);
                 // It has just vanished, and another copy has to be the source.
                 if own.is_none()
                     && is_protected
@@ -178,6 +188,9 @@ impl World {
                     self.shut_out.walls.clear();
                     self.shut_out.deaf_until = 0;
                 }
+                Action::SaveVolume { pod } => {
+                    drop(retained::save(&mut self.model, pod.0))
+                }
                 Action::Reseed { .. } | Action::Restore { .. }
                     if self.stored.cluster.is_formed() =>
                 {
@@ -206,6 +219,9 @@ impl World {
             && self.reaches_the_cluster()
             && let Some(cluster) = self.etcd.clusters.get(&id)
         {
+            self.shut_out
+                .backed_up_at
+                .insert(id, self.liar.calendar(self.now));
             self.shut_out.backups.insert(
                 id,
                 LogPosition {
@@ -223,6 +239,37 @@ impl World {
                     position,
                 });
         self.model.observed.newest_backup = newest;
+    }
+
+    /// Tells the planner of the best backup of each cluster, while the record knows none that serves.
+    pub(super) fn list_backups(&mut self) {
+        if self.stored.cluster.is_formed() && self.reaches_the_cluster() {
+            return;
+        }
+        let (scheduled, safety) = (&self.shut_out.backups, &self.restores.safety_backups);
+        let clusters: BTreeSet<ClusterId> =
+            scheduled.keys().chain(safety.keys()).copied().collect();
+        let all = clusters.into_iter().map(|cluster| {
+            let mut backup = StoredBackup::new(cluster, cluster.to_string());
+            let ends = scheduled
+                .get(&cluster)
+                .into_iter()
+                .chain(safety.get(&cluster));
+            backup.position = ends.max_by_key(|end| end.index).copied();
+            backup.served_at_ms = self.shut_out.backed_up_at.get(&cluster).map(|at| at.0);
+            backup
+        });
+        let listed = StoredBackups::Listed(all.collect());
+        if self.stored.adopted.is_some() || self.stored.restore.is_some() {
+            self.observe(Observation::Backups(listed));
+        }
+    }
+
+    /// How many writes the best backup of a cluster has, a safety backup included.
+    pub(super) fn best_backup(&self, cluster: ClusterId) -> u64 {
+        let safety = self.restores.safety_backups.get(&cluster);
+        self.backed_up(cluster)
+            .max(safety.map_or(0, |end| end.index))
     }
 
     /// An operator who believes the worst: everything is restored as soon as it is allowed.

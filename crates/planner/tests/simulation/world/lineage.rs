@@ -1,0 +1,314 @@
+//! What is true of a service that has had several clusters, and the properties that follow from it.
+//!
+//! The world knows which cluster came after which, and what each disk has. The scheduler has to find that out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_conditions::Action;
+use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId};
+use etcd_planner::conditions::command_for;
+use etcd_planner::offer::ReservationId;
+use etcd_planner::record::{Membership, PlacementStage, Record, RestoreSource};
+
+use super::{Agent, World};
+use crate::etcd::Wal;
+
+/// The scheduler has listed an agent that has returned, or missed one that has died, after so many ticks.
+const NOTICED_AFTER: u64 = 20;
+
+#[derive(Default)]
+pub(super) struct Lineage {
+    /// Whether the properties about replaced clusters are checked. They need a world that loses nothing after the state.
+    pub(super) is_checked: bool,
+    /// The clusters that have had a leader, the oldest first.
+    pub(super) clusters: Vec<ClusterId>,
+    /// When each host was last switched off or on.
+    pub(super) switched_at: BTreeMap<usize, u64>,
+    /// The volumes on which an adoption has started etcd.
+    started: BTreeSet<ReservationId>,
+    /// Replaced clusters that were started unasked, each with the evidence against that.
+    started_in_doubt: BTreeMap<ClusterId, String>,
+    /// The set-aside WALs that the scheduler has been told of.
+    pub(super) reported: BTreeMap<MemberId, LogPosition>,
+    /// How often the operator has typed each command.
+    followed: BTreeMap<String, u32>,
+}
+
+impl Lineage {
+    /// A cluster that has had no leader comes last, since only an unfinished restore has one.
+    fn age(&self, cluster: ClusterId) -> usize {
+        let known = self.clusters.iter().position(|known| *known == cluster);
+        known.unwrap_or(usize::MAX)
+    }
+
+    fn is_later(&self, one: ClusterId, other: ClusterId) -> bool {
+        self.clusters.contains(&one) && self.age(one) > self.age(other)
+    }
+}
+
+impl World {
+    /// Notes each cluster's first leader. A replaced cluster must not get one against the evidence.
+    pub(super) fn check_lineage(&mut self) -> Result<(), String> {
+        for (id, cluster) in &self.etcd.clusters {
+            if cluster.leader.is_none() {
+                continue;
+            }
+            if let Some(evidence) = self.lineage.started_in_doubt.get(id) {
+                return Err(format!(
+                    "the replaced cluster {id} serves, although {evidence}"
+                ));
+            }
+            if self.lineage.clusters.last() != Some(id) {
+                // One that was started without any evidence against it is the newest from now on.
+                self.lineage.clusters.retain(|known| known != id);
+                self.lineage.clusters.push(*id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes the first start of etcd on a volume whose cluster the scheduler does not know.
+    pub(super) fn note_adopted_start(
+        &mut self,
+        spec: &LaunchSpec,
+        volume: &ReservationId,
+    ) {
+        let is_first = self.lineage.is_checked
+            && spec.identity.is_unknown()
+            && !spec.paused
+            && self.lineage.started.insert(volume.clone());
+        let mut held = self
+            .agents
+            .iter()
+            .filter_map(|agent| agent.reserved.get(volume));
+        let disk = held.find_map(|held| held.volumes.values().next());
+        let Some(wal) = disk.and_then(|disk| disk.wal.as_ref()).filter(|_| is_first)
+        else {
+            return;
+        };
+        let cluster = wal.identity.cluster_id;
+        if let Some(evidence) = self.evidence_against(cluster, spec) {
+            self.lineage.started_in_doubt.insert(cluster, evidence);
+        }
+    }
+
+    fn evidence_against(
+        &self,
+        cluster: ClusterId,
+        launched: &LaunchSpec,
+    ) -> Option<String> {
+        let is_later = |other: ClusterId| self.lineage.is_later(other, cluster);
+        for (id, task) in &self.tasks {
+            let is_same_pod = task.spec.pod.successor() == launched.pod.successor();
+            if is_later(task.spec.identity.cluster_id)
+                && (task.label.is_some() || is_same_pod)
+            {
+                return Some(format!("Mesos lists task {id}"));
+            }
+        }
+        for (number, agent) in self.agents.iter().enumerate() {
+            let mut in_place = wals(agent, false);
+            if self.is_noticed_up(number)
+                && in_place.any(|wal| is_later(wal.identity.cluster_id))
+            {
+                return Some(format!("{} has a later one", agent.id));
+            }
+        }
+        let mut backed_up = self.shut_out.backups.keys();
+        let later = backed_up.find(|other| is_later(**other))?;
+        Some(format!("the store has a backup of {later}"))
+    }
+
+    fn has_settled(&self, agent: usize) -> bool {
+        let switched_at = self.lineage.switched_at.get(&agent);
+        switched_at.is_none_or(|at| self.tick >= at + NOTICED_AFTER)
+    }
+
+    fn is_noticed_up(&self, agent: usize) -> bool {
+        !self.agents[agent].is_dead && self.has_settled(agent)
+    }
+
+    /// A command that `status` advises has an effect, and a recovery leads to the newest data.
+    pub(super) fn check_followed(&mut self, action: &Action) {
+        if !self.lineage.is_checked {
+            return;
+        }
+        let times = self.lineage.followed.entry(action.to_string()).or_default();
+        *times += 1;
+        // A pod's volumes may return one after the other, and each is saved and released.
+        let allowed = match action {
+            Action::SaveVolume { .. } | Action::Plan { .. } | Action::DiscardKeptData => {
+                4
+            }
+            _ => 1,
+        };
+        if *times > allowed {
+            self.broken = Some(format!("{action} is advised again"));
+        }
+        if let Some(chosen) = self.chosen_by(action)
+            && let Some(newer) = self.newer_than(chosen)
+        {
+            self.broken = Some(format!("{action} leads to {chosen:?}, but {newer}"));
+        }
+    }
+
+    /// The cluster and the number of writes that a recovery continues from.
+    fn chosen_by(&self, action: &Action) -> Option<(ClusterId, u64)> {
+        if let Action::Restore { backup, .. } = action {
+            let cluster = match backup.parse() {
+                Ok(cluster) if backup != "1" => cluster,
+                _ => self
+                    .stored
+                    .cluster
+                    .incarnation()
+                    .map_or(ClusterId(0), |known| known.cluster_id),
+            };
+            let is_placeholder = backup == "BACKUP";
+            // The placeholder is right only if no volume that can be read has data of the last cluster.
+            return match self.lineage.clusters.last() {
+                Some(last) if is_placeholder => Some((*last, self.backed_up(*last))),
+                _ => Some((cluster, self.best_backup(cluster))),
+            };
+        }
+        let (event, _) = command_for(action)?
+            .judge(&self.model, String::new())
+            .ok()?;
+        let mut model = self.model.clone();
+        model.apply(event, self.now);
+        let restore = model
+            .record
+            .restore
+            .filter(|_| matches!(action, Action::Reseed { .. }))?;
+        let Some(&RestoreSource::Member { pod, identity }) = restore.source() else {
+            return None;
+        };
+        let volume = model.record.seats[pod]
+            .placement
+            .as_ref()?
+            .reservation_id
+            .clone();
+        let held = self
+            .agents
+            .iter()
+            .find_map(|agent| agent.reserved.get(&volume))?;
+        let disk = held.volumes.values().next()?;
+        let is_named = |wal: &&Wal| {
+            [wal.identity.member_id, MemberId(0)].contains(&identity.member_id)
+        };
+        let wal = disk.wal.iter().chain(&disk.kept).find(is_named)?;
+        Some((wal.identity.cluster_id, wal.log))
+    }
+
+    /// A copy with writes that the chosen one lacks, which can be read or whose host has not been given up.
+    fn newer_than(&self, (cluster, log): (ClusterId, u64)) -> Option<String> {
+        let is_newer = |other: ClusterId, writes: u64| {
+            self.lineage.is_later(other, cluster) || other == cluster && writes > log
+        };
+        for (number, agent) in self.agents.iter().enumerate() {
+            let counts = if agent.is_dead {
+                is_awaited(&self.stored, agent)
+            } else {
+                self.has_settled(number) && !self.is_declared_gone(agent)
+            };
+            let mut all = wals(agent, true);
+            if counts
+                && all
+                    .any(|wal| wal.term > 1 && is_newer(wal.identity.cluster_id, wal.log))
+            {
+                return Some(format!("{} has newer data", agent.id));
+            }
+        }
+        let mut backups = self.shut_out.backups.iter();
+        let (other, _) = backups.find(|(other, end)| is_newer(**other, end.index))?;
+        Some(format!("the backup of {other} is newer"))
+    }
+
+    fn is_declared_gone(&self, agent: &Agent) -> bool {
+        let placements = self
+            .stored
+            .seats
+            .values()
+            .filter_map(|seat| seat.placement.as_ref());
+        placements
+            .filter(|placement| placement.agent_id == agent.id)
+            .any(|placement| placement.notes.host_gone)
+    }
+
+    /// Checks what the next stored state decides: the source of a rollback, and the agent of a learner.
+    pub(super) fn check_choices(&mut self, next: &Record) -> Result<(), String> {
+        for (pod, seat) in next.seats.iter() {
+            let before = self.stored.seats.get(pod).map(|seat| &seat.membership);
+            let is_new = matches!(seat.membership, Membership::Adding { .. })
+                && before == Some(&Membership::Absent);
+            let agent = seat
+                .placement
+                .as_ref()
+                .and_then(|placement| self.agent_number(&placement.agent_id));
+            if let Some(agent) = agent.filter(|_| is_new)
+                && self.agents[agent].is_dead
+                && self.has_settled(agent)
+                && self.model.observed.agents.is_some()
+            {
+                return Err(format!("{pod} becomes the learner, and its host is off"));
+            }
+        }
+
+        let is_rollback = |record: &Record| {
+            let restore = record.restore.as_ref();
+            restore.is_some_and(|restore| restore.what == "the data from before")
+        };
+        let Some(restore) = next
+            .restore
+            .as_ref()
+            .filter(|_| is_rollback(next) && !is_rollback(&self.stored))
+        else {
+            return Ok(());
+        };
+        let reported = |source: &RestoreSource| match source {
+            RestoreSource::Member { identity, .. } => {
+                let end = self.lineage.reported.get(&identity.member_id)?;
+                Some((end.term, end.index))
+            }
+            RestoreSource::Backup { .. } => None,
+        };
+        let newest = restore.before.iter().filter_map(reported).max();
+        match restore.source().and_then(reported) {
+            Some(chosen) if Some(chosen) < newest => Err(format!(
+                "the rollback starts from {chosen:?}, and a member has reported {newest:?}"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) fn wals(agent: &Agent, with_set_aside: bool) -> impl Iterator<Item = &Wal> {
+    let disks = agent
+        .reserved
+        .values()
+        .flat_map(|held| held.volumes.values());
+    disks.flat_map(move |disk| {
+        disk.wal
+            .iter()
+            .chain(disk.kept.iter().filter(move |_| with_set_aside))
+    })
+}
+
+/// Whether the scheduler knows of a volume on this host that may be the newest, and no operator has given it up.
+fn is_awaited(record: &Record, agent: &Agent) -> bool {
+    let members = record
+        .seats
+        .values()
+        .filter(|seat| seat.membership.has_vote());
+    let in_slots = members.filter_map(|seat| seat.placement.as_ref());
+    // With its state, the scheduler knows that former volumes were fenced or outvoted.
+    let former = record
+        .abandoned
+        .iter()
+        .filter(|_| record.is_cluster_unknown());
+    let mut placements = in_slots.chain(former.map(|former| &former.placement));
+    placements.any(|placement| {
+        placement.agent_id == agent.id
+            && !placement.notes.host_gone
+            && placement.stage != PlacementStage::GivenUp
+    })
+}

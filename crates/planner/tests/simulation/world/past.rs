@@ -1,0 +1,275 @@
+//! A service with a past loses its state store, any of its hosts, or both. The operator follows only the remedies.
+//!
+//! Earlier restores, reseeds and shrinks leave volumes behind that nobody has released. The loss comes at rest, or at
+//! any moment of the last operation. The hosts then return in any order, or never.
+
+use etcd_launch::PodIndex;
+use etcd_planner::commands::judging::Command;
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::PlanVerb;
+use etcd_planner::quorum;
+use etcd_planner::record::Cluster;
+
+use super::World;
+
+const DONE_WITHIN: u64 = 2_500;
+/// Mesos and the scheduler have noticed a lost host by then.
+const NOTICED_WITHIN: u64 = 70;
+/// An undisturbed operation has passed all its stages after so many ticks.
+const OPERATION_TAKES: u64 = 30;
+const LAST_RETURN: u64 = 400;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    /// With so many fenced members.
+    Restore(usize),
+    Reseed,
+    Shrink,
+    /// A restore that the operator stops once its members start.
+    Rollback,
+}
+
+impl World {
+    pub(crate) fn recover_with_a_past(&mut self) -> Result<(), String> {
+        self.lineage.is_checked = true;
+        // Scheduled backups are evidence, and so are the labels that the tasks of earlier releases lack.
+        self.obeys = self.chance.once_in(2);
+        self.labels_tasks = !self.chance.once_in(3);
+        self.reader.waits_until = u64::MAX;
+        self.run_until(DONE_WITHIN, |world| world.has_all_voters())?;
+
+        for _ in 0..self.chance.below(3) {
+            let operation = self.pick_operation();
+            let fenced = self.begin_operation(operation)?;
+            self.finish(operation)?;
+            for agent in fenced {
+                if !self.chance.once_in(4) {
+                    self.power_on(agent);
+                }
+            }
+            self.pass(NOTICED_WITHIN)?;
+        }
+        let mut last = None;
+        if self.chance.once_in(2) {
+            let operation = self.pick_operation();
+            self.begin_operation(operation)?;
+            for _ in 0..self.chance.below(OPERATION_TAKES) {
+                self.continue_operation(operation)?;
+            }
+            last = Some(operation);
+        }
+
+        let returns = self.lose_hosts();
+        if !self.chance.once_in(4) {
+            if !self.lose_the_state() {
+                return Ok(());
+            }
+            last = None;
+        }
+        self.recover(&returns, last)
+    }
+
+    fn pick_operation(&mut self) -> Operation {
+        let members = self.model.target.members;
+        let tolerated = usize::from(members / 2);
+        match self.chance.below(5) {
+            0 | 1 if members > 3 => Operation::Shrink,
+            0 => Operation::Restore(self.pick(tolerated as u64 + 2)),
+            1 => Operation::Restore(tolerated + 1),
+            2 => Operation::Rollback,
+            _ => Operation::Reseed,
+        }
+    }
+
+    /// Returns the hosts that are switched off for the operation.
+    fn begin_operation(&mut self, operation: Operation) -> Result<Vec<usize>, String> {
+        self.note(|| format!("the operator begins: {operation:?}"));
+        let members = self.model.target.members;
+        let off = match operation {
+            Operation::Restore(fenced) => fenced,
+            Operation::Reseed => quorum::majority(members.into()),
+            Operation::Shrink | Operation::Rollback => 0,
+        };
+        let mut pods: Vec<PodIndex> = (0..members).map(PodIndex).collect();
+        let fenced: Vec<PodIndex> = (0..off)
+            .map(|_| pods.remove(self.pick(pods.len() as u64)))
+            .collect();
+        let hosts: Vec<usize> = fenced
+            .iter()
+            .filter_map(|pod| self.agent_of(*pod))
+            .collect();
+        for &host in &hosts {
+            self.kill_host(host);
+            self.add_an_agent();
+        }
+        self.pass(NOTICED_WITHIN)?;
+
+        let command = match operation {
+            Operation::Restore(_) | Operation::Rollback => Command::Restore {
+                backup: "1".into(),
+                deletes_old: false,
+                without_saving: false,
+                fenced,
+            },
+            Operation::Reseed => Command::Reseed {
+                pod: pods[0],
+                fenced,
+            },
+            Operation::Shrink => {
+                self.set_target(3, self.model.target.tuning.heartbeat_interval_ms);
+                return self.pass(1).map(|()| hosts);
+            }
+        };
+        let (event, _) = command
+            .judge(&self.model, "alice".into())
+            .map_err(|refusal| format!("{operation:?}: {refusal}"))?;
+        self.inbox.push(event);
+        self.pass(1).map(|()| hosts)
+    }
+
+    fn continue_operation(&mut self, operation: Operation) -> Result<(), String> {
+        let restore = self.stored.restore.as_ref();
+        let is_starting = restore.is_some_and(|restore| restore.refused.is_none())
+            && matches!(self.stored.cluster, Cluster::Forming(_));
+        // The restored members do not meet, so the operator has time to see that.
+        if operation == Operation::Rollback && is_starting {
+            self.block_all_peers();
+            if self.chance.once_in(8) {
+                self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
+            }
+        } else if !matches!(self.stored.cluster, Cluster::Forming(_)) {
+            self.etcd.blocks.clear();
+        }
+        self.step()
+    }
+
+    fn block_all_peers(&mut self) {
+        self.etcd.blocks = vec![crate::etcd::Block {
+            from: None,
+            to: None,
+            scheme: None,
+        }];
+    }
+
+    fn finish(&mut self, operation: Operation) -> Result<(), String> {
+        for _ in 0..DONE_WITHIN {
+            if self.has_all_voters() {
+                return Ok(());
+            }
+            self.continue_operation(operation)?;
+        }
+        Err(format!("undisturbed, {operation:?} does not end"))
+    }
+
+    fn has_all_voters(&self) -> bool {
+        let (record, members) = (&self.stored, self.model.target.members);
+        let is_restoring = record
+            .restore
+            .as_ref()
+            .is_some_and(|restore| restore.is_under_way());
+        record.cluster.is_formed()
+            && !is_restoring
+            && record.seats.values().len() == usize::from(members)
+            && (0..members)
+                .all(|pod| quorum::is_healthy_voter_seen(&self.model, PodIndex(pod)))
+    }
+
+    fn pass(&mut self, ticks: u64) -> Result<(), String> {
+        (0..ticks).try_for_each(|_| self.step())
+    }
+
+    /// Switches hosts off, and returns when each host that is off comes back. Fenced ones are among those.
+    fn lose_hosts(&mut self) -> Vec<(u64, usize)> {
+        let of_members: Vec<usize> = self
+            .stored
+            .seats
+            .names()
+            .filter_map(|pod| self.agent_of(pod))
+            .collect();
+        let (all_members, share) = (self.chance.once_in(4), 2 + self.chance.below(3));
+        for agent in 0..self.agents.len() {
+            let is_lost = if all_members {
+                of_members.contains(&agent)
+            } else {
+                self.chance.once_in(share)
+            };
+            if is_lost && !self.agents[agent].is_dead {
+                self.kill_host(agent);
+            }
+        }
+
+        let mut returns = Vec::new();
+        for agent in 0..self.agents.len() {
+            if !self.agents[agent].is_dead {
+                continue;
+            }
+            // A host that is fenced has to stay off until its pod has a new member.
+            let restore = self
+                .stored
+                .restore
+                .as_ref()
+                .filter(|restore| restore.is_under_way());
+            let mut fenced = restore.iter().flat_map(|restore| &restore.fenced);
+            if self.chance.once_in(3)
+                || fenced.any(|pod| self.agent_of(*pod) == Some(agent))
+            {
+                self.add_an_agent();
+            } else {
+                returns.push((self.tick + 1 + self.chance.below(LAST_RETURN), agent));
+            }
+        }
+        returns
+    }
+
+    /// Returns whether the next scheduler can know that there was a service.
+    fn lose_the_state(&mut self) -> bool {
+        if let Some(&cluster) = self.lineage.clusters.last() {
+            let saved = self.backed_up(cluster);
+            self.restores.protected.entry(cluster).or_insert(saved);
+        }
+        self.faults.lost_records = 1;
+        self.faults.teardowns = self.chance.once_in(4);
+        self.lose_the_record();
+        // Which cluster may serve is now up to the evidence.
+        self.formed.clear();
+        !self.found().places.is_empty()
+    }
+
+    fn recover(
+        &mut self,
+        returns: &[(u64, usize)],
+        mut operation: Option<Operation>,
+    ) -> Result<(), String> {
+        // An operator without patience declares hosts gone that do return later.
+        let patience = [0, 100, LAST_RETURN + 50][self.pick(3)];
+        let (start, last_return) =
+            (self.tick, returns.iter().map(|(tick, _)| *tick).max());
+        self.reader.waits_until = start + NOTICED_WITHIN;
+        if operation.is_none() {
+            self.etcd.blocks.clear();
+        }
+        for _ in 0..DONE_WITHIN {
+            self.reader.waits_for_hosts = self.tick < start + patience;
+            for &(tick, agent) in returns {
+                if tick == self.tick {
+                    self.power_on(agent);
+                }
+            }
+            if self.tick == start + NOTICED_WITHIN {
+                // From here on, the operator does only what `status` says.
+                operation = None;
+                self.etcd.blocks.clear();
+            }
+            match operation {
+                Some(operation) => self.continue_operation(operation)?,
+                None => self.step()?,
+            }
+            if Some(self.tick - NOTICED_WITHIN.min(self.tick)) > last_return
+                && self.is_well()
+            {
+                return self.check_end_state();
+            }
+        }
+        self.run_until(1, |_| false)
+    }
+}
