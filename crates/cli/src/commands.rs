@@ -17,6 +17,7 @@ mod migrate;
 mod operation;
 mod partial_restore;
 mod plain;
+mod reseed;
 mod reservations;
 mod restore;
 mod snapshot;
@@ -115,6 +116,9 @@ pub(crate) async fn carry_out(
         }
         Id::Events => events::list(&client()?, given, output).await,
         Id::Logs => logs::show(&client()?, given, output).await,
+        Id::BackupCreate if let Some(pod) = given.optional(arg::RETAINED) => {
+            backup::retained::save(&client()?, pod, given, &waiting, output).await
+        }
         Id::BackupCreate | Id::BackupImport | Id::BackupVerify => {
             backup::run(&client()?, given, output).await
         }
@@ -137,7 +141,7 @@ pub(crate) async fn carry_out(
         Id::StateRestore => state::restore(&client()?, given, &waiting, output).await,
         Id::StateIgnore => state::ignore(&client()?, given, &waiting, output).await,
         Id::Usage => usage::show(&client()?, given, output).await,
-        Id::Reseed => restore::reseed(&client()?, given, output).await,
+        Id::Reseed => reseed::run(&client()?, given, output).await,
         Id::SnapshotSave => snapshot::save(client, given, output).await,
         Id::Describe => describe(&client()?, given.is_set(arg::ALL), output).await,
         Id::UpdateStart | Id::UpdateCancel => {

@@ -1,6 +1,7 @@
 //! What is written where: plain text for pipes, colours for terminals.
 
 pub(crate) mod answer;
+pub(crate) mod candidates;
 pub(crate) mod json_layout;
 pub(crate) mod news;
 pub(crate) mod overview;

@@ -328,6 +328,7 @@ fn every_action_is_the_command_that_it_names() {
             Id::Restore,
         ),
         (Action::CreateBackup, Id::BackupCreate),
+        (Action::SaveVolume { pod }, Id::BackupCreate),
         (Action::VerifyBackup, Id::BackupVerify),
         (Action::DiscardKeptData, Id::BackupDiscardKeptData),
         (Action::FreeSpace, Id::DefragmentFreeSpace),

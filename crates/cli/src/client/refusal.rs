@@ -250,9 +250,22 @@ pub(crate) fn nothing_to_do(request: &Request, plan: &PlanInfo, is_idle: bool) -
             (None, None) => ("plan", &plan.status, &plan.waiting),
         };
     let is_resume = request.path.last().is_some_and(|verb| verb == "continue");
+    let mut phases = plan.phases.iter();
+    let awaits_operator =
+        phases.find(|phase| phase.status == "WAITING" && phase.waiting.is_some());
     let why = match waiting.as_deref().map(one_line) {
         _ if status == COMPLETE => format!("The {part} has completed"),
         Some(why) if is_idle => format!("The {part} was {why}"),
+        None if is_resume
+            && part == "plan"
+            && let Some(phase) = awaits_operator =>
+        {
+            format!(
+                "Name the phase, which is not resumed with its plan. {}: {}",
+                phase.name,
+                one_line(phase.waiting.as_deref().unwrap_or_default())
+            )
+        }
         why if is_resume => format!(
             "The {part} is not paused: {}",
             why.unwrap_or_else(|| format!("it is {status}"))

@@ -20,6 +20,7 @@ use crate::output::terminal::{can_ask, confirm, progress};
 use crate::output::utc;
 use crate::output::{Output, Paint, Tone};
 
+pub(crate) mod retained;
 mod verification;
 
 use verification::{verify, verify_once};

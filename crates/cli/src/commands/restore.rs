@@ -1,12 +1,11 @@
-//! `restore` and `reseed`: the cluster begins anew with other data.
+//! `restore`: the cluster begins anew with the data of a backup.
 
-use std::cmp::Reverse;
 use std::time::Instant;
 
 use etcd_api::asks::{Given, arg};
 use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck};
-use etcd_api::diagnostic::{Diagnostic, EndpointStatus, LogEntry};
+use etcd_api::diagnostic::Diagnostic;
 use etcd_api::keys::{KeyCounts, KeyLine};
 use etcd_api::{Message, PlanInfo, ServiceStatus};
 use etcd_keys::rewriting::UNKNOWN_TTL_SECONDS;
@@ -21,10 +20,9 @@ use crate::commands::operation::Operation;
 use crate::commands::wait::{self, Waiting};
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
 use crate::failure::Failure;
+use crate::output::Output;
 use crate::output::progress::{Progress, Row};
-use crate::output::table::{self, Cell};
 use crate::output::terminal::{confirm, progress};
-use crate::output::{Output, Paint};
 use crate::output::{phases, utc};
 
 /// The plan that restores data.
@@ -349,32 +347,6 @@ fn preparing(status: &ServiceStatus) -> bool {
     plan.is_none() || prepares
 }
 
-/// Lets the cluster begin anew with the data of a member, after a confirmation.
-pub(crate) async fn reseed(
-    client: &Client,
-    given: &Given,
-    output: &Output,
-) -> Result<(), Failure> {
-    let pod = given.required(arg::POD);
-    if !given.is_set(arg::YES) {
-        let left: Diagnostic = client.read(&Request::get(&["v1", "diagnostic"])).await?;
-        let loses = format!(
-            "{}\n{pod} stops, and a new cluster is bootstrapped from its data. Writes that only the other \
-             members have are permanently lost. If one of them can come back, bring it back instead.\n{RESTORE_IMPACT}",
-            choices(&left, pod)
-        );
-        // It ranks the members and the newest backup.
-        let status: ServiceStatus = client.read(&status_request()).await?;
-        let advice = status.waiting.map(|it| format!("\nStatus: {}", it.text));
-        let loses = loses + &advice.unwrap_or_default();
-        confirm(&loses, &format!("Reseed from {pod}?"))?;
-    }
-    let told: Message = client.read(&Request::of(given)).await?;
-    output.data(&told, |_| {
-        "The restore has started. See the progress with `plan watch restore`.".into()
-    })
-}
-
 /// What a backup has, and what the service has now.
 fn preview(backup: &Backup, left: &Diagnostic) -> String {
     let tested = backup.verified.as_ref().and_then(|it| it.error.as_ref());
@@ -407,102 +379,12 @@ pub(crate) fn left_out(list: &BackupList, chosen: &Backup) -> String {
     newest.unwrap_or_default()
 }
 
-/// What a new cluster can begin with. The newest data comes first.
-fn choices(left: &Diagnostic, pod: &str) -> String {
-    let knows_all = left.status.iter().all(|it| it.last_entry.is_some());
-    let entry = |it: &EndpointStatus| match it.last_entry.filter(|_| knows_all) {
-        Some(last) => last,
-        // The newest entry that the member knows to be committed.
-        None => LogEntry {
-            term: 0,
-            index: it.status.raft_index,
-        },
-    };
-    let answers = left.status.iter();
-    let answers =
-        answers.map(|it| (&it.pod, Some(it.status.header.revision), Some(entry(it))));
-    // An etcd that was started without a quorum does not answer, and its executor has read its log.
-    let silent = left.silent.iter().map(|it| (&it.pod, None, it.last_entry));
-    let mut members: Vec<(&String, Option<i64>, Option<LogEntry>)> =
-        answers.chain(silent).collect();
-    members.sort_by_key(|(_, _, entry)| Reverse(*entry));
-    let chosen = members.iter().find(|it| it.0 == pod).and_then(|it| it.2);
-    let newest = members.first().filter(|it| it.2 > chosen);
-    let newest = newest.map(|it| format!("{} HAS NEWER DATA THAN {pod}.\n", it.0));
-    let number = |it: Option<String>| it.unwrap_or_else(|| "not known".to_owned());
-    let rows = members.iter().map(|(pod, revision, entry)| {
-        let numbers = [
-            number(revision.map(|it| it.to_string())),
-            number(entry.map(|it| it.index.to_string())),
-        ];
-        ((*pod).clone(), numbers)
-    });
-    let backup = left.newest_backup.iter().filter_map(|backup| {
-        let revision = backup.content.as_ref()?.revision.to_string();
-        Some((format!("backup {}", backup.id), [revision, "-".to_owned()]))
-    });
-    let rows = rows.chain(backup).map(|(name, [revision, entry])| {
-        [Cell::plain(name), Cell::plain(revision), Cell::plain(entry)]
-    });
-    let table = table::drawn(["DATA", "REVISION", "LOG ENTRY"], rows, Paint::Plain);
-    format!("{table}\n{}", newest.unwrap_or_default())
-}
-
 #[cfg(test)]
 mod tests {
     use etcd_api::backups::BackupContent;
-    use etcd_api::diagnostic::{Header, MemberStatus, SilentMember};
+    use etcd_api::diagnostic::EndpointStatus;
 
     use super::*;
-
-    #[test]
-    fn what_is_left() {
-        let status = |pod: &str, revision, raft_index| EndpointStatus {
-            endpoint: String::new(),
-            pod: pod.into(),
-            status: MemberStatus {
-                header: Header {
-                    revision,
-                    ..Header::default()
-                },
-                raft_index,
-                ..MemberStatus::default()
-            },
-            last_entry: None,
-        };
-        let left = Diagnostic {
-            status: vec![status("etcd-0", 7, 9), status("etcd-3", 10, 12)],
-            ..Diagnostic::default()
-        };
-        let expected = "\
-            DATA    REVISION  LOG ENTRY\n\
-            etcd-3  10        12\n\
-            etcd-0  7         9\n\n";
-        assert_eq!(choices(&left, "etcd-3"), expected);
-        let expected = format!("{expected}etcd-3 HAS NEWER DATA THAN etcd-0.\n");
-        assert_eq!(choices(&left, "etcd-0"), expected);
-        // A member may have entries that it does not know to be committed.
-        let mut left = left;
-        for (member, (term, index)) in left.status.iter_mut().zip([(3, 13), (2, 14)]) {
-            member.last_entry = Some(LogEntry { term, index });
-        }
-        assert!(choices(&left, "etcd-3").contains("etcd-0 HAS NEWER DATA THAN etcd-3"));
-        // An etcd that was started without a quorum answers nobody.
-        left.silent = [("etcd-1", Some(15)), ("etcd-2", None)]
-            .map(|(pod, index)| SilentMember {
-                pod: pod.into(),
-                last_entry: index.map(|index| LogEntry { term: 3, index }),
-                ..SilentMember::default()
-            })
-            .into();
-        let table = choices(&left, "etcd-3");
-        assert!(table.contains("etcd-1  not known  15"), "{table}");
-        assert!(table.contains("etcd-2  not known  not known"), "{table}");
-        assert!(
-            table.contains("etcd-1 HAS NEWER DATA THAN etcd-3"),
-            "{table}"
-        );
-    }
 
     #[test]
     fn how_far_a_restore_is() {

@@ -34,7 +34,7 @@ pub(crate) async fn restore(
         "Restored. The scheduler adopts the members that are left, or else starts an empty cluster for `restore latest`."
     );
     if given.is_set(arg::WAIT) {
-        wait::until_complete(client, waiting).await?;
+        wait::recovery::until_healthy(client, waiting).await?;
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! meanwhile.
 
 mod readiness;
+pub(crate) mod recovery;
 
 use std::time::{Duration, Instant};
 

@@ -10,6 +10,7 @@ use etcd_api::status::{ClusterState, MesosState, PlanSummary, PodStatus, Role};
 use etcd_api::summary::Safety;
 use etcd_conditions::{Code, Condition, Subject, Verdict, advice, explanation};
 
+use crate::output::candidates;
 use crate::output::table::{self, Cell};
 use crate::output::tree;
 use crate::output::utc;
@@ -44,6 +45,10 @@ pub(crate) fn status(
         said.has_outage = next.is_fault()
             && next.subject == Subject::Service
             && (next.impact == Verdict::Down || said.conditions.contains(next));
+    }
+    let copies = candidates::of(&conditions);
+    if candidates::have_commands(copies) {
+        text.push_str(&format!("\n{}", candidates::drawn(copies, paint)));
     }
     if !status.pods.is_empty() {
         text.push_str(&format!(

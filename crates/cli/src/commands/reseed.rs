@@ -1,0 +1,113 @@
+//! `reseed`: the cluster begins anew with the data of one pod.
+
+use etcd_api::asks::{Given, arg};
+use etcd_api::backups::RESTORE_IMPACT;
+use etcd_api::{Message, ServiceStatus};
+use etcd_conditions::Candidate;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::client::request::{Request, status_request};
+use crate::failure::Failure;
+use crate::output::terminal::confirm;
+use crate::output::{Output, Paint, candidates};
+
+/// What `--dry-run --json` prints.
+#[derive(Serialize)]
+struct Preview<'a> {
+    message: String,
+    candidates: &'a [Candidate],
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    given: &Given,
+    output: &Output,
+) -> Result<(), Failure> {
+    let pod = given.required(arg::POD);
+    let status: ServiceStatus = client.read(&status_request()).await?;
+    let conditions = status.all_conditions();
+    let copies = candidates::of(&conditions);
+    let newer = newer_than(copies, pod);
+
+    let mut consequences = String::new();
+    if !copies.is_empty() {
+        consequences = format!("{}\n", candidates::drawn(copies, Paint::Plain));
+    }
+    consequences.extend(newer.iter().map(|warning| format!("{warning}\n")));
+    if let Some(waiting) = &status.waiting {
+        consequences += &format!("Status: {}\n", waiting.text);
+    }
+    consequences += &format!(
+        "A new cluster is bootstrapped from the data of {pod}. Writes that only the other members have are \
+         permanently lost. If one of them can come back, bring it back instead.\n{RESTORE_IMPACT}"
+    );
+
+    if given.is_set(arg::DRY_RUN) {
+        // The ranking matters most when the command is refused, so it comes first.
+        let preview = Preview {
+            message: consequences,
+            candidates: copies,
+        };
+        output.data(&preview, |preview| preview.message.clone())?;
+        let checked: Message = client.read(&Request::of(given)).await?;
+        eprintln!("{}", checked.message);
+        return Ok(());
+    }
+    if !given.is_set(arg::YES) {
+        confirm(&consequences, &format!("Reseed from {pod}?"))?;
+    } else if let Some(warning) = newer {
+        eprintln!("warning: {warning}");
+    }
+    let started: Message = client.read(&Request::of(given)).await?;
+    output.data(&started, |_| {
+        "The restore has started. See the progress with `plan watch restore`.".into()
+    })
+}
+
+/// The warning if a readable copy ranks before the best one of this pod.
+fn newer_than(copies: &[Candidate], pod: &str) -> Option<String> {
+    let mut readable = copies.iter().filter(|copy| copy.obstacle.is_none());
+    let best = readable.clone().next()?;
+    let own = readable.find(|copy| copy.pod.is_some_and(|own| own.to_string() == pod))?;
+    let rank = |copy: &Candidate| (copy.cluster_id.clone(), copy.term, copy.index);
+    let is_known = best.index.is_some() || best.cluster_id != own.cluster_id;
+    (is_known && rank(best) != rank(own))
+        .then(|| format!("{} HAS NEWER DATA THAN {pod}.", best.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_conditions::Pod;
+
+    use super::*;
+
+    fn copy(name: &str, cluster: &str, index: u64) -> Candidate {
+        let mut copy = Candidate::default();
+        name.clone_into(&mut copy.name);
+        copy.pod = Pod::try_from(name.to_owned()).ok();
+        copy.cluster_id = Some(cluster.to_owned());
+        (copy.term, copy.index) = (Some(2), Some(index));
+        copy
+    }
+
+    #[test]
+    fn a_choice_that_is_not_the_newest_gets_a_warning() {
+        let mut unreachable = copy("etcd-2", "b", 0);
+        unreachable.obstacle = Some("unreachable".to_owned());
+        let copies = [
+            unreachable,
+            copy("etcd-3", "b", 12),
+            copy("etcd-4", "b", 12),
+            copy("etcd-0", "b", 9),
+            copy("etcd-1", "a", 12),
+        ];
+        for pod in ["etcd-3", "etcd-4"] {
+            assert_eq!(newer_than(&copies, pod), None);
+        }
+        for pod in ["etcd-0", "etcd-1"] {
+            let expected = format!("etcd-3 HAS NEWER DATA THAN {pod}.");
+            assert_eq!(newer_than(&copies, pod), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Waits until a service is healthy after its state was restored, or until it needs an operator for that.
+
+use std::time::{Duration, Instant};
+
+use etcd_api::ServiceStatus;
+use etcd_api::next_step::most_urgent;
+use etcd_api::status::ClusterState;
+use etcd_conditions::Condition;
+
+use super::{Look, Waiting, is_complete, until};
+use crate::client::Client;
+use crate::client::request::status_request;
+use crate::commands::health;
+use crate::failure::Failure;
+use crate::output::progress::Row;
+use crate::output::{one_line, phases};
+
+/// Hosts that have just returned and members that start look like faults for less time than this.
+const NEEDS_OPERATOR_AFTER: Duration = Duration::from_secs(45);
+
+/// # Errors
+///
+/// When `status` has asked for an operator for some time, with its cause and next step.
+pub(crate) async fn until_healthy(
+    client: &Client,
+    waiting: &Waiting,
+) -> Result<(), Failure> {
+    let client = client.for_polling();
+    let late = "the service is not healthy yet. See `status`";
+    let mut blocked_since = None;
+    let headline = until(waiting, late, async || {
+        let status: ServiceStatus = client.read(&status_request()).await?;
+        let is_deployed = status.cluster.state == ClusterState::Formed
+            && matches!(is_complete(&status, waiting.plan), Ok(true));
+        if is_deployed && health::judge(&status).healthy {
+            return Ok(Look::Done(status.headline()));
+        }
+        let conditions = status.all_conditions();
+        match most_urgent(&conditions).filter(|next| has_command(next)) {
+            None => blocked_since = None,
+            Some(next) => {
+                let since = *blocked_since.get_or_insert_with(Instant::now);
+                if since.elapsed() >= NEEDS_OPERATOR_AFTER {
+                    return Ok(Look::Failed(Failure::NotDone(format!(
+                        "the state is restored, but the service needs an operator: {}",
+                        one_line(&next.to_string())
+                    ))));
+                }
+            }
+        }
+        let mut rows = phases::rows(&status, waiting.plan);
+        rows.push(Row::working(
+            "cluster",
+            "waiting until it is healthy",
+            &status.headline(),
+        ));
+        Ok(Look::Waits(rows))
+    })
+    .await?;
+    if !waiting.json {
+        eprintln!("{}", one_line(&headline));
+    }
+    Ok(())
+}
+
+/// Advice without any action only says that the scheduler is still at work.
+fn has_command(condition: &Condition) -> bool {
+    let mut remedies = condition.remedies.iter();
+    remedies.any(|remedy| !remedy.actions.is_empty())
+}
