@@ -332,8 +332,8 @@ fn why_not_this_principal(old: &Options, new: &Options) -> Option<String> {
 fn why_not_so_many(old: MemberCount, new: &Options) -> Option<String> {
     (new.node.count < old && !new.service.allow_scale_in).then(|| {
         format!(
-            "expected at least {old} members. To remove members, set \
-             service.allow_scale_in = true in the same request"
+            "expected at least {old} members. To remove members, set service.allow_scale_in = true in the same request, \
+             as in `update start --set node.count={} --set service.allow_scale_in=true`", new.node.count
         )
     })
 }

@@ -302,7 +302,7 @@ fn refusals_read_like_the_sdks() {
         refusals[0].to_string(),
         "Field: 'node.count'; Transition: '3' => '1'; Message: 'expected at least 3 \
          members. To remove members, set service.allow_scale_in = true in the same \
-         request'; Fatal: false"
+         request, as in `update start --set node.count=1 --set service.allow_scale_in=true`'; Fatal: false"
     );
     let new = given(&one("etcd.election_timeout", "60")).applied_to(&running());
     let refusals = judge_change(&running(), &new, Asked::AtStart).expect_err("refused");
