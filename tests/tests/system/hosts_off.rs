@@ -62,6 +62,15 @@ impl Site {
         self.service.wait_for(code.name(), holds).await.unwrap();
     }
 
+    /// Waits until the next step has a command that begins like this, and types it.
+    fn follow(&self, command: &str) {
+        let advised = format!(
+            "dcos-etcd status | tr '\\n' ' ' | grep -o '`{command} [^`]*`' | head -1 | tr -d '`'"
+        );
+        let found = self.shell.wait_for(&advised, |found| !found.is_empty());
+        self.shell.run(&format!("dcos-etcd {} --yes", found.trim()));
+    }
+
     async fn value(&self) -> String {
         etcd::get(&self.shell.healthy(3), "/key")
             .await
@@ -151,25 +160,14 @@ async fn the_newer_data_of_fenced_hosts_outlasts_a_reseed() {
             site.shell.healthy(3);
             site.set_power(&FENCED, true);
             site.wait_for_conditions(Code::VolumeUnread, 2).await;
-            let [member, old] = ["etcd-0", "etcd-1"].map(|pod| {
-                let number = site.service.agent_of(&site.before, pod).unwrap();
-                site.service.cluster.agents()[number]
-                    .work_dir()
-                    .join("volumes/roles/*/*")
-            });
-            let recipe = include_str!("../../../docs/operations/replace.md")
-                .split("```")
-                .find_map(|block| {
-                    block
-                        .strip_prefix("sh\n")
-                        .filter(|lines| lines.contains("$OLD"))
+            let save = include_str!("../../../docs/operations/replace.md")
+                .lines()
+                .find(|line| {
+                    line.starts_with("dcos-etcd backup create --retained etcd-1")
                 })
                 .unwrap();
-            site.shell.run(&format!(
-                "set -e; OLD=$(echo {}); cd {}\n{recipe}",
-                old.display(),
-                member.display()
-            ));
+            site.shell.run(save);
+            site.wait_for_conditions(Code::VolumeUnread, 1).await;
             site.shell
                 .wait_for(&format!("{GET_FROM_LAST_BACKUP} /newest"), |value| {
                     value.contains("wednesday")
@@ -216,4 +214,74 @@ async fn a_host_that_dies_during_the_switch_does_not_hold_up_the_rollback() {
         });
     site.set_power(&["etcd-2"], true);
     assert_eq!(member_ids(&site.shell.healthy(3)), member_ids(&site.before));
+}
+
+#[tokio::test]
+async fn a_scheduler_without_state_does_not_start_the_replaced_cluster() {
+    const FENCED: [&str; 2] = ["etcd-1", "etcd-2"];
+    let mut site = Site::start(5).await;
+    site.set_power(&FENCED, false);
+    let reseed = from_manual("dcos-etcd reseed etcd-0 --fenced");
+    site.shell.wait_for(&format!("{reseed} --yes"), |answer| {
+        answer.contains("has started")
+    });
+    site.shell.run("dcos-etcd plan watch restore");
+    let current = site.shell.healthy(3);
+    etcd::put(&current, "/key", "wednesday").await.unwrap();
+    site.set_power(&FENCED, true);
+    site.wait_for_conditions(Code::VolumeUnread, 2).await;
+
+    let replaced = std::mem::replace(&mut site.before, current);
+    site.set_power(&["etcd-0", "etcd-1", "etcd-2"], false);
+    site.wait_for_conditions(Code::AgentUnreachable, 3).await;
+    lose_state(&mut site.service);
+    let table = site.shell.wait_for("dcos-etcd status", |status| {
+        status
+            .lines()
+            .any(|row| row.contains("retained") && row.contains("index"))
+            && status.contains("ran later")
+    });
+    for status in [&replaced, &site.before] {
+        assert!(
+            table.contains(status.cluster.cluster_id.as_ref().unwrap()),
+            "{table}"
+        );
+    }
+    assert_eq!(site.service.processes("etcd").unwrap(), []);
+
+    site.set_power(&["etcd-0", "etcd-1", "etcd-2"], true);
+    assert_eq!(site.value().await, "wednesday");
+    assert_eq!(member_ids(&site.shell.healthy(3)), member_ids(&site.before));
+}
+
+#[tokio::test]
+async fn fenced_volumes_take_over_from_a_survivor_that_dies_in_the_reseed() {
+    const FENCED: [&str; 2] = ["etcd-1", "etcd-2"];
+    let mut site = Site::start(3).await;
+    site.service.kill_scheduler().unwrap();
+    site.service.start_scheduler(Some("before-kill")).unwrap();
+    site.shell.healthy(3);
+    site.set_power(&FENCED, false);
+    site.wait_for_conditions(Code::AgentUnreachable, 2).await;
+    let reseed = from_manual("dcos-etcd reseed etcd-0 --fenced");
+    site.shell
+        .wait_for(&format!("{reseed} --yes 2>&1"), |answer| {
+            !answer.contains("Cannot restore")
+        });
+    site.service.wait_until_crash("before-kill").await.unwrap();
+    site.set_power(&["etcd-0"], false);
+    site.service.start_scheduler(None).unwrap();
+
+    site.follow("agent gone");
+    site.set_power(&FENCED, true);
+    let status = site
+        .shell
+        .wait_for("dcos-etcd status", |status| status.contains("`reseed"));
+    assert!(!status.contains("no cluster yet"), "{status}");
+    site.follow("reseed");
+    let urls = [1, 2].map(|pod| site.before.pods[pod].client_url.clone().unwrap());
+    site.shell.wait_for(
+        &format!("etcdctl --endpoints {} get /key", urls.join(",")),
+        |value| value.contains("tuesday"),
+    );
 }

@@ -158,7 +158,7 @@ async fn the_last_member_is_stopped_as_the_status_says() {
 
     let has_stopped = |status: &ServiceStatus| {
         let reason = reason(status);
-        reason.contains("left, run `debug reservations --release`")
+        reason.contains("no backup has, run `debug reservations --release`")
     };
     let what = "only the volume is left";
     service.wait_for(what, has_stopped).await.unwrap();

@@ -3,7 +3,8 @@
 use std::fs;
 
 use etcd_tests::Service;
-use etcd_tests::service::task_ids;
+use etcd_tests::service::{member_ids, task_ids};
+use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::shell::Shell;
@@ -96,4 +97,56 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
     lose_state(&mut service);
     shell.healthy(1);
     assert!(!cas.contains(&shell.run("dcos-etcd tls authority")));
+}
+
+#[tokio::test]
+async fn returning_hosts_bring_the_quorum_back_once_the_cas_are_restored() {
+    let mut service = Service::on_agents(3).await.unwrap();
+    let shell = Shell::for_service(&service, "");
+    shell.run("mkdir store; etcd-scheduler secret >ca.key");
+    service.set_option("etcd", "tls_enabled", json!(true));
+    service.remove_option("etcd", "tls_ca_certificate");
+    service.remove_option("etcd", "tls_ca_key");
+    service.set_option("scheduler", "ca_key_file", json!(shell.0.join("ca.key")));
+    let store = format!("file://{}/store", shell.0.display());
+    service.set_option("backup", "store", json!(store));
+    service.start_scheduler(None).unwrap();
+    let before = shell.healthy(3);
+    shell.wait_for("ls store/etcd@state", |names| !names.is_empty());
+
+    let [survivor, lost @ ..] =
+        ["etcd-0", "etcd-1", "etcd-2"].map(|pod| service.agent_of(&before, pod).unwrap());
+    service.kill_scheduler().unwrap();
+    for agent in lost {
+        service.cluster.agents()[agent].host_reboot().unwrap();
+    }
+    // Its executor starts it again, and without a quorum it then answers no client.
+    let etcd = service.process_on("etcd", survivor).unwrap();
+    service.signal(etcd, Signal::SIGKILL).unwrap();
+    fs::remove_dir_all(service.root().join("scheduler")).unwrap();
+    service.start_scheduler(None).unwrap();
+
+    let manual = include_str!("../../../docs/recovery/scheduler-loss.md");
+    let restore = manual
+        .lines()
+        .find(|line| line.starts_with("dcos-etcd state restore --wait"))
+        .unwrap();
+    shell.wait_for("dcos-etcd status --json", |status| {
+        status.contains("state restore")
+    });
+    let answer = shell.run(&format!("! {restore} --yes 2>&1"));
+    assert!(
+        answer.contains("needs an operator") && answer.contains("no quorum"),
+        "{answer}"
+    );
+    let status = shell.run("dcos-etcd status");
+    assert!(
+        status.starts_with("Down") && !status.contains("state restore"),
+        "{status}"
+    );
+
+    for agent in lost {
+        service.cluster.agents()[agent].start_again().unwrap();
+    }
+    assert_eq!(member_ids(&shell.healthy(3)), member_ids(&before));
 }
