@@ -4,7 +4,7 @@ use std::fs;
 
 use etcd_tests::Service;
 use etcd_tests::service::{member_ids, task_ids};
-use nix::sys::signal::Signal;
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::shell::Shell;
@@ -122,7 +122,7 @@ async fn returning_hosts_bring_the_quorum_back_once_the_cas_are_restored() {
     }
     // Its executor starts it again, and without a quorum it then answers no client.
     let etcd = service.process_on("etcd", survivor).unwrap();
-    service.signal(etcd, Signal::SIGKILL).unwrap();
+    service.signal(etcd, Signal::KILL).unwrap();
     fs::remove_dir_all(service.root().join("scheduler")).unwrap();
     service.start_scheduler(None).unwrap();
 
