@@ -128,6 +128,10 @@ impl ServiceStatus {
                 .any(|plan| plan.name == "restore" && plan.has_work());
             if is_restoring {
                 "The members restart for a restore"
+            } else if of_service(&[Code::NoQuorum, Code::NotAdopted, Code::NotManaged])
+                .is_some()
+            {
+                "No member is known to serve"
             } else {
                 "No cluster yet"
             }

@@ -195,8 +195,9 @@ fn without_cluster(model: &Model) -> Option<Condition> {
         }
         Lifecycle::RollingBack(_) => "the members restart to roll a restore back",
         Lifecycle::AwaitingSource(_) => {
+            // Only an operator ends this, so it comes before what single pods wait for.
             let cause = "a restore has failed after the members had stopped for it";
-            let failed = Condition::of_service(Code::NoCluster, cause)
+            let failed = Condition::of_service(Code::NoQuorum, cause)
                 .with(advice::remedies(model));
             return Some(candidates::attach(model, failed));
         }

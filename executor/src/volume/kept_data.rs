@@ -53,7 +53,8 @@ pub(crate) fn wanted(
     }))
 }
 
-/// The data in place as a reader task reports it: as it would be marked if it were set aside now.
+/// The data in place as a reader task reports it: as it would be marked if it were set aside now. Data that needs no
+/// saving is listed too, without a position, which tells the scheduler that this executor has looked.
 pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<KeptData>> {
     let Some(guard) = volume::read_guard(data)? else {
         return Ok(None);
@@ -62,7 +63,12 @@ pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<Kept
         cluster_id: guard.identity.cluster_id,
         member_id: guard.identity.member_id,
     };
-    wanted(spec, data, owner)
+    let empty = KeptData {
+        owner,
+        log_end: LogPosition::default(),
+        lacks_wal: false,
+    };
+    Ok(Some(wanted(spec, data, owner)?.unwrap_or(empty)))
 }
 
 /// Sets the data in place aside, if it is this copy. An export applies the WAL as a cluster of one member, so no member

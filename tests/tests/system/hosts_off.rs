@@ -62,15 +62,6 @@ impl Site {
         self.service.wait_for(code.name(), holds).await.unwrap();
     }
 
-    /// Waits until the next step has a command that begins like this, and types it.
-    fn follow(&self, command: &str) {
-        let advised = format!(
-            "dcos-etcd status | tr '\\n' ' ' | grep -o '`{command} [^`]*`' | head -1 | tr -d '`'"
-        );
-        let found = self.shell.wait_for(&advised, |found| !found.is_empty());
-        self.shell.run(&format!("dcos-etcd {} --yes", found.trim()));
-    }
-
     async fn value(&self) -> String {
         etcd::get(&self.shell.healthy(3), "/key")
             .await
@@ -82,6 +73,7 @@ impl Site {
 fn from_manual(beginning: &str) -> &'static str {
     MANUAL
         .lines()
+        .map(str::trim)
         .find(|line| line.starts_with(beginning))
         .unwrap()
 }
@@ -259,7 +251,7 @@ async fn fenced_volumes_take_over_from_a_survivor_that_dies_in_the_reseed() {
     const FENCED: [&str; 2] = ["etcd-1", "etcd-2"];
     let mut site = Site::start(3).await;
     site.service.kill_scheduler().unwrap();
-    site.service.start_scheduler(Some("before-kill")).unwrap();
+    site.service.start_scheduler(Some("before-launch")).unwrap();
     site.shell.healthy(3);
     site.set_power(&FENCED, false);
     site.wait_for_conditions(Code::AgentUnreachable, 2).await;
@@ -268,17 +260,37 @@ async fn fenced_volumes_take_over_from_a_survivor_that_dies_in_the_reseed() {
         .wait_for(&format!("{reseed} --yes 2>&1"), |answer| {
             !answer.contains("Cannot restore")
         });
-    site.service.wait_until_crash("before-kill").await.unwrap();
+    site.service
+        .wait_until_crash("before-launch")
+        .await
+        .unwrap();
     site.set_power(&["etcd-0"], false);
     site.service.start_scheduler(None).unwrap();
 
-    site.follow("agent gone");
     site.set_power(&FENCED, true);
+    let host = site.before.pods[0].host.clone().unwrap();
+    let gone = from_manual("dcos-etcd agent gone HOST").replace("HOST", &host);
+    site.shell.wait_for("dcos-etcd status --json", |status| {
+        status.contains(&format!("`agent gone {host}`"))
+    });
+    site.shell.run(&format!("{gone} --yes"));
     let status = site
         .shell
         .wait_for("dcos-etcd status", |status| status.contains("`reseed"));
-    assert!(!status.contains("no cluster yet"), "{status}");
-    site.follow("reseed");
+    let health = site.shell.run("! dcos-etcd health 2>&1");
+    assert!(
+        !format!("{status}{health}")
+            .to_lowercase()
+            .contains("no cluster yet"),
+        "{status}{health}"
+    );
+    let advised = status
+        .split('`')
+        .find(|text| text.starts_with("reseed"))
+        .unwrap();
+    let advised: Vec<&str> = advised.split_whitespace().collect();
+    site.shell
+        .run(&format!("dcos-etcd {} --yes", advised.join(" ")));
     let urls = [1, 2].map(|pod| site.before.pods[pod].client_url.clone().unwrap());
     site.shell.wait_for(
         &format!("etcdctl --endpoints {} get /key", urls.join(",")),

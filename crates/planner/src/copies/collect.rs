@@ -9,7 +9,7 @@ use super::idle::{self, IdleVolume};
 use super::{Access, KnownCopy, Location, Volume};
 use crate::health::{links, quorum, quorum_loss};
 use crate::model::Model;
-use crate::model::inventory::{Reader, StoredBackups};
+use crate::model::inventory::{Reader, StoredBackup, StoredBackups};
 use crate::model::observed::NewestBackup;
 use crate::model::offer::ReservationId;
 use crate::model::record::{Holds, Placement, PlacementStage, Seat, VolumeFault};
@@ -44,7 +44,8 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
             copies.push(copy);
         }
     }
-    copies.extend(backups(model));
+    let backups = backups(model, &copies);
+    copies.extend(backups);
     copies
 }
 
@@ -236,7 +237,7 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
         let is_in_place = |copy: &KnownCopy| {
             (copy.cluster, copy.member) == (Some(holds.cluster_id), Some(member))
         };
-        // A reader lists the data in place last, and not at all if its cluster has had no leader.
+        // The data in place is listed last, and not at all if its cluster has had no leader.
         let listed = copies.pop_if(|copy| is_in_place(copy));
         let copy = KnownCopy {
             member: Some(member),
@@ -307,7 +308,7 @@ fn in_ledger(model: &Model) -> Vec<KnownCopy> {
     copies
 }
 
-fn backups(model: &Model) -> Vec<KnownCopy> {
+fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
     let backup = |cluster: ClusterId, id: &String, position| KnownCopy {
         cluster: Some(cluster),
         position,
@@ -321,9 +322,25 @@ fn backups(model: &Model) -> Vec<KnownCopy> {
         copies.push(backup(cluster, id, Some(*position)));
     }
     if let StoredBackups::Listed(all) = &model.inventory.backups {
+        let is_on_volume = |stored: &&StoredBackup| {
+            on_volumes
+                .iter()
+                .any(|copy| copy.cluster == Some(stored.cluster_id))
+        };
+        let own: Vec<&String> = all
+            .iter()
+            .filter(is_on_volume)
+            .flat_map(|stored| &stored.installation)
+            .collect();
+        // Another installation's cluster has replaced none of these volumes.
+        let is_foreign = |stored: &StoredBackup| {
+            stored.installation.as_ref().is_some_and(|installation| {
+                !own.is_empty() && !own.contains(&installation)
+            })
+        };
         let of_others = all
             .iter()
-            .filter(|stored| Some(stored.cluster_id) != current);
+            .filter(|stored| Some(stored.cluster_id) != current && !is_foreign(stored));
         copies.extend(of_others.map(|stored| KnownCopy {
             used_at_ms: stored.served_at_ms,
             ..backup(stored.cluster_id, &stored.id, stored.position)

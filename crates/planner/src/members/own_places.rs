@@ -112,7 +112,11 @@ fn restores_backup(record: &Record, seat: &Seat) -> bool {
 
 fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: PodIndex) {
     // A running task uses the volume, so offers say nothing about it.
-    let in_use = draft.accept_in_flight(index) || draft.seat(index).runs();
+    let volume = draft.record.reservation_of(index);
+    let reader = volume.and_then(|volume| draft.model.inventory.readers.get(volume));
+    let in_use = draft.accept_in_flight(index)
+        || draft.seat(index).runs()
+        || reader.is_some_and(|reader| reader.task.is_some());
     let now = draft.now();
     let Some(placement) = draft.seat_mut(index).placement.as_mut() else {
         return;

@@ -22,6 +22,8 @@ pub struct StoredBackup {
     pub served_at_ms: Option<u64>,
     /// The last Raft entry that it contains. The archive is read for that only if a volume has the same cluster.
     pub position: Option<LogPosition>,
+    /// Which installation has taken it. A drill or a migration may share the store and the service's name.
+    pub installation: Option<String>,
 }
 
 impl StoredBackup {
@@ -33,6 +35,7 @@ impl StoredBackup {
             id,
             served_at_ms: None,
             position: None,
+            installation: None,
         }
     }
 }

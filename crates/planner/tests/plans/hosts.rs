@@ -67,13 +67,13 @@ impl Host {
     }
 
     fn data(self, agent: u16) -> Option<KeptData> {
-        (self.index > 0).then_some(KeptData {
+        (self.cluster > 0).then_some(KeptData {
             owner: SupersededIdentity {
                 cluster_id: ClusterId(self.cluster),
                 member_id: member_id(agent),
             },
             log_end: LogPosition {
-                term: 2,
+                term: if self.index > 0 { 2 } else { 0 },
                 index: self.index,
             },
             lacks_wal: false,
@@ -114,6 +114,8 @@ pub(super) struct Hosts {
     pub(super) exported: BTreeSet<(u16, u64)>,
     /// How many tasks were launched in a pod's second member slot.
     pub(super) second_slot_launches: usize,
+    /// Whether the executor is that of 1.5.0, which knows no readers.
+    pub(super) has_old_executor: bool,
     pub(super) conditions: Vec<Condition>,
 }
 
@@ -163,6 +165,7 @@ impl Hosts {
             started: BTreeSet::new(),
             exported: BTreeSet::new(),
             second_slot_launches: 0,
+            has_old_executor: false,
             conditions: Vec::new(),
         }
     }
@@ -242,7 +245,9 @@ impl Hosts {
                 volume_free_bytes: 1 << 40,
                 snapshot_bytes: None,
                 log_end: Some(
-                    host.data(agent).map_or(without_leader, |data| data.log_end),
+                    host.data(agent)
+                        .filter(|_| host.index > 0)
+                        .map_or(without_leader, |data| data.log_end),
                 ),
                 data_bytes: None,
                 is_paused: spec.paused,
@@ -329,7 +334,7 @@ impl Hosts {
         // Only a reader lists the data that is in place.
         let kept = self.hosts[&agent]
             .data(agent)
-            .filter(|_| spec.generation.is_reader());
+            .filter(|_| spec.generation.is_reader() && !self.has_old_executor);
         self.apply(Event::VolumeTold(Box::new(VolumeReport {
             format: FORMAT,
             pod: spec.pod,

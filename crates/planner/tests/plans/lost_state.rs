@@ -160,6 +160,24 @@ fn a_backup_of_a_later_cluster_is_evidence_too() {
 }
 
 #[test]
+fn a_backup_of_another_installation_is_no_evidence() {
+    let unlisted = Host {
+        is_up: false,
+        ..Host::new(1, OLD, 90)
+    };
+    let mut hosts = Hosts::adopted(&[Host::new(0, OLD, 90), unlisted]);
+    let backups = [(OLD, "production"), (NEW, "drill")].map(|(cluster, name)| {
+        let mut backup = StoredBackup::new(ClusterId(cluster), name.into());
+        (backup.served_at_ms, backup.installation) =
+            (Some(cluster * 1000), Some(name.into()));
+        backup
+    });
+    hosts.observe(Observation::Backups(StoredBackups::Listed(backups.into())));
+    hosts.power_on(1);
+    assert_eq!(started(&hosts), [0, 1]);
+}
+
+#[test]
 fn a_minority_starts_only_with_a_reseed_or_a_returning_host() {
     let unlisted = Host {
         is_up: false,

@@ -118,3 +118,13 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_released() {
             .contains("bring back agent 10.0.0.5")
     );
 }
+
+#[test]
+fn the_silence_of_an_earlier_executor_does_not_make_a_volume_empty() {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    hosts.has_old_executor = true;
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    hosts.pass(60);
+    let unread = hosts.condition(Code::VolumeUnread).to_string();
+    assert!(unread.contains("release before 1.6.0"), "{unread}");
+}

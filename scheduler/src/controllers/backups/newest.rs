@@ -31,11 +31,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// That of a known cluster is read for [`Event::NewestBackup`]. An adoption that needs no operator reads no archive.
 fn clusters_to_compare(published: &Published) -> Option<BTreeSet<ClusterId>> {
     let record = &published.record;
-    let mut outages = published.conditions.iter().filter(|condition| {
-        condition.code == Code::NoQuorum
-            || condition.code == Code::NoCluster && condition.needs_operator()
-    });
-    let outage = outages.next();
+    let mut conditions = published.conditions.iter();
+    let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
     if outage.is_none() && !record.is_cluster_unknown() {
         return None;
     }
@@ -148,6 +145,11 @@ impl NewestFinder {
             };
             let mut backup = StoredBackup::new(cluster_id, point.to_string());
             backup.served_at_ms = served_at_ms;
+            backup.installation = point
+                .base
+                .timeline
+                .as_ref()
+                .map(|timeline| timeline.installation.clone());
             let earlier = known.iter().find(|known| known.id == backup.id);
             backup.position = earlier.and_then(|earlier| earlier.position);
             if backup.position.is_none() && to_compare.contains(&cluster_id) {

@@ -30,7 +30,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
     }
     if draft.record.lifecycle().lacks_source() {
         for pod in draft.seat_names() {
-            let why = "it waits for a backup".to_owned();
+            let why = "it waits for a restore or a reseed".to_owned();
             draft.wait(pod, WaitingReason::AbandoningBirth { why });
         }
         return;

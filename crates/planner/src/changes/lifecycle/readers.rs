@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
 use etcd_launch::{
     ClusterId, ClusterStart, ClusterToken, DataHistory, FORMAT, Identity, LaunchSpec,
-    MemberId, Phase, PodGeneration, PodIndex, TlsStage,
+    LogPosition, MemberId, Phase, PodGeneration, PodIndex, TlsStage,
 };
 
 use crate::changes::restore::{jobs, retained, saving};
@@ -246,7 +246,7 @@ pub(super) fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
 }
 
 /// Takes in what a reader reports of its volume.
-pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
+pub(crate) fn record_report(model: &mut Model, mut report: VolumeReport) {
     let now = model.clock;
     let is_sender = |task: &ReaderTask| {
         task.is_running && (task.pod, task.generation) == (report.pod, report.generation)
@@ -257,9 +257,26 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     else {
         return;
     };
-    let Some(kept) = report.kept.clone() else {
+    let Some(kept) = &mut report.kept else {
         return;
     };
+    // An executor before 1.6.0 lists only what is set aside, and the volume would look empty.
+    if reader
+        .in_place
+        .is_some_and(|(member, _)| kept.iter().all(|copy| copy.owner.member_id != member))
+    {
+        reader
+            .failures
+            .note("its executor is of a release before 1.6.0", now);
+        let task = reader.task.take();
+        model
+            .observed
+            .stray_tasks
+            .extend(task.map(|task| (task.task_id, task.agent_id)));
+        return;
+    }
+    kept.retain(|copy| copy.lacks_wal || copy.log_end != LogPosition::default());
+    let kept = kept.clone();
     if let Some(task) = &mut reader.task {
         task.heard_at = now;
     }

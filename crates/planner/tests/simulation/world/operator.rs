@@ -173,7 +173,7 @@ impl World {
     fn begin_without_data(&mut self) {
         let conditions = self.conditions();
         let awaits_backup = |condition: &Condition| {
-            condition.code == Code::NoCluster && condition.needs_operator()
+            condition.code == Code::NoQuorum && !self.model.record.cluster.is_formed()
         };
         if conditions.iter().any(awaits_backup)
             && restore::judge(&self.model, &[]).is_ok()

@@ -417,8 +417,16 @@ impl World {
             is_reader || guard.is_some_and(|(found, _)| own.is_unknown() || *found == own)
         };
         let kept = self.disk_of(id).filter(is_settled).map(|disk| {
-            let in_place = disk.wal.iter().filter(|wal| is_reader && wal.term > 1);
-            disk.kept.iter().chain(in_place).map(kept_data).collect()
+            let guard = disk.guard.as_ref().filter(|_| is_reader);
+            let in_place = guard.map(|(identity, _)| match &disk.wal {
+                Some(wal) if wal.term > 1 => kept_data(wal),
+                _ => KeptData {
+                    owner: lost_record::ids(identity),
+                    log_end: LogPosition::default(),
+                    lacks_wal: false,
+                },
+            });
+            disk.kept.iter().map(kept_data).chain(in_place).collect()
         });
         let [stage, export] = self.restores.jobs.get(id).cloned().unwrap_or_default();
         self.inbox.push(Event::VolumeTold(Box::new(VolumeReport {
