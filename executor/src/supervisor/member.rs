@@ -97,7 +97,7 @@ pub(crate) async fn run_with_findings(
         let (fault, refusal) = error.into_report();
         reporter.report_with(Phase::Refused(refusal), ReportDetails::of(fault));
     };
-    if spec.generation.is_reader() {
+    if spec.generation.is_reader() || has_only_former_data(spec, data) {
         return match read_volume(data, reporter, stop).await {
             Ok(exit) => reporter.report(Phase::Stopped { exit }),
             Err(error) => refuse(error),
@@ -144,6 +144,15 @@ pub(crate) async fn run_with_findings(
         }
         Err(error) => refuse(error),
     }
+}
+
+/// Whether a scheduler without its state asks about a volume whose data is all set aside. No disk is missing then.
+fn has_only_former_data(spec: &LaunchSpec, data: &Path) -> bool {
+    spec.paused
+        && spec.identity.is_unknown()
+        && matches!(volume::read_guard(data), Ok(None))
+        && volume::directories_set_aside(data)
+            .is_ok_and(|directories| !directories.is_empty())
 }
 
 /// A reader task starts no etcd. It says whose data is in place, if anybody's, and then only serves the volume's jobs.

@@ -77,7 +77,15 @@ impl Catalog {
             .backups_of(chosen)
             .filter(|entry| entry.kind == BackupKind::Safety)
             .last();
-        if let Some(Entry { manifest, .. }) = safety {
+        // The backup of a retained volume is taken long after the restore, and does not name it.
+        if safety.is_some_and(|entry| {
+            !entry.manifest.by.starts_with(BackupKind::SAFETY_PREFIX)
+        }) {
+            latest.notes.push(
+                "THIS DATA WAS REPLACED, and the current cluster has no usable backup."
+                    .to_owned(),
+            );
+        } else if let Some(Entry { manifest, .. }) = safety {
             latest.notes.push(format!(
                 "THIS DATA WAS REPLACED at {} by {}, and the cluster after that has no usable backup.",
                 utc(manifest.begun_at_ms),

@@ -306,7 +306,8 @@ impl Catalog {
 
     /// The point that goes furthest in each cluster, and when a regular backup last showed that cluster serving.
     ///
-    /// A safety backup counts for the point. It has no such time, since it is taken when the next cluster runs.
+    /// A safety backup counts for the point. It has no such time, since it is taken when a later cluster runs. But a
+    /// restore never lowers the revision, so a cluster with only safety backups follows those with lower revisions.
     #[must_use]
     pub fn best_of_each_cluster(&self) -> Vec<(RecoveryPoint, Option<u64>)> {
         let entries = self.listing.backups.iter();
@@ -322,7 +323,15 @@ impl Catalog {
                 .filter(|entry| entry.kind == BackupKind::Regular);
             Some((point, regular.map(|entry| entry.manifest.begun_at_ms).max()))
         };
-        clusters.into_iter().filter_map(best_of).collect()
+        let mut best: Vec<_> = clusters.into_iter().filter_map(best_of).collect();
+        best.sort_by_key(|(point, _)| point.revision);
+        let mut latest_ms = None;
+        for (_, served_at_ms) in &mut best {
+            *served_at_ms =
+                served_at_ms.or(latest_ms.map(|ms: u64| ms.saturating_add(1)));
+            latest_ms = latest_ms.max(*served_at_ms);
+        }
+        best
     }
 
     fn furthest(

@@ -286,3 +286,26 @@ fn a_backup_without_a_manifest_does_not_skip_itself() {
     let latest = catalog(vec![damaged], &[], Origin::Empty).latest().unwrap();
     assert_eq!((&*latest.point.base.id, latest.skipped.len()), ("b1500", 0));
 }
+
+#[test]
+fn a_cluster_with_only_a_safety_backup_follows_those_with_lower_revisions() {
+    let safety = Manifest {
+        kind: Some(BackupKind::Safety),
+        revision: 200,
+        ..backup("second", 1900)
+    };
+    let backups = vec![backup("first", 100), safety, backup("third", 300)];
+    let best = catalog(backups, &[], Origin::Empty).best_of_each_cluster();
+    let times: Vec<_> = best
+        .iter()
+        .map(|(point, at_ms)| (point.base.cluster_id.as_str(), *at_ms))
+        .collect();
+    assert_eq!(
+        times,
+        [
+            ("first", Some(100)),
+            ("second", Some(101)),
+            ("third", Some(300))
+        ]
+    );
+}

@@ -11,7 +11,9 @@ use crate::model::target::Network;
 fn address(seat: &Seat) -> Option<String> {
     let place = seat.placement.as_ref().filter(|_| seat.votes())?;
     let is_of_host = !matches!(place.network, Some(Network::Virtual(_)));
-    is_of_host.then(|| format!("{}:{}", place.address, place.needs.client_port))
+    // That of a member that was found on an unreachable agent is not known.
+    (is_of_host && !place.address.is_empty())
+        .then(|| format!("{}:{}", place.address, place.needs.client_port))
 }
 
 /// The addresses from before the moves that still work. If none does, clients must have the current ones.

@@ -30,7 +30,7 @@ use super::{member_id, pod};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Host {
     pub(super) pod: u16,
-    /// 0 if the volume is empty. A higher number ran later, unless `started_ms` says otherwise.
+    /// 0 if the volume has no member's data in place. A higher number ran later, unless `started_ms` says otherwise.
     pub(super) cluster: u64,
     pub(super) started_ms: u64,
     pub(super) members: usize,
@@ -174,6 +174,11 @@ impl Hosts {
         self.hosts.get_mut(&agent).unwrap().is_up = true;
         self.send_status(old_task(agent), TaskVerdict::Over(TaskEnd::Gone), None);
         self.pass(90);
+    }
+
+    pub(super) fn power_off(&mut self, agent: u16) {
+        self.hosts.get_mut(&agent).unwrap().is_up = false;
+        self.pass(2);
     }
 
     /// Types a command that `status` has advised.

@@ -178,6 +178,17 @@ fn a_backup_of_another_installation_is_no_evidence() {
 }
 
 #[test]
+fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
+    let hosts = Hosts::adopted(&[
+        Host::new(0, 0, 0),
+        Host::new(1, OLD, 9),
+        Host::new(2, OLD, 9),
+    ]);
+    assert_eq!(started(&hosts), [1, 2]);
+    assert_eq!(hosts.run.model.record.abandoned[0].pod, PodIndex(0));
+}
+
+#[test]
 fn a_minority_starts_only_with_a_reseed_or_a_returning_host() {
     let unlisted = Host {
         is_up: false,
@@ -190,6 +201,15 @@ fn a_minority_starts_only_with_a_reseed_or_a_returning_host() {
     );
     hosts.power_on(1);
     assert_eq!(started(&hosts), [0, 1]);
+}
+
+#[test]
+fn an_uninstall_is_advised_only_if_no_volume_has_had_a_leader() {
+    for (index, is_advised) in [(0, true), (9, false)] {
+        let hosts = Hosts::adopted(&[Host::new(0, OLD, index)]);
+        let advice = hosts.condition(Code::NoQuorum).to_string();
+        assert_eq!(advice.contains("uninstall"), is_advised, "{advice}");
+    }
 }
 
 /// Mesos lists the tasks of fenced hosts for as long as they are off.

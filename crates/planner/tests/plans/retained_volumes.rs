@@ -120,6 +120,15 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_released() {
 }
 
 #[test]
+fn the_request_ends_when_the_host_is_lost() {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    hosts.power_off(5);
+    let unread = hosts.condition(Code::VolumeUnread).to_string();
+    assert!(unread.contains("bring back agent 10.0.0.5"), "{unread}");
+}
+
+#[test]
 fn the_silence_of_an_earlier_executor_does_not_make_a_volume_empty() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.has_old_executor = true;

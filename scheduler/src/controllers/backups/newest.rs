@@ -149,7 +149,7 @@ impl NewestFinder {
                 .base
                 .timeline
                 .as_ref()
-                .map(|timeline| timeline.installation.clone());
+                .map(|timeline| timeline.installation.to_string());
             let earlier = known.iter().find(|known| known.id == backup.id);
             backup.position = earlier.and_then(|earlier| earlier.position);
             if backup.position.is_none() && to_compare.contains(&cluster_id) {

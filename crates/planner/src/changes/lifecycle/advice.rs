@@ -70,15 +70,6 @@ fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
         .flat_map(|pod| quorum_loss::repairs(model, pod));
     let repairs: Vec<Remedy> = repairs.collect();
     let mut recovery = remedies(model);
-    if ranking.iter().next().is_none() {
-        // The state may have been lost before the first member had started.
-        let uninstall = Action::Uninstall {
-            skip_lost_agents: false,
-        };
-        let text =
-            format!("If the service never had data, {uninstall} it and start it again");
-        recovery.push(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData));
-    }
     if !repairs.is_empty() {
         recovery = quorum_loss::as_last_resort(recovery);
     }
@@ -98,7 +89,30 @@ pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
     save_deleted_files(model)
         .into_iter()
         .chain(recovery)
+        .chain(start_over(model, &ranking))
         .collect()
+}
+
+/// The state may have been lost before the first members had met.
+fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
+    let has_had_no_leader = |copy: &KnownCopy| {
+        copy.in_place().is_some()
+            && copy.position.is_some_and(|position| position.term <= 1)
+    };
+    // A minority alone has committed nothing.
+    let (gone, others): (Vec<_>, Vec<_>) =
+        ranking.iter().partition(|copy| copy.access == Access::Gone);
+    let is_unused = others.into_iter().all(has_had_no_leader)
+        && gone.len() < quorum::majority(quorum::voter_count(&model.record));
+    if !model.record.is_adopting() || !is_unused {
+        return None;
+    }
+    let uninstall = Action::Uninstall {
+        skip_lost_agents: false,
+    };
+    let text =
+        format!("If the service never had data, {uninstall} it and start it again");
+    Some(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData))
 }
 
 /// The copy to continue from, or `None` if there is none. The error says what keeps that from being known.
@@ -315,10 +329,17 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
 }
 
 fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
-    judge(model, &[])?;
+    // A pod that no new member reads keeps the restore from saving, although its volume has nothing.
+    let without_saving =
+        judge(model, &[]).is_err() && copies::rank(model).iter().all(KnownCopy::is_empty);
+    if without_saving {
+        judge_unsaved(model, &[])?;
+    } else {
+        judge(model, &[])?;
+    }
     let restore = |backup: &str| Action::Restore {
         backup: backup.to_owned(),
-        without_saving: false,
+        without_saving,
     };
     Ok(match store_state(model) {
         _ if model.record.lifecycle().lacks_source() => {

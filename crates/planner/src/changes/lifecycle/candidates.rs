@@ -69,7 +69,7 @@ fn shown(ranking: &Ranking) -> Vec<&KnownCopy> {
 }
 
 /// The backup store may have many, and `backup list` shows them all.
-const MAX_EARLIER_CLUSTERS: usize = 2;
+const MAX_EARLIER_CLUSTERS: usize = 3;
 
 fn describe(copy: &KnownCopy) -> Candidate {
     let mut row = Candidate::default();

@@ -2,7 +2,7 @@
 //!
 //! A volume in a slot is read by a paused launch of its pod, and any other by a [reader](super::readers).
 
-use etcd_launch::{ClusterId, PodIndex};
+use etcd_launch::{ClusterId, Phase, PodIndex};
 
 use super::selection::{self, Selection};
 use super::transition::{self, Input};
@@ -31,6 +31,15 @@ pub(crate) fn record_clusters(model: &mut Model) {
         return;
     }
     for pod in model.pods().collect::<Vec<_>>() {
+        let is_compared = model
+            .record
+            .seats
+            .get(pod)
+            .is_some_and(Seat::is_being_compared);
+        if is_compared && model.phase(pod) == Some(&Phase::Paused) {
+            slots::retain_memberless(model, pod);
+            continue;
+        }
         let reported = model.phase(pod).and_then(readers::member_in_place);
         let noted = model.record.seats[pod].notes().holds;
         let answered = quorum::fresh_answer(model, pod)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_launch::health::REPORT_INTERVAL;
 use etcd_launch::{PodIndex, SupersededIdentity};
 
+use super::selection::{self, Selection};
 use super::slots;
 use super::transition::{self, Input, Request};
 use crate::changes::replacement;
@@ -36,6 +37,15 @@ pub(crate) fn source<'r>(
             && copy.position.is_some()
             && !copy.is_empty()
     })
+}
+
+/// Whether an adoption holds volumes back, so that the members that run may be of a replaced cluster.
+pub(crate) fn is_choice_open(model: &Model) -> bool {
+    model.record.is_adopting()
+        && matches!(
+            selection::select(model, &copies::rank(model)),
+            Selection::Doubt(_)
+        )
 }
 
 /// Takes in an operator's request to begin a new cluster with the data of a pod.

@@ -1,6 +1,6 @@
 //! Moves volumes between member slots and the retained ones, when an adoption or a reseed has chosen another one.
 
-use etcd_launch::{MemberId, PodIndex, SupersededIdentity};
+use etcd_launch::{MemberId, PodIndex, SupersededIdentity, TlsStage};
 
 use super::adoption;
 use crate::model::Model;
@@ -9,6 +9,7 @@ use crate::model::offer::ReservationId;
 use crate::model::record::{
     AbandonedPlacement, Membership, Placement, PlacementStage, Record, Seat,
 };
+use crate::model::time::Timestamp;
 use crate::places::release_guard;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -40,6 +41,15 @@ pub(super) fn seat_adopted(draft: &mut Draft<'_>, pod: PodIndex, volume: &Reserv
     };
     let mut seat =
         adoption::unknown_seat(place, None, (&model.target_id, &model.target), now);
+    // TLS may have been switched since the adoption, and it has to reach the peer that is furthest behind.
+    let recipes = draft.record.recipes_in_use();
+    let behind = match model.target.tls {
+        TlsStage::Off => recipes.max_by_key(|recipe| recipe.tls),
+        _ => recipes.min_by_key(|recipe| recipe.tls),
+    };
+    if let Some(recipe) = behind {
+        seat.wish.recipe = Some(recipe.clone());
+    }
     let reader = model.inventory.readers.get(volume);
     let holds = reader
         .and_then(|reader| reader.in_place)
@@ -56,7 +66,25 @@ pub(super) fn seat_adopted(draft: &mut Draft<'_>, pod: PodIndex, volume: &Reserv
 
 /// Takes the volume out of a slot that has no task to stop. The pod's own slot stays, as that of a lost member.
 pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: PodIndex) {
-    let Some(seat) = draft.record.seats.remove(slot) else {
+    let now = draft.now();
+    empty_slot(&mut draft.record, slot, now);
+    draft.wants_declined_offers = true;
+}
+
+/// Retains a volume on which a paused executor has found only data that is set aside. It is no member's, and a reader
+/// reports the rest.
+pub(super) fn retain_memberless(model: &mut Model, slot: PodIndex) {
+    if let Some(launch) = model.running(slot).cloned() {
+        model
+            .observed
+            .stray_tasks
+            .insert(launch.task_id, launch.agent_id);
+    }
+    empty_slot(&mut model.record, slot, model.clock);
+}
+
+fn empty_slot(record: &mut Record, slot: PodIndex, now: Timestamp) {
+    let Some(seat) = record.seats.remove(slot) else {
         return;
     };
     if let Some(placement) = seat.placement {
@@ -64,17 +92,15 @@ pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: PodIndex) {
             pod: seat.pod,
             placement,
         };
-        let now = draft.now();
-        adoption::retain(&mut draft.record, place, now);
+        adoption::retain(record, place, now);
     }
     if !slot.is_leaving() {
         let empty = Seat {
             generation: seat.generation.next(),
             ..adoption::seat_without_volume()
         };
-        draft.record.seats.insert(slot, empty);
+        record.seats.insert(slot, empty);
     }
-    draft.wants_declined_offers = true;
 }
 
 /// A member that was found on an unreachable agent gets its peer URL once the agent's address is known.

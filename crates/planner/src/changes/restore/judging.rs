@@ -285,17 +285,13 @@ pub fn judge_member(
     if let Some(members) = why_shut_out(model) {
         return Err(RestoreRefusal::Serves(members));
     }
-    let may_vote = |voter: &&PodIndex| {
-        // An adoption that holds a volume back will not start it by itself.
-        let is_source =
-            **voter == index && !model.record.seats[index].is_being_compared();
-        is_source || (!fenced.contains(voter) && may_run(model, **voter))
-    };
+    let may_vote = |voter: &&PodIndex| !fenced.contains(voter) && may_run(model, **voter);
     let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
     let count = quorum::voter_count(&model.record);
     if count > 1 && running.len() >= quorum::majority(count) {
         if !quorum_loss::are_scattered(&model.record, &running)
             && !quorum_loss::is_deadlocked(model)
+            && !reseed::is_choice_open(model)
         {
             return Err(RestoreRefusal::MostRun);
         }

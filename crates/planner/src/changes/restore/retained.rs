@@ -108,6 +108,20 @@ pub(crate) fn end_requests(model: &mut Model) {
 
 /// Why further attempts need an operator first.
 fn failure(model: &Model, volume: &ReservationId) -> Option<String> {
+    let mut former = model
+        .record
+        .abandoned
+        .iter()
+        .map(|former| &former.placement);
+    let placement = former.find(|placement| placement.reservation_id == *volume)?;
+    if model
+        .observed
+        .agents
+        .as_ref()
+        .is_some_and(|agents| !agents.contains_key(&placement.agent_id))
+    {
+        return Some("Mesos has lost its agent".to_owned());
+    }
     let reader = model.inventory.readers.get(volume)?;
     let is_on_volume = |entry: &&ReplacedData| {
         entry.uncovered().any(|copy| copy.reservation_id == *volume)

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::volume_jobs::{Export, JobState, KeptData};
+use etcd_launch::volume_jobs::{Export, JobState, KeptData, Release};
 use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
 use super::{jobs, preview};
@@ -264,6 +264,9 @@ pub(crate) fn note_received(
         return;
     };
     let (before, at) = (model.record.replaced[position].releases.len(), model.clock);
+    let upload = model.record.replaced[position].upload.as_ref();
+    let is_requested =
+        upload.is_some_and(|upload| model.inventory.to_save.contains(&upload.from));
     let input = match &result {
         Ok(()) => LedgerInput::Saved(secret),
         Err(why) => LedgerInput::NotSaved { secret, why, at },
@@ -277,7 +280,16 @@ pub(crate) fn note_received(
         .iter()
         .flat_map(|restore| &restore.before);
     let has_turned_up = data.replaced_by.is_none() && former.any(|source| matches!(source, RestoreSource::Member { identity, .. } if identity.cluster_id == cluster_id));
-    let is_saved = result.is_ok() && data.releases.len() > before;
+    let end = |release: &Release| match release {
+        Release::Through(_, end) | Release::Copy(KeptData { log_end: end, .. }) => {
+            Some((end.term, end.index))
+        }
+        _ => None,
+    };
+    let (earlier, added) = data.releases.split_at(before);
+    let is_newer = added.iter().map(end).max() > earlier.iter().map(end).max();
+    // Nothing is known of a volume that an operator has had saved, and the command names its backup.
+    let is_saved = result.is_ok() && is_newer && !is_requested;
     // Whoever restores a cluster that is down wants its newest data, and no rollback.
     if let Some(restore) = &mut model.record.restore
         && is_saved

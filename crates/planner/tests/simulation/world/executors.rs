@@ -128,7 +128,9 @@ impl World {
                     started_ms: disk.started.0,
                     members: Some(disk.started.1),
                 },
-                (None, true) if spec.generation.is_reader() => Phase::Paused,
+                (None, true) if spec.generation.is_reader() || !disk.kept.is_empty() => {
+                    Phase::Paused
+                }
                 (None, true) => return self.refuse_without_data(id),
             };
             let running = TaskVerdict::Alive(TaskState::Running);

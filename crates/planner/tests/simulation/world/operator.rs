@@ -186,6 +186,17 @@ impl World {
             && self.formed.is_empty()
         {
             self.install_again();
+        } else if self.model.record.is_cluster_unknown() {
+            // In doubt, an adoption leaves the choice to the operator.
+            let has_choice = |condition: &&Condition| {
+                let needs_choice = |row: &etcd_conditions::Candidate| {
+                    row.action.is_some() || row.obstacle.as_deref() == Some("unreachable")
+                };
+                condition.candidates.iter().any(needs_choice)
+            };
+            if let Some(outage) = conditions.iter().find(has_choice) {
+                self.follow(outage);
+            }
         }
     }
 
