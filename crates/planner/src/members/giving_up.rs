@@ -92,8 +92,12 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
         release_guard::fate_on_leaving(has_voted || seat.notes().was_used)
     };
     let is_drained = seat.duty.cause() == Some(ReplaceCause::Drain);
-    if let Some(placement) = seat.placement.take() {
+    if let Some(mut placement) = seat.placement.take() {
         seat.generation = seat.generation.next();
+        // Without a cluster, a recovery would wait for this volume.
+        if !draft.record.cluster.is_formed() {
+            placement.keep_host_gone();
+        }
         let is_avoided = draft
             .record
             .avoided

@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{MemberId, PodGeneration, PodIndex, SupersededIdentity, TlsStage};
 
+use super::comparison;
 use super::transition::{self, Input};
-use super::{comparison, fencing};
 use crate::health::quorum;
 use crate::members::peer_url::is_same_address;
 use crate::model::Model;
@@ -231,7 +231,7 @@ pub(super) fn seat_without_volume() -> Seat {
 
 /// Keeps a volume that has no slot, and whose data nobody has saved.
 pub(super) fn retain(record: &mut Record, mut place: PlaceFound, now: Timestamp) {
-    fencing::keep_declaration(&mut place.placement);
+    place.placement.keep_host_gone();
     record.mark_unread(&place.placement.reservation_id);
     record.abandoned.push(AbandonedPlacement {
         fate: Fate::KeepForOperator,

@@ -7,7 +7,7 @@ use etcd_launch::PodIndex;
 use super::rollback;
 use crate::health::{links, quorum, quorum_loss};
 use crate::members::giving_up;
-use crate::model::record::{Lifecycle, Placement, PlacementStage, Seat, SwitchStep};
+use crate::model::record::{Lifecycle, Seat, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Whether an operator has declared the pod's host to be off, with `--fenced` or `agent gone`.
@@ -44,21 +44,11 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
         draft.seat_mut(*pod).launch = None;
     }
     for pod in fenced {
-        if let Some(placement) = &mut draft.seat_mut(pod).placement {
-            keep_declaration(placement);
-        }
         giving_up::abandon_placement(draft, pod, "an operator has fenced it");
     }
     // The declaration was about those hosts, and not about the next ones of these pods.
     if let Some(restore) = &mut draft.record.restore {
         restore.fenced.clear();
-    }
-}
-
-/// A former volume has no notes, so its stage has to say that an operator has declared its host gone.
-pub(super) fn keep_declaration(placement: &mut Placement) {
-    if placement.notes.host_gone {
-        placement.stage = PlacementStage::GivenUp;
     }
 }
 

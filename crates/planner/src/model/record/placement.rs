@@ -135,6 +135,13 @@ pub enum PlacementStage {
 }
 
 impl Placement {
+    /// A former volume has no notes, so its stage has to say that an operator has declared its host gone.
+    pub(crate) fn keep_host_gone(&mut self) {
+        if self.notes.host_gone {
+            self.stage = PlacementStage::GivenUp;
+        }
+    }
+
     /// The size of the volume. A whole disk may be larger than requested.
     pub fn volume_size(&self) -> Megabytes {
         let whole = self.disk.as_ref();
