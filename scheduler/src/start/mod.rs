@@ -231,7 +231,7 @@ async fn run_active(
         .with_observations(observations)
         .with_save_orders(orders_to_save)
         .with_executor_tls(masters::executor_tls(&options)?);
-    event_loop.run(shutdown).await?;
+    Box::pin(event_loop.run(shutdown)).await?;
     // First, because the process may be killed soon.
     let _ = tokio::join!(
         tokio::time::timeout(PAST_WRITTEN_WITHIN, past.end()),

@@ -238,6 +238,20 @@ fn a_pods_volume_of_the_later_cluster_gets_its_first_slot() {
     );
 }
 
+/// The pod was being replaced, and either member may be needed for a quorum.
+#[test]
+fn two_volumes_of_one_pod_and_cluster_both_start() {
+    let hosts = Hosts::adopted(&[
+        Host::new(0, OLD, 9),
+        Host::new(1, OLD, 9),
+        Host::new(1, OLD, 9),
+    ]);
+    assert_eq!(
+        (started(&hosts), hosts.second_slot_launches),
+        (vec![0, 1, 2], 1)
+    );
+}
+
 /// Its etcd has no quorum and never answers, so only the executor shows that the host is back.
 #[test]
 fn a_host_that_returns_after_it_was_declared_gone_counts_again() {

@@ -60,7 +60,7 @@ pub(super) fn seat_adopted(draft: &mut Draft<'_>, pod: PodIndex, volume: &Reserv
     if !is_free {
         seat = seat.into_predecessor(now);
     }
-    let slot = seat.name();
+    let slot = if is_free { pod } else { pod.leaving() };
     draft.record.seats.insert(pod, seat);
     complete_peer_url(draft, slot);
     draft.wants_declined_offers = true;
