@@ -174,6 +174,10 @@ fn selected(
     // The SDK names a phase of `recovery` like its step.
     let name = wanted.strip_suffix(":[node]").unwrap_or(wanted);
     let phase = phases.find(|(phase, _)| phase.name == name || phase.id == *wanted);
+    // A volume on an absent agent has no phase, and the planner knows whether its pod has one to release.
+    if phase.is_none() && plan == PlanName::Decommission && selection.step.is_none() {
+        return Ok(PlanPart::phase(plan, PhaseName(wanted.clone())));
+    }
     let (phase, steps) = phase.ok_or_else(|| Refused::not_found("Phase", wanted))?;
     let pod_of = |wanted: &String| {
         let mut steps = phase.steps.iter().zip(&steps.steps);

@@ -150,8 +150,12 @@ async fn the_newer_data_of_fenced_hosts_outlasts_a_reseed() {
 
         if agents == 5 {
             site.shell.healthy(3);
+            site.shell.wait_for(
+                "dcos-etcd plan resume decommission etcd-2 && echo accepted",
+                |answer| answer.contains("accepted"),
+            );
             site.set_power(&FENCED, true);
-            site.wait_for_conditions(Code::VolumeUnread, 2).await;
+            site.wait_for_conditions(Code::VolumeUnread, 1).await;
             let save = include_str!("../../../docs/operations/replace.md")
                 .lines()
                 .find(|line| {
@@ -159,7 +163,7 @@ async fn the_newer_data_of_fenced_hosts_outlasts_a_reseed() {
                 })
                 .unwrap();
             site.shell.run(save);
-            site.wait_for_conditions(Code::VolumeUnread, 1).await;
+            site.wait_for_conditions(Code::VolumeUnread, 0).await;
             site.shell
                 .wait_for(&format!("{GET_FROM_LAST_BACKUP} /newest"), |value| {
                     value.contains("wednesday")

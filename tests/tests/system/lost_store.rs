@@ -112,6 +112,31 @@ async fn most_hosts_are_lost_with_it() {
     assert_eq!(value.as_deref(), Some("the loss"));
 }
 
+#[tokio::test]
+async fn most_hosts_are_lost_and_the_last_volume_is_used() {
+    let mut service = Service::deployed().await.unwrap();
+    let before = service.status().await.unwrap();
+    etcd::put(&before, "before", "the loss").await.unwrap();
+    lose(&mut service, &before, &hosts(&before)[1..]).await;
+    for _ in 0..2 {
+        service.cluster.add_agent().unwrap();
+    }
+    service.start_scheduler(None).unwrap();
+    let shell = crate::shell::Shell::for_service(&service, "");
+    for command in ["plan start recovery", "reseed etcd-0"] {
+        let advice = format!("`{command}`");
+        shell.wait_for("dcos-etcd status --json", |status| status.contains(&advice));
+        let consent = if command.starts_with("reseed") {
+            "--yes"
+        } else {
+            ""
+        };
+        shell.run(&format!("dcos-etcd {command} {consent}"));
+    }
+    let value = etcd::get(&shell.healthy(3), "before").await.unwrap();
+    assert_eq!(value.as_deref(), Some("the loss"));
+}
+
 /// The operator has seen what is left, and says that a new cluster may begin.
 #[tokio::test]
 async fn a_new_cluster_takes_the_place_of_what_was_shown() {

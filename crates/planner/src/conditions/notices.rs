@@ -167,7 +167,7 @@ fn volumes(model: &Model) -> Vec<Condition> {
             } else if old.absent_since.is_some() {
                 "The agent no longer offers the volume."
             } else if is_protected && old.fate == Fate::GiveBack {
-                "The volume may have data from before a restore, and is kept until that is saved or you release it."
+                "The volume may have data from before a restore, and is kept until that is saved or you release it by naming its pod in the plan decommission."
             } else if is_protected {
                 "The volume may have data that is in no backup, and is kept."
             } else if old.fate == Fate::GiveBack {
