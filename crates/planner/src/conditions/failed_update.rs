@@ -35,11 +35,17 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
         Action::CancelUpdate
     );
     let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);
-    Some(condition.with([
-        Remedy::new(cancel, [Action::CancelUpdate]),
-        Remedy::command(
-            "If you correct the cause on the agents, try again with",
-            retry,
+    let retry = Remedy::command(
+        "If you correct the cause on the agents, try again with",
+        retry,
+    );
+    // A pod that leaves has no step to restart.
+    let retry = model.target.wants(pod).then_some(retry);
+    Some(
+        condition.with(
+            [Remedy::new(cancel, [Action::CancelUpdate])]
+                .into_iter()
+                .chain(retry),
         ),
-    ]))
+    )
 }

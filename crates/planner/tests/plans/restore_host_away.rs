@@ -272,7 +272,12 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
 /// A member may take writes between its last answer and its stop.
 #[test]
 fn a_rollback_starts_from_the_longest_reported_log() {
-    for (ends, newest) in [([13, 12, 11], 0), ([11, 13, 12], 1), ([11, 12, 13], 2)] {
+    for (ends, newest, was_silent) in [
+        ([13, 12, 11], 0, false),
+        ([11, 13, 12], 1, false),
+        ([11, 12, 13], 2, false),
+        ([13, 12, 11], 0, true),
+    ] {
         let mut run = Run::restoring(5000 * MB, |_| {});
         drop(run.decides());
         (0..3).for_each(|pod| run.ends(pod));
@@ -280,6 +285,10 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         let offers = (0..3).map(|pod| offer_of_place(PodIndex(pod), NOW));
         run.model.apply(Event::Offers(offers.collect()), NOW);
         drop(run.decides());
+        if was_silent {
+            let sources = &mut run.model.record.restore.as_mut().unwrap().before;
+            sources.retain(|source| !matches!(source, RestoreSource::Member { pod, .. } if pod.0 == newest));
+        }
         for (pod, index) in (0..).zip(ends) {
             run.keeps(pod, (2, index));
         }

@@ -117,8 +117,8 @@ pub(crate) fn rank_sources(model: &mut Model) {
             .position?;
         Some((end.term, end.index))
     };
-    let (mut reported, unreported): (Vec<_>, Vec<_>) = restore
-        .before
+    let sources = [restore.before.clone(), late_sources(&model.record, restore)].concat();
+    let (mut reported, unreported): (Vec<_>, Vec<_>) = sources
         .iter()
         .cloned()
         .partition(|source| end_of(source).is_some());
@@ -137,11 +137,45 @@ pub(crate) fn rank_sources(model: &mut Model) {
             Some(_) => newest.next(),
             None => Some(source.clone()),
         };
-        restore.before.iter().filter_map(in_turn).collect()
+        sources.iter().filter_map(in_turn).collect()
     };
     if let Some(restore) = &mut model.record.restore {
         restore.before = ranked;
     }
+}
+
+/// The voters that were silent at the stop, and whose executors have since reported an intact copy.
+fn late_sources(record: &Record, restore: &Restore) -> Vec<RestoreSource> {
+    let mut sources = Vec::new();
+    for entry in &record.replaced {
+        if restore
+            .before
+            .iter()
+            .all(|source| cluster_of(source) != Some(entry.cluster_id))
+        {
+            continue;
+        }
+        for copy in entry
+            .copies
+            .iter()
+            .filter(|copy| copy.is_voter && !copy.is_corrupt)
+        {
+            let kept = entry
+                .kept(copy)
+                .filter(|kept| !kept.lacks_wal && kept.log_end.index >= copy.reached);
+            let mut pods = record.seats.names();
+            let pod = pods
+                .find(|pod| record.reservation_of(*pod) == Some(&copy.reservation_id));
+            if let Some((pod, kept)) = pod.zip(kept) {
+                sources.push(RestoreSource::Member {
+                    pod,
+                    identity: kept.owner,
+                });
+            }
+        }
+    }
+    sources.retain(|source| !restore.before.contains(source));
+    sources
 }
 
 fn cluster_of(source: &RestoreSource) -> Option<ClusterId> {
