@@ -821,6 +821,7 @@ impl World {
 
     pub(crate) fn crash(&mut self) {
         self.note(|| "scheduler crashes".into());
+        self.forget_unstored_reports();
         self.model = Model::new(
             self.model.target_id.clone(),
             self.model.target.clone(),

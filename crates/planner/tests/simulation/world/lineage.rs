@@ -234,6 +234,14 @@ impl World {
             .any(|placement| placement.notes.host_gone)
     }
 
+    /// A scheduler that crashes loses the reports that it has not stored.
+    pub(super) fn forget_unstored_reports(&mut self) {
+        let copies = || self.stored.replaced.iter().flat_map(|entry| &entry.copies);
+        self.lineage.reported.retain(|member, end| {
+            copies().any(|copy| copy.found == Some((*member, *end)))
+        });
+    }
+
     /// Checks what the next stored state decides: the source of a rollback, and the agent of a learner.
     pub(super) fn check_choices(&mut self, next: &Record) -> Result<(), String> {
         for (pod, seat) in next.seats.iter() {
