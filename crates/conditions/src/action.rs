@@ -51,6 +51,8 @@ pub enum Report {
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "each variant documents its fields")]
+// serde needs `Unknown` last, and the discriminant that it was released with has to stay.
+#[repr(u8)]
 pub enum Action {
     /// `pod restart`
     RestartPod { pod: Pod },
@@ -128,10 +130,10 @@ pub enum Action {
     /// Adds a Mesos agent.
     AddAgent,
     /// `backup create --retained`
-    SaveVolume { pod: Pod },
+    SaveVolume { pod: Pod } = 33,
     /// One of another release.
     #[serde(other)]
-    Unknown,
+    Unknown = 32,
 }
 
 /// How an action is typed.
