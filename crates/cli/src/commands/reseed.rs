@@ -1,4 +1,4 @@
-//! `reseed`: the cluster begins anew with the data of one pod.
+//! `reseed`: bootstraps a new cluster from the data of one pod.
 
 use etcd_api::asks::{Given, arg};
 use etcd_api::backups::RESTORE_IMPACT;

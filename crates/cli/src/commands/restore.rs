@@ -1,4 +1,4 @@
-//! `restore`: the cluster begins anew with the data of a backup.
+//! `restore`: bootstraps a new cluster from a backup.
 
 use std::time::Instant;
 

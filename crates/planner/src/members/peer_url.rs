@@ -5,8 +5,8 @@
 //! scheme as soon as it is back.
 //!
 //! A host can return with another address. If only some members have moved, they still reach the others, and
-//! etcd's member list is changed. If all have moved, no member reaches another, and an operator has to begin
-//! anew with the newest data (`changes/lifecycle/reseed.rs`).
+//! etcd's member list is changed. If all have moved, no member reaches another, and an operator has to reseed
+//! from the newest data (`changes/lifecycle/reseed.rs`).
 
 use etcd_launch::PodIndex;
 

@@ -156,7 +156,7 @@ impl Hosts {
         adopted
     }
 
-    /// These hosts belong to a service whose members the test looks after.
+    /// Adds stand-in hosts to a service that has its state. The caller drives the service's running members.
     pub(super) fn beside(run: Run, hosts: BTreeMap<u16, Host>) -> Self {
         Hosts {
             run,

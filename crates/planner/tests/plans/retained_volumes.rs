@@ -15,7 +15,7 @@ use super::{NOW, pod};
 const POD: PodIndex = PodIndex(1);
 const EARLIER: u64 = 7;
 
-/// These volumes of etcd-1 are retained and unread, on the agents from 5 on.
+/// A healthy service in which etcd-1 has the given retained, unread volumes, on agents 5, 6 and so on.
 fn retaining(volumes: &[Host]) -> Hosts {
     let mut run = Run::new(|_| {});
     let members = (0..3).map(|pod| (pod, Host::new(pod, 1, 11)));

@@ -15,8 +15,8 @@ use crate::model::record::{Initiator, Record, Seat, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
-/// Lets the cluster begin anew with the newest data that is left, where operators allow it. Most members must have
-/// lost their data for good, and the one that is left must have stood still all that time.
+/// Requests a recovery from the newest remaining data, if `service.reseed_after` allows it. Most members must have
+/// permanently lost their data, and the survivor's log must not have grown during that wait.
 pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
     let Some(delay) = model.target.reseed_after_ms.map(Duration::from_millis) else {

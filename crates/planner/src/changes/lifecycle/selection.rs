@@ -105,7 +105,7 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         found,
         pod: volume.pod.successor(),
     });
-    // A cluster is selected for good, so a minority that cannot serve must not take the place of a later majority.
+    // The selection is final. A minority cannot serve, and selecting it would shut out a majority that returns later.
     if selected.is_none() && !is_majority(model, ranking, &volumes, size) {
         return Selection::Doubt(held_back.unwrap_or(Doubt::Minority { found }));
     }
