@@ -288,7 +288,7 @@ pub(crate) fn record_report(model: &mut Model, mut report: VolumeReport) {
 
     let volume = volume.clone();
     if model.inventory.to_save.contains(&volume) {
-        saving::note_retained(&mut model.record, &volume, &kept);
+        retained::note_retained(&mut model.record, &volume, &kept);
     }
 }
 

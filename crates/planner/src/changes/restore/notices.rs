@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 
-use super::saving::{is_only_retained, to_be_saved};
+use super::retained::is_only_retained;
+use super::saving::to_be_saved;
 use crate::model::Model;
 use crate::model::record::{Record, ReplacedData};
 use crate::model::time::Timestamp;

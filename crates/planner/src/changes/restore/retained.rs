@@ -5,11 +5,15 @@
 //! command again.
 
 use etcd_launch::PodIndex;
+use etcd_launch::volume_jobs::KeptData;
 
 use crate::copies::{READ_WITHIN, READER_ATTEMPTS};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
-use crate::model::record::{AbandonedPlacement, Failures, Fate, Record, ReplacedData};
+use crate::model::record::{
+    AbandonedPlacement, Clearance, DataCopy, Failures, Fate, LedgerInput, PlacementStage,
+    Record, ReplacedData,
+};
 
 /// Why the retained volumes of a pod are not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +91,40 @@ pub(crate) fn validate(
     Ok(volumes
         .map(|placement| (placement.reservation_id.clone(), placement.hostname.clone()))
         .collect())
+}
+
+/// Takes in what a reader has found on a retained volume that an operator wants saved.
+pub(crate) fn note_retained(
+    record: &mut Record,
+    volume: &ReservationId,
+    kept: &[KeptData],
+) {
+    record.clear_unread(volume, Clearance::Reported);
+    // An operator may have declared its host gone.
+    for former in &mut record.abandoned {
+        if former.placement.reservation_id == *volume {
+            former.placement.stage = PlacementStage::Confirmed;
+        }
+    }
+    for cluster_id in kept.iter().map(|copy| copy.owner.cluster_id) {
+        if record
+            .replaced
+            .iter()
+            .all(|data| data.cluster_id != cluster_id)
+        {
+            record
+                .replaced
+                .insert(0, ReplacedData::new(cluster_id, 1, Vec::new()));
+        }
+    }
+    record.step_entries(|_| true, LedgerInput::Reported(volume, kept));
+}
+
+/// Whether all that is left to save of this data is on volumes that `backup create --retained` has named.
+pub(super) fn is_only_retained(model: &Model, data: &ReplacedData) -> bool {
+    let is_requested =
+        |copy: &DataCopy| model.inventory.to_save.contains(&copy.reservation_id);
+    data.uncovered().next().is_some() && data.uncovered().all(is_requested)
 }
 
 /// Ends the requests whose volumes are saved, no longer retained, or cannot be saved now.

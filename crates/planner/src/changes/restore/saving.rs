@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::{Export, JobState, KeptData, Release};
 use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
-use super::{jobs, preview};
+use super::{jobs, preview, retained};
 use crate::copies;
 use crate::health::{alarms, links, quorum};
 use crate::model::Model;
@@ -223,33 +223,6 @@ pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
         }
     }
     record.step_entries(|_| true, LedgerInput::Reported(&id, kept));
-}
-
-/// Takes in what a reader has found on a retained volume that an operator wants saved.
-pub(crate) fn note_retained(
-    record: &mut Record,
-    volume: &ReservationId,
-    kept: &[KeptData],
-) {
-    record.clear_unread(volume, Clearance::Reported);
-    // An operator may have declared its host gone.
-    for former in &mut record.abandoned {
-        if former.placement.reservation_id == *volume {
-            former.placement.stage = PlacementStage::Confirmed;
-        }
-    }
-    for cluster_id in kept.iter().map(|copy| copy.owner.cluster_id) {
-        if record
-            .replaced
-            .iter()
-            .all(|data| data.cluster_id != cluster_id)
-        {
-            record
-                .replaced
-                .insert(0, ReplacedData::new(cluster_id, 1, Vec::new()));
-        }
-    }
-    record.step_entries(|_| true, LedgerInput::Reported(volume, kept));
 }
 
 /// Takes in how an upload has ended. One that was given up releases nothing: newer copies may have turned up.
@@ -601,7 +574,7 @@ pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
 pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> {
     let record = &model.record;
     let data = to_be_saved(record)
-        .filter(|it| it.failures.in_a_row == 0 && !is_only_retained(model, it))
+        .filter(|it| it.failures.in_a_row == 0 && !retained::is_only_retained(model, it))
         .last()?;
     let upload = data.upload.as_ref();
     let uploader = upload.and_then(|it| Some((pod_with(record, &it.from)?, it)));
@@ -621,13 +594,6 @@ pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> 
         "saving the data from before the restore: {progress}"
     );
     Some((pod.unwrap_or(PodIndex(0)), reason))
-}
-
-/// Whether all that is left to save of this data is on volumes that `backup create --retained` has named.
-pub(super) fn is_only_retained(model: &Model, data: &ReplacedData) -> bool {
-    let is_requested =
-        |copy: &DataCopy| model.inventory.to_save.contains(&copy.reservation_id);
-    data.uncovered().next().is_some() && data.uncovered().all(is_requested)
 }
 
 /// Unsaved data, but for that from which a reseed is just starting.
