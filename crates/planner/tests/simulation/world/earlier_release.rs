@@ -61,22 +61,37 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         };
         let agent = reserve(&mut world, seat.pod, &placement, disk);
         if let Some(launch) = seat.running() {
-            let task = Task {
-                since: launch.issued,
+            let task = task(
+                launch,
                 agent,
                 placement,
-                spec: sample.tasks[&launch.task_id].clone(),
-                label: None,
-                version: FIRST_ETCD,
-                phase: TaskPhase::Preparing(0),
-                crashes: 0,
-                told_unreachable: false,
-                seen_log: None,
-            };
+                sample.tasks[&launch.task_id].clone(),
+            );
             world.tasks.insert(launch.task_id.clone(), task);
         }
     }
     world
+}
+
+/// The task of a stored launch. Earlier releases set no cluster label.
+pub(super) fn task(
+    launch: &etcd_planner::record::Launch,
+    agent: usize,
+    placement: Placement,
+    spec: LaunchSpec,
+) -> Task {
+    Task {
+        since: launch.issued,
+        agent,
+        placement,
+        spec,
+        label: None,
+        version: FIRST_ETCD,
+        phase: TaskPhase::Preparing(0),
+        crashes: 0,
+        told_unreachable: false,
+        seen_log: None,
+    }
 }
 
 pub(super) fn reserve(

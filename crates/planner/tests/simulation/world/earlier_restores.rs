@@ -9,8 +9,8 @@ use etcd_planner::offer::{ReservationId, TaskId};
 use etcd_planner::{Model, Record, Target, Timestamp};
 use serde::Deserialize;
 
-use super::earlier_release::reserve;
-use super::{FIRST_ETCD, Faults, Service, Task, TaskPhase, World};
+use super::earlier_release::{reserve, task};
+use super::{FIRST_ETCD, Faults, Service, World};
 use crate::etcd::{Disk, Member, Wal};
 
 const SAMPLES: &str = include_str!("../../samples/restores-of-40f0a964.jsonl");
@@ -115,18 +115,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         let Some(spec) = sample.tasks.get(&launch.task_id) else {
             continue;
         };
-        let task = Task {
-            since: launch.issued,
-            agent,
-            placement: placement.clone(),
-            spec: spec.clone(),
-            label: None,
-            version: FIRST_ETCD,
-            phase: TaskPhase::Preparing(0),
-            crashes: 0,
-            told_unreachable: false,
-            seen_log: None,
-        };
+        let task = task(launch, agent, placement.clone(), spec.clone());
         world.tasks.insert(launch.task_id.clone(), task);
     }
     world
