@@ -3,6 +3,7 @@
 
 mod adapters;
 mod api;
+mod compat;
 mod controllers;
 pub mod cycle;
 pub mod http;

@@ -3,7 +3,8 @@
 use WaitingKind::{Exceptional, Pending, Queued, Working};
 use etcd_conditions::{Category, Code, Progress};
 
-use crate::doctor::Severity;
+#[expect(deprecated, reason = "their released paths")]
+pub use crate::compat::{DOCTOR_CODES, WAITING_CODES};
 
 /// What a waiting reason means during planned work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ impl WaitingKind {
         WaitingKind::of_code(Code::named(code)).unwrap_or(Exceptional)
     }
 
-    const fn of_code(code: Code) -> Option<Self> {
+    pub(crate) const fn of_code(code: Code) -> Option<Self> {
         match code.category() {
             Category::Waiting(Progress::Working(phase)) => Some(Working(phase)),
             Category::Waiting(Progress::Pending) => Some(Pending),
@@ -34,50 +35,6 @@ impl WaitingKind {
             Category::Health | Category::Notice | Category::Setup => None,
         }
     }
-}
-
-/// The rows that `$row` makes of all codes, as a constant.
-macro_rules! rows {
-    ($row:ident, $type:ty, $empty:expr) => {{
-        const FILLED: ([$type; Code::ALL.len()], usize) = {
-            let (mut rows, mut count, mut index) = ([$empty; Code::ALL.len()], 0, 0);
-            while index < Code::ALL.len() {
-                if let Some(row) = $row(Code::ALL[index]) {
-                    rows[count] = row;
-                    count += 1;
-                }
-                index += 1;
-            }
-            (rows, count)
-        };
-        FILLED.0.split_at(FILLED.1).0
-    }};
-}
-
-/// Each code with its kind and meaning.
-pub const WAITING_CODES: &[(&str, WaitingKind, &str)] =
-    rows!(waiting_row, (&str, WaitingKind, &str), ("", Pending, ""));
-
-/// Each code with its severity, if that is fixed, and its meaning.
-pub const DOCTOR_CODES: &[(&str, Option<Severity>, &str)] =
-    rows!(doctor_row, (&str, Option<Severity>, &str), ("", None, ""));
-
-const fn waiting_row(code: Code) -> Option<(&'static str, WaitingKind, &'static str)> {
-    match WaitingKind::of_code(code) {
-        Some(kind) => Some((code.name(), kind, code.declaration().meaning)),
-        None => None,
-    }
-}
-
-const fn doctor_row(
-    code: Code,
-) -> Option<(&'static str, Option<Severity>, &'static str)> {
-    let severity = match code.declaration().severity {
-        None => None,
-        Some(fixed) if Severity::of(fixed).is_some() => Severity::of(fixed),
-        Some(_) => return None,
-    };
-    Some((code.finding_name(), severity, code.declaration().meaning))
 }
 
 #[cfg(test)]
@@ -134,25 +91,5 @@ mod tests {
         let file = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../../docs/reference/conditions.md");
         expect_test::expect_file![file].assert_eq(&page);
-    }
-
-    #[test]
-    fn released_codes_stay() {
-        let waiting = (
-            "stopping",
-            Working("stopping"),
-            "The member drains and stops",
-        );
-        assert!(WAITING_CODES.contains(&waiting));
-        assert_eq!(WaitingKind::of("of_a_later_release"), Exceptional);
-        let severity = |name| {
-            DOCTOR_CODES
-                .iter()
-                .find(|row| row.0 == name)
-                .map(|row| row.1)
-        };
-        assert_eq!(severity("no_state_store"), Some(Some(Severity::Serious)));
-        assert_eq!(severity("open_api"), Some(None));
-        assert_eq!(severity("stopping"), None);
     }
 }

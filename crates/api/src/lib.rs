@@ -18,6 +18,7 @@ pub mod asks;
 pub mod backup_id;
 pub mod backups;
 pub mod codes;
+mod compat;
 pub mod configurations;
 pub mod debug;
 pub mod diagnostic;

@@ -9,12 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Waiting codes of a service that is not healthy, even if all its pods are.
-pub const RISK_CODES: [&str; 3] = [
-    Code::RISKS[0].name(),
-    Code::RISKS[1].name(),
-    Code::RISKS[2].name(),
-];
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::RISK_CODES;
 
 /// `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -18,12 +18,12 @@
 
 mod channel;
 mod cluster_check;
-mod compaction;
+mod compat;
 pub mod counters;
 pub mod data_dir;
 mod error;
 pub mod external;
-mod holding;
+
 pub mod identity;
 pub mod known_bugs;
 pub mod maintenance;
@@ -38,10 +38,10 @@ pub mod wal_end;
 pub mod watching;
 mod writing;
 
+pub use compat::holding::HOLDS_WRITES;
 pub use data_dir::DataDir;
 pub use error::EtcdError;
 pub use etcd_keys::pages;
-pub use holding::HOLDS_WRITES;
 pub use identity::static_birth;
 pub use known_bugs::{DataBug, known_data_bugs, not_to_be_chosen, update_against_bugs};
 pub use member::{CallLimits, Member, MemberClient, MemberStatus, TlsFiles};

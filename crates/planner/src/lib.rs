@@ -18,6 +18,7 @@ pub mod words;
 mod apply;
 pub mod changes;
 pub mod commands;
+mod compat;
 pub mod conditions;
 mod copies;
 pub mod cycle;

@@ -73,19 +73,7 @@ impl CommandLine {
         load::load(&self.sources())
     }
 
-    /// The same, with the defaults in place of options that are refused. A service that never
-    /// started because of them can be removed so. [`UninstallOptions`](super::UninstallOptions) has superseded it.
-    pub fn load_leniently(&self) -> Result<Loaded, LoadErrors> {
-        let mut sources = self.sources();
-        loop {
-            match load::load(&sources) {
-                Err(errors) if sources.leave_out_refused(&errors) => {}
-                loaded => return loaded,
-            }
-        }
-    }
-
-    pub(super) fn sources(&self) -> Sources {
+    pub(crate) fn sources(&self) -> Sources {
         Sources {
             file: self.options.clone(),
             environment: load::process_environment(),

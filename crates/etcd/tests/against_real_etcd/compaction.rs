@@ -48,6 +48,7 @@ async fn search_snapshot(
     search.finish()
 }
 
+#[expect(deprecated, reason = "released items keep their tests")]
 #[tokio::test]
 async fn a_revision_that_deletes_and_puts_a_key_is_not_compacted_at() {
     use Write::{Delete, Put, ReplaceAll};

@@ -85,6 +85,7 @@ async fn a_copy_names_its_live_data_its_version_and_whether_it_has_users() {
 }
 
 /// Nothing is acknowledged that a later copy does not have.
+#[expect(deprecated, reason = "released items keep their tests")]
 #[tokio::test]
 async fn clients_are_shut_out_between_two_writes() {
     let cluster = TestCluster::start("holding", 3).await;

@@ -12,6 +12,9 @@ use crate::model::record::Record;
 use crate::turn::draft::Draft;
 use crate::words::StopWouldCostQuorum;
 
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::health_without;
+
 /// An older answer is outdated. Members are asked every second or two, so at least five
 /// attempts have failed by then.
 pub(super) const ANSWER_IS_FRESH: Duration = Duration::from_secs(10);
@@ -66,14 +69,6 @@ pub fn voters(record: &Record) -> Vec<PodIndex> {
 /// The number of voters in etcd's member list, including those that were added by hand.
 pub fn voter_count(record: &Record) -> usize {
     voters(record).len() + record.unmanaged_voters().count()
-}
-
-/// The number of healthy voters other than this one that reach each other, and the number of
-/// all voters. A voter that was told to stop, or that is to be paused, may still answer but no
-/// longer counts.
-pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize, usize) {
-    let count = count_without(&assess(model), record, index);
-    (count.serving, count.voters)
 }
 
 /// What every decision about the quorum counts.

@@ -23,6 +23,9 @@ use crate::adapters::members::probing;
 use crate::state::clock;
 use crate::state::published::Published;
 
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::compare_members;
+
 /// Pause between two comparisons while all members are healthy.
 const PAUSE_AT_REST: Duration = Duration::from_secs(600);
 
@@ -37,18 +40,6 @@ const AFTER_A_START: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Compares until the event loop ends.
-pub async fn compare_members(
-    published: watch::Receiver<Arc<Published>>,
-    results: mpsc::Sender<Event>,
-) {
-    compare_members_with(
-        Client::without_store(&published, &results),
-        published,
-        results,
-    )
-    .await;
-}
-
 pub(crate) async fn compare_members_with(
     client: Client,
     published: watch::Receiver<Arc<Published>>,

@@ -12,6 +12,9 @@ use crate::adapters::secrets;
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
 
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::watch_password;
+
 impl Client {
     /// All users but `root`, each with whether it may do anything. `None` if no healthy member tells.
     pub(crate) async fn users(
@@ -24,13 +27,7 @@ impl Client {
 }
 
 /// Tells the event loop of each new password until the loop ends. Other places than files are
-/// read once: they may count requests. Also reads back what etcd has.
-pub async fn watch_password(published: PublishedReceiver, results: mpsc::Sender<Event>) {
-    let client = Client::without_store(&published, &results);
-    watch_password_with(client, published, results).await;
-}
-
-/// The same. A retired password is neither set nor compared.
+/// read once: they may count requests. Also reads back what etcd has. A retired password is neither set nor compared.
 pub(crate) async fn watch_password_with(
     client: Client,
     published: PublishedReceiver,

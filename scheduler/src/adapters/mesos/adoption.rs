@@ -28,6 +28,9 @@ use crate::adapters::mesos::witness::{NoWitness, Witness};
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
 
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::look_and_subscribe;
+
 /// Members and masters may come back at any time.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -86,16 +89,6 @@ enum NoStart {
     LoopEnded,
     /// The master refuses the service for good.
     Refused(SubscriptionError),
-}
-
-/// Looks for an earlier service, and subscribes then.
-pub fn look_and_subscribe<E: std::fmt::Display + Send>(
-    looker: Looker,
-    subscribe: impl FnOnce(&Record) -> Result<mpsc::Receiver<SessionEvent>, E>
-    + Send
-    + 'static,
-) -> mpsc::Receiver<SessionEvent> {
-    look_and_subscribe_after(watch::channel(LostState::NotRestored).1, looker, subscribe)
 }
 
 pub(crate) fn look_and_subscribe_after<E: std::fmt::Display + Send>(

@@ -21,6 +21,9 @@ use crate::state::clock;
 use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
 
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::ask_for_agents;
+
 /// Pause between two questions, for each agent: the answer of a large cluster has
 /// megabytes.
 const FOR_EACH_AGENT: Duration = Duration::from_millis(30);
@@ -93,18 +96,6 @@ impl ListAge {
             _ = age.wait_for(|age| *age == Age::Awaited) => {}
         }
     }
-}
-
-/// Asks until the event loop ends.
-pub async fn ask_for_agents(
-    master: OperatorClient,
-    service: String,
-    age: ListAge,
-    published: PublishedReceiver,
-    results: mpsc::Sender<Event>,
-) {
-    let observer = Observer::Events(results.clone());
-    watch_agents(master, service, age, published, results, observer).await;
 }
 
 /// Asks until the event loop ends. After an adoption, `observer` also gets the service's reservations, since those on

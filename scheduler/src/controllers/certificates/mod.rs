@@ -68,13 +68,15 @@ use dcos::DcosAuthority;
 use given::Given;
 use sealing::Sealing;
 
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::watch;
 pub use given::judge_given;
 pub(crate) use key_file::Key;
 pub use requests::{NoCertificates, Refusals, Wanted};
 pub(crate) use sealing::KEY_FILE;
 pub(crate) use sealing::validate_key;
 pub(crate) use transfer::provided_keys;
-pub use watching::watch;
+
 pub(crate) use watching::watch_with;
 
 /// For the scheduler's own calls to etcd: the authorities, its certificate, and its key.

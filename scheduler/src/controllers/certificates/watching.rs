@@ -50,15 +50,6 @@ pub(super) struct Ports {
 }
 
 /// Looks at all members until the event loop ends. Also renews the scheduler's own certificate.
-pub async fn watch(
-    certificates: Arc<Certificates>,
-    published: PublishedReceiver,
-    results: mpsc::Sender<Event>,
-) {
-    let client = Client::without_store(&published, &results);
-    watch_with(client, certificates, published, results).await;
-}
-
 pub(crate) async fn watch_with(
     client: Client,
     certificates: Arc<Certificates>,

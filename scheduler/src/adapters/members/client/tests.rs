@@ -268,6 +268,7 @@ async fn root_does_not_log_in_where_that_can_crash_a_member() {
     }
 }
 
+#[expect(deprecated, reason = "released items keep their tests")]
 #[tokio::test]
 async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -156,6 +156,7 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
         had_authorities: false,
     };
     let (subscribed, mut has_subscribed) = watch::channel(false);
+    #[expect(deprecated, reason = "released items keep their tests")]
     let _session = look_and_subscribe(looker, move |_| {
         subscribed.send_replace(true);
         Ok::<_, String>(mpsc::channel(1).1)

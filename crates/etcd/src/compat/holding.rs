@@ -19,6 +19,9 @@ impl MemberClient {
     /// # Errors
     ///
     /// [`EtcdError::NoQuorum`]; see [`EtcdError::may_have_happened`].
+    #[deprecated(
+        note = "a restore saves the current data after the members have stopped"
+    )]
     pub async fn hold_writes(&self) -> Result<i64, EtcdError> {
         let mut maintenance = self.client.maintenance_client();
         let mut options = AlarmOptions::new();

@@ -26,6 +26,7 @@ impl MemberClient {
     ///
     /// [`EtcdError::Compacted`] if nothing is left to compact. [`EtcdError::Other`] if no revision near
     /// `wanted` is safe.
+    #[deprecated(note = "use `etcd_keys::compaction` on a snapshot")]
     pub async fn safe_compaction_revision(
         &self,
         wanted: i64,
