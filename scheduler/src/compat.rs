@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
+use etcd_admin::TlsFiles;
 use etcd_config::load::{self, LoadErrors, Loaded};
+use etcd_config::{EtcdOptions, Options, Refusal};
 use etcd_planner::{Event, Record};
 use mesos_v1::{OperatorClient, SessionEvent};
 use tokio::sync::{mpsc, watch};
@@ -11,13 +13,21 @@ use tokio::sync::{mpsc, watch};
 use crate::adapters::members::client::Client;
 use crate::adapters::members::hashing::compare_members_with;
 use crate::adapters::members::probing::probe_members_with;
+use crate::adapters::members::tls::{MemberTls, PROCESS_FILES};
 use crate::adapters::members::users::watch_password_with;
 use crate::adapters::mesos::adoption::{Looker, LostState, look_and_subscribe_after};
 use crate::adapters::mesos::agents::{ListAge, watch_agents};
-use crate::controllers::certificates::{Certificates, watch_with};
+use crate::adapters::secrets::{PROCESS_ACCOUNT, SecretReader, Unusable};
+use crate::adapters::service_account::ServiceAccount;
+use crate::adapters::store::Store;
+use crate::controllers::certificates::{
+    Certificates, client_files, validate_given, watch_with,
+};
+use crate::controllers::options::brought;
 use crate::start::command_line::CommandLine;
 use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
+use crate::told::history::History;
 
 /// Probes until the loop is gone.
 #[deprecated(
@@ -95,7 +105,12 @@ pub fn look_and_subscribe<E: std::fmt::Display + Send>(
     + Send
     + 'static,
 ) -> mpsc::Receiver<SessionEvent> {
-    look_and_subscribe_after(watch::channel(LostState::NotRestored).1, looker, subscribe)
+    look_and_subscribe_after(
+        watch::channel(LostState::NotRestored).1,
+        Client::default(),
+        looker,
+        subscribe,
+    )
 }
 
 impl CommandLine {
@@ -111,4 +126,85 @@ impl CommandLine {
             }
         }
     }
+}
+
+impl Certificates {
+    /// Reads and writes nothing yet. DC/OS signs for an account if there is one. The first call also decides with
+    /// which files this process calls members.
+    #[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+    #[must_use]
+    pub fn new(
+        store: Arc<Store>,
+        options: &Options,
+        dcos: Option<ServiceAccount>,
+    ) -> Self {
+        let _ = PROCESS_FILES.set(client_files(options));
+        Certificates::with_secrets(store, options, dcos, SecretReader::default())
+    }
+}
+
+/// What the scheduler needs to call this member.
+#[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+pub fn for_url(url: &str) -> Option<&'static TlsFiles> {
+    PROCESS_FILES.get().filter(|_| url.starts_with("https://"))
+}
+
+impl History {
+    /// Takes samples for as long as the event loop runs.
+    #[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+    pub async fn keep(self: Arc<Self>, published: PublishedReceiver) {
+        self.record(published, MemberTls::default()).await;
+    }
+}
+
+/// From now on, this account reads secrets of DC/OS.
+#[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+pub fn ask_as(account: ServiceAccount) {
+    let _ = PROCESS_ACCOUNT.set(account);
+}
+
+/// Reads a file, a URL or `secret:PATH`. Keys for the encryption count byte by byte.
+///
+/// # Errors
+///
+/// Why it cannot be read. The URL may have a password, so it is not repeated.
+#[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+pub async fn read(place: &str) -> Result<Vec<u8>, String> {
+    SecretReader::default().read(place).await
+}
+
+/// Reads text that people wrote, with any program: see [`etcd_config::text_file`].
+///
+/// # Errors
+///
+/// Why it cannot be read. Nothing of the text is repeated.
+#[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+pub async fn read_text(place: &str) -> Result<String, String> {
+    SecretReader::default().read_text(place).await
+}
+
+/// The password of etcd's user `root`, if there is one.
+///
+/// # Errors
+///
+/// Why it cannot be read.
+#[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+pub async fn root_password(place: Option<&str>) -> Result<Option<String>, Unusable> {
+    SecretReader::default().root_password(place).await
+}
+
+/// Whether members can use the certificates that these options name.
+///
+/// # Errors
+///
+/// What is wrong, and what would be right.
+#[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+pub async fn judge_given(etcd: &EtcdOptions) -> Result<(), Unusable> {
+    validate_given(etcd, &SecretReader::default()).await
+}
+
+/// The certificates, keys and passwords that members could not use.
+#[deprecated(note = "it relies on state of the whole process; use `start::run`")]
+pub async fn judge(options: &Options) -> Vec<Refusal> {
+    brought::validate(options, &SecretReader::default()).await
 }

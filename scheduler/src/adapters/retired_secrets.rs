@@ -4,15 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use sha2::{Digest, Sha256};
 
 /// People choose passwords, so guesses must be slow.
 pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).unwrap();
-
-static PUBLISHED: RwLock<Option<RetiredSecrets>> = RwLock::new(None);
 
 /// Digests with one key.
 #[derive(Debug)]
@@ -23,10 +21,6 @@ pub(crate) struct RetiredSecrets {
 }
 
 impl RetiredSecrets {
-    pub(crate) fn publish(self) {
-        *PUBLISHED.write().unwrap_or_else(PoisonError::into_inner) = Some(self);
-    }
-
     pub(crate) fn has_token(&self, token: TokenId) -> bool {
         self.tokens.contains(&token.digest(&self.key))
     }
@@ -41,12 +35,29 @@ impl RetiredSecrets {
     }
 }
 
-fn is_published(has: impl FnOnce(&RetiredSecrets) -> bool) -> bool {
-    PUBLISHED
-        .read()
-        .unwrap_or_else(PoisonError::into_inner)
-        .as_ref()
-        .is_some_and(has)
+/// The current [`RetiredSecrets`]. The secret watcher writes them, and the API and the member client read them through
+/// clones of this handle.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RevokedSecrets(Arc<RwLock<Option<RetiredSecrets>>>);
+
+impl RevokedSecrets {
+    pub(crate) fn replace(&self, secrets: RetiredSecrets) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(secrets);
+    }
+
+    pub(crate) fn has_token(&self, token: TokenId) -> bool {
+        self.contains(|secrets| secrets.has_token(token))
+    }
+
+    /// `source` is the value of `etcd.root_password`. Only a file can differ between the schedulers.
+    pub(crate) fn has_password(&self, source: &str, password: &str) -> bool {
+        source.starts_with('/') && self.contains(|secrets| secrets.has_password(password))
+    }
+
+    fn contains(&self, has: impl FnOnce(&RetiredSecrets) -> bool) -> bool {
+        let secrets = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        secrets.as_ref().is_some_and(has)
+    }
 }
 
 /// A token with its scope, however its line is written and whoever it names.
@@ -63,15 +74,6 @@ impl TokenId {
     pub(crate) fn digest(self, key: &str) -> String {
         digest(&self.0, key, NonZeroU32::MIN)
     }
-
-    pub(crate) fn is_retired(self) -> bool {
-        is_published(|retired| retired.has_token(self))
-    }
-}
-
-/// `source` is the value of `etcd.root_password`. Only a file can differ between the schedulers.
-pub(crate) fn is_password_retired(source: &str, password: &str) -> bool {
-    source.starts_with('/') && is_published(|retired| retired.has_password(password))
 }
 
 pub(crate) fn digest(secret: &[u8], key: &str, iterations: NonZeroU32) -> String {

@@ -2,15 +2,18 @@
 //! secret store of DC/OS Enterprise.
 
 use std::fmt::Display;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_config::text_file;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use tokio::time::timeout;
 
-use crate::adapters::retired_secrets::is_password_retired;
+use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::service_account::ServiceAccount;
+
+#[expect(deprecated, reason = "their released paths")]
+pub use crate::compat::{ask_as, read, read_text, root_password};
 
 const FETCHED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -43,69 +46,95 @@ impl Unusable {
     }
 }
 
-/// The password of etcd's user `root`, if there is one.
-///
-/// # Errors
-///
-/// Why it cannot be read.
-pub async fn root_password(place: Option<&str>) -> Result<Option<String>, Unusable> {
-    let Some(place) = place else {
-        return Ok(None);
-    };
-    let text = read_text(place).await;
-    let text = text.map_err(|why| Unusable::new("etcd.root_password", place, why))?;
-    Ok(Some(text.trim().to_owned()))
+/// Only the released `ask_as` sets it, for the released functions that cannot be given an account.
+pub(crate) static PROCESS_ACCOUNT: OnceLock<ServiceAccount> = OnceLock::new();
+
+/// Who reads the secret store of DC/OS.
+#[derive(Clone, Default)]
+enum Account {
+    /// [`PROCESS_ACCOUNT`].
+    #[default]
+    OfProcess,
+    Given(Arc<ServiceAccount>),
+    None,
 }
 
-/// The same, unless it is retired. `root` then keeps its current password.
-pub(crate) async fn root_password_to_set(
-    source: Option<&str>,
-) -> Result<Option<String>, Unusable> {
-    let password = root_password(source).await?;
-    Ok(password
-        .filter(|password| !is_password_retired(source.unwrap_or_default(), password)))
+/// Reads what an option names: a file, a URL or `secret:PATH`.
+#[derive(Clone, Default)]
+pub(crate) struct SecretReader {
+    account: Account,
+    pub(crate) revoked: RevokedSecrets,
 }
 
-/// The account that may read secrets of DC/OS.
-static ACCOUNT: OnceLock<ServiceAccount> = OnceLock::new();
-
-/// From now on, this account reads secrets of DC/OS.
-pub fn ask_as(account: ServiceAccount) {
-    let _ = ACCOUNT.set(account);
-}
-
-/// Reads text that people wrote, with any program: see [`text_file`].
-///
-/// # Errors
-///
-/// Why it cannot be read. Nothing of the text is repeated.
-pub async fn read_text(place: &str) -> Result<String, String> {
-    let bytes = read(place).await?;
-    text_file::decode(&bytes).map_err(|why| why.to_string())
-}
-
-/// Reads a file, a URL or `secret:PATH`. Keys for the encryption count byte by byte.
-///
-/// # Errors
-///
-/// Why it cannot be read. The URL may have a password, so it is not repeated.
-pub async fn read(place: &str) -> Result<Vec<u8>, String> {
-    if let Some(path) = place.strip_prefix(IN_DCOS) {
-        let account = ACCOUNT
-            .get()
-            .ok_or("secrets of DC/OS need service.service_account_secret")?;
-        let asked = timeout(FETCHED_WITHIN, ask_dcos(account, path)).await;
-        return asked.unwrap_or_else(|_| Err("no answer from DC/OS".to_owned()));
+impl SecretReader {
+    pub(crate) fn new(account: Option<ServiceAccount>, revoked: RevokedSecrets) -> Self {
+        let account = match account {
+            Some(account) => Account::Given(Arc::new(account)),
+            None => Account::None,
+        };
+        SecretReader { account, revoked }
     }
-    if !URLS.iter().any(|it| place.starts_with(it)) {
-        return tokio::fs::read(place).await.map_err(|why| why.to_string());
+
+    /// Reads only files and URLs, as a standby and `init` do.
+    pub(crate) fn without_account() -> Self {
+        SecretReader::new(None, RevokedSecrets::default())
     }
-    let text = get(place)
-        .await
-        .map_err(|why| why.without_url().to_string())?;
-    match text.trim_ascii_start().starts_with(b"<") {
-        true => Err("the answer is a web page".to_owned()),
-        false => Ok(text),
+
+    /// The password of etcd's user `root`, if there is one.
+    pub(crate) async fn root_password(
+        &self,
+        place: Option<&str>,
+    ) -> Result<Option<String>, Unusable> {
+        let Some(place) = place else {
+            return Ok(None);
+        };
+        let text = self.read_text(place).await;
+        let text = text.map_err(|why| Unusable::new("etcd.root_password", place, why))?;
+        Ok(Some(text.trim().to_owned()))
+    }
+
+    /// The password of `root`, unless it is revoked. `root` then keeps its current password.
+    pub(crate) async fn root_password_to_set(
+        &self,
+        source: Option<&str>,
+    ) -> Result<Option<String>, Unusable> {
+        let password = self.root_password(source).await?;
+        Ok(password.filter(|password| {
+            !self
+                .revoked
+                .has_password(source.unwrap_or_default(), password)
+        }))
+    }
+
+    /// Reads text that people wrote, with any program: see [`text_file`]. An error repeats nothing of the text.
+    pub(crate) async fn read_text(&self, place: &str) -> Result<String, String> {
+        let bytes = self.read(place).await?;
+        text_file::decode(&bytes).map_err(|why| why.to_string())
+    }
+
+    /// Reads the exact bytes, which encryption keys need. A URL may have a password, so no error repeats it.
+    pub(crate) async fn read(&self, place: &str) -> Result<Vec<u8>, String> {
+        if let Some(path) = place.strip_prefix(IN_DCOS) {
+            let account = match &self.account {
+                Account::OfProcess => PROCESS_ACCOUNT.get(),
+                Account::Given(account) => Some(&**account),
+                Account::None => None,
+            };
+            let account =
+                account.ok_or("secrets of DC/OS need service.service_account_secret")?;
+            let asked = timeout(FETCHED_WITHIN, ask_dcos(account, path)).await;
+            return asked.unwrap_or_else(|_| Err("no answer from DC/OS".to_owned()));
+        }
+        if !URLS.iter().any(|scheme| place.starts_with(scheme)) {
+            return tokio::fs::read(place).await.map_err(|why| why.to_string());
+        }
+        let text = get(place)
+            .await
+            .map_err(|why| why.without_url().to_string())?;
+        if text.trim_ascii_start().starts_with(b"<") {
+            return Err("the answer is a web page".to_owned());
+        }
+        Ok(text)
     }
 }
 

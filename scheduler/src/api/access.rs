@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use super::admin_router::AdminRouter;
 use super::refusal::Refusal;
 use crate::adapters::credential_file::CredentialFile;
-use crate::adapters::retired_secrets::TokenId;
+use crate::adapters::retired_secrets::{RevokedSecrets, TokenId};
 use crate::state::commands::Actor;
 
 /// Shorter tokens can be tried out over a network.
@@ -50,7 +50,14 @@ pub struct Token {
     /// Who is said to have asked.
     holder: Actor,
     /// The file that it is from. Its current content replaces the tokens of the start.
-    file: Option<Arc<CredentialFile<Vec<Token>>>>,
+    file: Option<Arc<TokenFile>>,
+}
+
+#[derive(Debug)]
+struct TokenFile {
+    tokens: Arc<CredentialFile<Vec<Token>>>,
+    /// These are rejected although the file has them.
+    revoked: RevokedSecrets,
 }
 
 /// The token file cannot be used.
@@ -98,6 +105,14 @@ impl Access {
     ///
     /// When the file cannot be read, holds a bad line, or no token.
     pub fn from_file(path: &Path) -> Result<Self, TokenFileError> {
+        Access::from_file_except(path, RevokedSecrets::default())
+    }
+
+    /// As [`Access::from_file`], and rejects the tokens that `revoked` has at the time of a request.
+    pub(crate) fn from_file_except(
+        path: &Path,
+        revoked: RevokedSecrets,
+    ) -> Result<Self, TokenFileError> {
         let mut tokens = read_tokens(path)?;
         let metadata = fs::metadata(path).map_err(|why| TokenFileError::Unreadable {
             path: path.to_owned(),
@@ -125,7 +140,14 @@ impl Access {
             Ok(bytes) if bytes.trim_ascii().is_empty() => Ok(Vec::new()),
             _ => read_tokens(&owned).map_err(|error| error.to_string()),
         };
-        let file = CredentialFile::new(vec![path.to_owned()], read_tokens(path)?, reload);
+        let file = Arc::new(TokenFile {
+            tokens: CredentialFile::new(
+                vec![path.to_owned()],
+                read_tokens(path)?,
+                reload,
+            ),
+            revoked,
+        });
         for token in &mut tokens {
             token.file = Some(Arc::clone(&file));
         }
@@ -134,7 +156,7 @@ impl Access {
 
     pub(crate) fn token_file(&self) -> Option<&CredentialFile<Vec<Token>>> {
         match self {
-            Access::Tokens(tokens) => tokens.first()?.file.as_deref(),
+            Access::Tokens(tokens) => Some(&tokens.first()?.file.as_ref()?.tokens),
             Access::Open | Access::Dcos(_) => None,
         }
     }
@@ -181,8 +203,11 @@ impl Access {
             Access::Tokens(tokens) => tokens,
         };
         let given = token.ok_or(Refusal::NoToken)?;
-        let current = self.token_file().map(CredentialFile::current);
+        let file = tokens.first().and_then(|token| token.file.as_deref());
+        let current = file.map(|file| file.tokens.current());
         let token = find(current.as_deref().unwrap_or(tokens), given)
+            .filter(|token| file.is_none_or(|file| !file.revoked.has_token(token.id)))
+            .max_by_key(|token| token.scope)
             .ok_or(Refusal::WrongToken)?;
         judge_scope(token.scope, needed)?;
         Ok((token.holder.clone(), token.scope))
@@ -266,16 +291,12 @@ pub(crate) fn given_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// Compares with every token to the end, whichever fits. If one stands in the
-/// file twice, the line that allows more counts.
-fn find<'a>(tokens: &'a [Token], given: &str) -> Option<&'a Token> {
+/// Compares with every token to the end, whichever fits. A token may stand in the file with several scopes.
+fn find<'a>(tokens: &'a [Token], given: &str) -> impl Iterator<Item = &'a Token> {
     let digest = digest(given);
-    let fits = |token: &&Token| verify_slices_are_equal(&token.digest, &digest).is_ok();
-    tokens
-        .iter()
-        .filter(fits)
-        .filter(|token| !token.id.is_retired())
-        .max_by_key(|token| token.scope)
+    let fits =
+        move |token: &&Token| verify_slices_are_equal(&token.digest, &digest).is_ok();
+    tokens.iter().filter(fits)
 }
 
 fn parse_token(line: &str, number: usize) -> Result<Token, String> {

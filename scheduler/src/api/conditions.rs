@@ -101,7 +101,11 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             .store
             .zookeeper()
             .and_then(ZooKeeper::credentials_condition),
-        mesos::credential::condition(),
+        backups
+            .context
+            .mesos_credential
+            .as_ref()
+            .and_then(|mesos| mesos.file.condition()),
         backups.repository.moved_condition(),
         backups::newer_data(state, published),
         super::migration::condition(state),

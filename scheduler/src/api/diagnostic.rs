@@ -99,7 +99,8 @@ pub(crate) async fn show(State(state): State<ApiState>) -> Response {
 
 async fn ask(client: &Client, pod: PodIndex, url: String) -> Answers {
     let connect = client.connect_with(&url, LIMITS);
-    let (client, metrics) = tokio::join!(connect, client::metrics(&url, LIMITS.local));
+    let (client, metrics) =
+        tokio::join!(connect, client::metrics(&client.tls, &url, LIMITS.local));
     let metrics = metrics.unwrap_or_default();
     let disk = DiskLatency {
         pod: pod.to_string(),

@@ -30,7 +30,9 @@ pub(crate) async fn of_member(
     let pod = known_pod(&published, &pod)?;
     let mut members = running_members(&published).into_iter();
     let page = match members.find(|(index, _)| *index == pod) {
-        Some((_, url)) => client::metrics(&url, MEMBER_ANSWERS_WITHIN).await,
+        Some((_, url)) => {
+            client::metrics(&state.readers.client.tls, &url, MEMBER_ANSWERS_WITHIN).await
+        }
         None => None,
     };
     let silent = || {

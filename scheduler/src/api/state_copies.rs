@@ -154,7 +154,10 @@ async fn propose(
         warnings.push(format!("This scheduler keeps its etcd, since that of the copy cannot be used: {error}"));
         proposal = keeping(OptionRow::is_etcd_source)?;
     }
-    match brought::judge(&proposal.options()?).await.first() {
+    match brought::validate(&proposal.options()?, &state.readers.client.secrets)
+        .await
+        .first()
+    {
         Some(unusable) => Err(refusal(format!(
             "the copy's options need a file: {unusable}"
         ))),

@@ -17,7 +17,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
+use crate::adapters::mesos::credential::MesosCredentialFile;
 use crate::adapters::mesos::role::RoleFacts;
+use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Jobs;
@@ -69,6 +71,8 @@ pub(crate) struct Context {
     pub(crate) save_requests: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
     /// To the event loop. It is closed unless the start has connected it.
     pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
+    /// `None` without `scheduler.mesos_credential`.
+    pub(crate) mesos_credential: Option<MesosCredentialFile>,
 }
 
 impl Context {
@@ -95,6 +99,7 @@ impl Context {
             findings: watch::Sender::default(),
             save_requests: OnceLock::new(),
             volume_orders: mpsc::channel(1).0,
+            mesos_credential: None,
             sandbox: None,
             scratch: Scratch {
                 directory,
@@ -113,6 +118,10 @@ impl Context {
 
     pub(crate) fn members(&self) -> &Client {
         &self.readers.client
+    }
+
+    pub(crate) fn secrets(&self) -> &SecretReader {
+        &self.readers.client.secrets
     }
 
     /// The id of the cluster. Empty before there is one.

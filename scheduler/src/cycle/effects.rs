@@ -25,7 +25,7 @@ use crate::adapters::members::{maintenance, snapshots};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
-use crate::adapters::secrets;
+
 use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
 use crate::told::metrics::Metrics;
@@ -538,7 +538,8 @@ async fn ask(
         Effect::SwitchAuthentication {
             password, revokes, ..
         } => {
-            let password = secrets::root_password_to_set(password.as_deref()).await;
+            let secrets = &client.client().secrets;
+            let password = secrets.root_password_to_set(password.as_deref()).await;
             let password = password.map_err(|why| why.to_string())?;
             // Nobody knows the next one, so only certificates are left.
             let random = revokes.then(|| uuid::Uuid::new_v4().to_string());

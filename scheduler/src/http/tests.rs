@@ -107,10 +107,11 @@ impl Service {
                 offer_history: Arc::default(),
                 history: Arc::default(),
                 metrics: Arc::default(),
-                certificates: Arc::new(Certificates::new(
+                certificates: Arc::new(Certificates::with_secrets(
                     Arc::clone(&store),
                     &samples::options_in(&directory.path().join("state")),
                     None,
+                    Default::default(),
                 )),
                 tls: None,
                 master: Arc::default(),

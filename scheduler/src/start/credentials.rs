@@ -9,7 +9,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{StartError, access, doors};
 use crate::adapters::credential_file::{self, CredentialFile};
-use crate::adapters::mesos;
+use crate::adapters::mesos::credential::MesosCredentialFile;
+use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::options::options_in_use::Started;
 use crate::controllers::secrets;
@@ -19,27 +20,34 @@ use crate::http::access::Access;
 pub(super) struct Credentials {
     pub(super) access: Arc<Access>,
     pub(super) tls: Option<Arc<Tls>>,
-    pub(super) mesos: Option<Credential>,
+    pub(super) mesos: Option<MesosCredentialFile>,
+    pub(super) revoked: RevokedSecrets,
 }
 
 impl Credentials {
     pub(super) fn open(started: &Started) -> Result<Self, StartError> {
         let options = &started.options;
-        let follow = |file| mesos::credential::follow(file, options.service.principal());
+        let open = |file| MesosCredentialFile::open(file, options.service.principal());
+        let revoked = RevokedSecrets::default();
         super::masters::set_client_certificate(
             &mesos_v1::TlsSettings::default(),
             options,
         )?;
         Ok(Credentials {
-            access: Arc::new(access(options, &started.marathon)?),
+            access: Arc::new(access(options, &started.marathon, &revoked)?),
             tls: doors::tls(options)?.map(Arc::new),
             mesos: options
                 .scheduler
                 .mesos_credential
                 .as_deref()
-                .map(follow)
+                .map(open)
                 .transpose()?,
+            revoked,
         })
+    }
+
+    pub(super) fn mesos_credential(&self) -> Option<Credential> {
+        Some(self.mesos.as_ref()?.credential.clone())
     }
 
     /// Why files cannot be used as they are now.
@@ -47,7 +55,7 @@ impl Credentials {
         [
             self.access.token_file().and_then(CredentialFile::failure),
             self.tls.as_ref().and_then(|tls| tls.reload_failure()),
-            mesos::credential::failure(),
+            self.mesos.as_ref().and_then(|mesos| mesos.file.failure()),
         ]
         .into_iter()
         .flatten()

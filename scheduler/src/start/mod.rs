@@ -31,9 +31,11 @@ use crate::adapters::members::client::Client;
 use crate::adapters::members::hashing;
 use crate::adapters::members::probing;
 use crate::adapters::members::reading::Readers;
+use crate::adapters::members::tls::MemberTls;
 use crate::adapters::members::users;
 use crate::adapters::mesos::framework;
-use crate::adapters::secrets;
+use crate::adapters::retired_secrets::RevokedSecrets;
+use crate::adapters::secrets::{self, SecretReader};
 use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
 use crate::adapters::store::Store;
 use crate::api::state_copies::StateOwners;
@@ -97,6 +99,9 @@ pub async fn run_with_refused_identity(
     }
     credentials::reload_on_hangup();
     let credentials = Credentials::open(&started)?;
+    if let Some(mesos) = credentials.mesos.clone() {
+        tokio::spawn(mesos.follow());
+    }
     let Some(store) =
         Box::pin(store::acquire(&started, &credentials, shutdown.clone())).await?
     else {
@@ -140,7 +145,7 @@ async fn run_active(
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
     let prepared = prepare(
         started,
-        credentials.access,
+        &credentials,
         store,
         commands_sender,
         volume_orders,
@@ -154,7 +159,7 @@ async fn run_active(
         version,
         options,
     } = beginning;
-    let doors = Doors::open(&options, credentials.tls).await?;
+    let doors = Doors::open(&options, credentials.tls.clone()).await?;
     api.tls.clone_from(&doors.tls);
     api.backups.resume_partial_restore(&api.store).await;
     tokio::spawn(Arc::clone(&api.backups).keep_persisted());
@@ -193,7 +198,7 @@ async fn run_active(
     let subscribed = subscribe(
         &api,
         owners.copies.lost_state(),
-        credentials.mesos,
+        credentials.mesos_credential(),
         web_url,
         &model,
         &results_sender,
@@ -205,7 +210,10 @@ async fn run_active(
     };
     look_after_members(&api, &results_sender);
     tokio::spawn(crate::api::fault_events::announce(api.clone()));
-    tokio::spawn(Arc::clone(&api.history).keep(api.published.clone()));
+    tokio::spawn(
+        Arc::clone(&api.history)
+            .record(api.published.clone(), api.readers.client.tls.clone()),
+    );
     let wiring = Wiring {
         session,
         results,
@@ -248,7 +256,7 @@ async fn run_active(
 /// pictures to the API.
 async fn prepare(
     started: Started,
-    access: Arc<Access>,
+    credentials: &Credentials,
     store: Arc<Store>,
     commands: mpsc::Sender<Order>,
     volume_orders: mpsc::Sender<SaveOrder>,
@@ -261,9 +269,14 @@ async fn prepare(
     let artifacts = Arc::new(artifacts(&effective)?);
     let served = Served::with(&effective, &artifacts).await;
     let target_before = store.load()?.map(|it| it.record.target);
-    let mut beginning = begin(&started, &store, &artifacts, served).await?;
+    let secrets = SecretReader::new(
+        service_account(&started.options, marathon)?,
+        credentials.revoked.clone(),
+    );
+    let mut beginning = begin(&started, &store, &artifacts, &secrets, served).await?;
     let options = &beginning.options;
-    let certificates = certificates(&store, options, marathon, &mut beginning.model)?;
+    let certificates =
+        certificates(&store, options, marathon, &secrets, &mut beginning.model)?;
     let now = clock::now();
     let first = Published::of(
         &beginning.model,
@@ -283,13 +296,12 @@ async fn prepare(
         );
     }
     let metrics = Arc::new(Metrics::default());
-    let breaker = Breaker::open(&store, published.clone())?;
-    let readers = Readers::new(Client::new(
-        published.clone(),
-        observer,
-        store.fence(),
-        breaker,
-    ));
+    let tls = MemberTls::new(certificates::client_files(options));
+    let breaker = Breaker::open(&store, published.clone(), tls.clone())?;
+    let readers = Readers::new(
+        Client::new(published.clone(), observer, store.fence(), breaker)
+            .with_credentials(tls, secrets),
+    );
     let mut context = Context::new(
         options,
         published.clone(),
@@ -299,6 +311,7 @@ async fn prepare(
         Arc::clone(&metrics),
     );
     context.volume_orders = volume_orders;
+    context.mesos_credential.clone_from(&credentials.mesos);
     context.sandbox = marathon.sandbox_with_state(options);
     let backups = Backups::open(options, context, &store)?;
     let api = ApiState {
@@ -312,7 +325,7 @@ async fn prepare(
         artifacts,
         master: Arc::default(),
         agent_list: Default::default(),
-        access,
+        access: Arc::clone(&credentials.access),
         options: Arc::new(options.clone()),
         backups: Arc::new(backups),
         snapshots: Arc::default(),
@@ -377,15 +390,14 @@ async fn begin(
     started: &Started,
     store: &Store,
     artifacts: &Artifacts,
+    secrets: &SecretReader,
     mut served: Served,
 ) -> Result<Beginning, StartError> {
     let (options, marathon) = (&started.options, &started.marathon);
-    if let Some(account) = service_account(options, marathon)? {
-        secrets::ask_as(account);
-    }
+
     let last = store.start_options()?;
     if last.as_ref() != Some(&started.given.to_json()) {
-        served.unusable = brought::judge(options).await;
+        served.unusable = brought::validate(options, secrets).await;
     }
     if last.is_none() {
         served.unusable.extend(brought::judge_api(options));
@@ -405,11 +417,13 @@ fn certificates(
     store: &Arc<Store>,
     options: &Options,
     marathon: &Marathon,
+    secrets: &SecretReader,
     model: &mut Model,
 ) -> Result<Arc<Certificates>, StartError> {
     let account = service_account(options, marathon)?;
     let account = account.filter(|_| options.signer() == Signer::Dcos);
-    let certificates = Certificates::new(Arc::clone(store), options, account);
+    let certificates =
+        Certificates::with_secrets(Arc::clone(store), options, account, secrets.clone());
     if certificates::are_needed(&model.target, &model.record)
         && let Err(error) = certificates.open(&model.record.authority)
     {
@@ -504,10 +518,14 @@ fn look_for_programs(artifacts: &Artifacts, model: &mut Model) {
 
 /// Who may use the API. The options were checked: it is open to other hosts only if an operator
 /// says so.
-fn access(options: &Options, marathon: &Marathon) -> Result<Access, StartError> {
+fn access(
+    options: &Options,
+    marathon: &Marathon,
+    revoked: &RevokedSecrets,
+) -> Result<Access, StartError> {
     let scheduler = &options.scheduler;
     if let Some(path) = &scheduler.token_file {
-        return Ok(Access::from_file(path)?);
+        return Ok(Access::from_file_except(path, revoked.clone())?);
     }
     if let (Some(url), false) = (&scheduler.dcos_url, scheduler.insecure_api) {
         let authorities = masters::authorities(options)?;

@@ -18,6 +18,7 @@ use super::mesos_login::{MesosLogin, REJECTED, Registration};
 use super::{StartError, masters, plan_update, sources};
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::credential_file::Version;
+use crate::adapters::secrets::SecretReader;
 use crate::adapters::start_files;
 use crate::adapters::store::{
     Readiness, StandbyReport, StateAccess, Store, StoreError, ZOOKEEPER_REFUSES,
@@ -280,18 +281,22 @@ impl Reporter {
         report: &mut StandbyReport,
     ) -> Option<Served> {
         let problems = &mut report.status.problems;
+        // A DC/OS service account logs in only once the scheduler is active.
+        let secrets = &SecretReader::without_account();
         self.runtime.block_on(async {
-            match certificates::validate_key(options, sealed_cas).await {
+            match certificates::validate_key(options, secrets, sealed_cas).await {
                 Ok(keys) => report.secrets.extend(keys),
                 Err(error) => problems.push(format!("it cannot use the CAs: {error}")),
             }
-            if let Err(error) = workers::validate_store(options, &self.manifests).await {
+            if let Err(error) =
+                workers::validate_store(options, secrets, &self.manifests).await
+            {
                 report.is_store_failing =
                     matches!(error, BackupError::Store(_) | BackupError::Silent(..));
                 problems.push(format!("it cannot read the backups: {error}"));
             }
             problems.extend(
-                brought::judge(options)
+                brought::validate(options, secrets)
                     .await
                     .iter()
                     .map(ToString::to_string),

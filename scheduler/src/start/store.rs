@@ -48,7 +48,7 @@ pub(super) async fn acquire(
     let has_login =
         credentials.mesos.is_some() || started.marathon.service_account.is_none();
     let login = has_login
-        .then(|| MesosLogin::new(options, credentials.mesos.clone()))
+        .then(|| MesosLogin::new(options, credentials.mesos_credential()))
         .transpose()?;
     if let Some(login) = &login
         && login.is_accepted(RETRY_INTERVAL).await == Ok(false)

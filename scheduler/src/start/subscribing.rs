@@ -88,7 +88,12 @@ pub(super) async fn subscribe(
     Ok(if model.record.has_begun() {
         subscribe(&model.record)?
     } else {
-        adoption::look_and_subscribe_after(lost_state, looker, subscribe)
+        adoption::look_and_subscribe_after(
+            lost_state,
+            api.readers.client.clone(),
+            looker,
+            subscribe,
+        )
     })
 }
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::adapters::members::client;
 use crate::adapters::members::metrics_page::{self, Total};
 use crate::adapters::members::probing::running_members;
+use crate::adapters::members::tls::MemberTls;
 use crate::state::published::{Published, PublishedReceiver};
 use crate::state::{clock, freshness};
 
@@ -143,21 +144,26 @@ impl History {
     }
 
     /// Takes samples for as long as the event loop runs.
-    pub async fn keep(self: Arc<Self>, published: PublishedReceiver) {
+    pub(crate) async fn record(
+        self: Arc<Self>,
+        published: PublishedReceiver,
+        tls: MemberTls,
+    ) {
         let mut changes = published.clone();
         let observing = async {
             while changes.changed().await.is_ok() {
                 self.observe(&changes.borrow_and_update());
             }
         };
-        tokio::join!(observing, self.take_samples(published));
+        tokio::join!(observing, self.take_samples(published, &tls));
     }
-    async fn take_samples(&self, published: PublishedReceiver) {
+
+    async fn take_samples(&self, published: PublishedReceiver, tls: &MemberTls) {
         let mut before = Default::default();
         while published.has_changed().is_ok() {
             let now = freshness::current(&published);
             if self.is_known(&now) {
-                let totals = totals(&now).await;
+                let totals = totals(&now, tls).await;
                 let (writes, requests) = &before;
                 self.note_writes(
                     &now,
@@ -178,10 +184,10 @@ fn rate(requests: &Writes) -> Option<u32> {
 }
 
 /// Each member's WAL writes, and its requests with the time in seconds as their count.
-async fn totals(published: &Published) -> (Writes, Writes) {
+async fn totals(published: &Published, tls: &MemberTls) -> (Writes, Writes) {
     let members = running_members(published).into_iter();
     let asked = members.map(|(pod, url)| async move {
-        let metrics = client::metrics(&url, ANSWERS_WITHIN).await?;
+        let metrics = client::metrics(tls, &url, ANSWERS_WITHIN).await?;
         let requests = Total {
             sum: metrics_page::requests(&metrics),
             count: clock::now().0 as f64 / 1e3,

@@ -14,6 +14,7 @@ use etcd_planner::Timestamp;
 use etcd_planner::offer::TaskId;
 use serde::{Deserialize, Serialize};
 
+use super::tls::MemberTls;
 use super::{client, memory_bytes};
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::state::clock;
@@ -80,6 +81,7 @@ struct Shared {
     last_started_ms: Mutex<BTreeMap<String, u64>>,
     entry: Entry<Vec<Sent>>,
     published: PublishedReceiver,
+    tls: MemberTls,
 }
 
 /// The default admits everything.
@@ -96,6 +98,7 @@ impl Breaker {
     pub(crate) fn open(
         store: &Arc<Store>,
         published: PublishedReceiver,
+        tls: MemberTls,
     ) -> Result<Self, StoreError> {
         let (entry, mut sent) = Entry::<Vec<Sent>>::open(store, KEY)?;
         for request in &mut sent {
@@ -108,6 +111,7 @@ impl Breaker {
             last_started_ms: Mutex::default(),
             entry,
             published,
+            tls,
         }))))
     }
 
@@ -222,7 +226,7 @@ impl Shared {
     /// not die of a request. One that is only slow is the likeliest to.
     async fn started_by_ms(&self, url: &str) -> Option<u64> {
         let (asked, asked_ms) = (Instant::now(), clock::now().0);
-        let answer = started_ms(url).await;
+        let answer = self.started_ms(url).await;
         let mut known = self
             .last_started_ms
             .lock()
@@ -252,7 +256,8 @@ impl Shared {
         ended.retain(|sent| !sent.is_running());
         for checked in ended {
             let is_over = checked.remaining_ms() == 0
-                || started_ms(&checked.url)
+                || self
+                    .started_ms(&checked.url)
                     .await
                     .is_some_and(|started_ms| started_ms <= checked.started_ms);
             self.forget_stopped_members();
@@ -264,10 +269,10 @@ impl Shared {
             }
         }
     }
-}
 
-async fn started_ms(url: &str) -> Option<u64> {
-    counters::started_ms(&client::metrics(url, METRICS_TIMEOUT).await?)
+    async fn started_ms(&self, url: &str) -> Option<u64> {
+        counters::started_ms(&client::metrics(&self.tls, url, METRICS_TIMEOUT).await?)
+    }
 }
 
 /// Whether the scheduler itself stops this task or removes its member.

@@ -29,7 +29,9 @@ pub(crate) use self::without_grpc::{certificate_of, metrics};
 use super::breaker::{Breaker, Permit};
 use super::host_errors;
 use super::probing::running_members;
-use super::{tls, used_bytes};
+use super::tls::MemberTls;
+use super::used_bytes;
+use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
 use crate::state::clock;
 use crate::state::observer::Observer;
@@ -49,6 +51,9 @@ pub(crate) struct Client {
     service: Option<(PublishedReceiver, Observer)>,
     fence: Fence,
     pub(crate) breaker: Breaker,
+    pub(crate) tls: MemberTls,
+    /// For the password of `root`, and for the controllers, whose released constructors take only a client.
+    pub(crate) secrets: SecretReader,
 }
 
 impl fmt::Debug for Client {
@@ -68,7 +73,21 @@ impl Client {
             service: Some((published, observer)),
             fence,
             breaker,
+            ..Client::default()
         }
+    }
+
+    pub(crate) fn with_credentials(self, tls: MemberTls, secrets: SecretReader) -> Self {
+        Client {
+            tls,
+            secrets,
+            ..self
+        }
+    }
+
+    /// A client for members of a cluster that the persisted state does not know.
+    pub(crate) fn for_unknown_cluster(&self) -> Self {
+        Client::default().with_credentials(self.tls.clone(), self.secrets.clone())
     }
 
     /// For a caller that has no state store, and so no lock to lose and no breaker.
@@ -112,7 +131,7 @@ impl Client {
         url: &str,
         limits: CallLimits,
     ) -> Result<Connection, EtcdError> {
-        let etcd = MemberClient::connect_with(url, tls::for_url(url), limits).await;
+        let etcd = MemberClient::connect_with(url, self.tls.for_url(url), limits).await;
         Ok(self.bind(etcd.inspect_err(|error| host_errors::report(self, error))?))
     }
 
@@ -170,7 +189,7 @@ impl Connection {
         self.expected == self.client.expected_cluster()
     }
 
-    pub(super) fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 

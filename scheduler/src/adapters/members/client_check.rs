@@ -9,7 +9,7 @@ use etcd_planner::words::UNKNOWN_ISSUER;
 use x509_parser::prelude::parse_x509_certificate;
 
 use super::client::{Client, Connection};
-use super::{describe, tls};
+use super::describe;
 
 /// How often a member that serves is checked.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ pub(super) async fn run(
     url: &str,
 ) -> Result<Option<i64>, ClientCheckError> {
     let failed = |error: EtcdError| ClientCheckError::Failed(describe(&error));
-    let (client, has_expired_ca) = match tls::for_url(url) {
+    let (client, has_expired_ca) = match client.tls.for_url(url) {
         Some(files) => connect_strictly(client, url, files).await?,
         None => (client.connect(url).await.map_err(failed)?, false),
     };

@@ -247,8 +247,8 @@ async fn ask(
 }
 
 /// Asks a member that no record knows. `None` if it does not answer.
-pub(crate) async fn ask_once(url: &str) -> Option<MemberAnswer> {
-    settled_answer(&Client::default().connect(url).await.ok()?)
+pub(crate) async fn ask_once(client: &Client, url: &str) -> Option<MemberAnswer> {
+    settled_answer(&client.for_unknown_cluster().connect(url).await.ok()?)
         .await
         .ok()
 }

@@ -19,6 +19,7 @@ use mesos_v1::{OperatorClient, OperatorError, SessionEvent, SubscriptionError, v
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
+use crate::adapters::members::client::Client;
 use crate::adapters::members::probing;
 use crate::adapters::mesos::translate::found::{self, Known};
 use crate::adapters::mesos::translate::hidden;
@@ -93,6 +94,7 @@ enum NoStart {
 
 pub(crate) fn look_and_subscribe_after<E: std::fmt::Display + Send>(
     lost: watch::Receiver<LostState>,
+    members: Client,
     looker: Looker,
     subscribe: impl FnOnce(&Record) -> Result<mpsc::Receiver<SessionEvent>, E>
     + Send
@@ -100,7 +102,7 @@ pub(crate) fn look_and_subscribe_after<E: std::fmt::Display + Send>(
 ) -> mpsc::Receiver<SessionEvent> {
     let (sender, session) = mpsc::channel(EVENT_QUEUE);
     tokio::spawn(async move {
-        let record = match looker.record_to_begin_with(lost).await {
+        let record = match looker.record_to_begin_with(lost, &members).await {
             Ok(record) => record,
             Err(NoStart::LoopEnded) => return,
             Err(NoStart::Refused(error)) => {
@@ -135,6 +137,7 @@ impl Looker {
     async fn record_to_begin_with(
         mut self,
         mut lost: watch::Receiver<LostState>,
+        members: &Client,
     ) -> Result<Record, NoStart> {
         loop {
             let state = lost.borrow_and_update().clone();
@@ -162,7 +165,7 @@ impl Looker {
                     .await
                     .map_err(|_| NoStart::LoopEnded)?;
             }
-            let event = match self.look(&now, &state).await {
+            let event = match self.look(&now, &state, members).await {
                 _ if lost.has_changed().is_ok_and(|has_changed| has_changed) => continue,
                 Ok(Look::NoService) => return Ok(now.record.clone()),
                 Ok(Look::Service(record)) => {
@@ -229,7 +232,12 @@ impl Looker {
         }
     }
 
-    async fn look(&mut self, now: &Published, lost: &LostState) -> Result<Look, NoLook> {
+    async fn look(
+        &mut self,
+        now: &Published,
+        lost: &LostState,
+        members: &Client,
+    ) -> Result<Look, NoLook> {
         let own = now.record.framework_id.as_ref();
         let own = own.map(|id| v1::FrameworkId {
             value: id.0.clone(),
@@ -310,7 +318,7 @@ impl Looker {
             tasks: &tasks,
             executors: &executors,
         };
-        Ok(match self.take_over(&known, now, lost).await {
+        Ok(match self.take_over(&known, now, lost, members).await {
             Ok(None) => Look::NoService,
             // A member whose place nobody knows may still run there.
             Ok(Some(record))
@@ -346,6 +354,7 @@ impl Looker {
         known: &Known<'_>,
         now: &Published,
         lost: &LostState,
+        members: &Client,
     ) -> Result<Option<Record>, NotAdopted> {
         let mut found = known.service(&now.target);
         if found.tasks.len() < known.tasks.len() {
@@ -360,7 +369,8 @@ impl Looker {
         if needs_cas && *lost != LostState::Restored {
             return Err(NotAdopted::NoAuthorities(found.framework_id));
         }
-        let answers = join_all(urls.iter().map(|url| probing::ask_once(url))).await;
+        let answers =
+            join_all(urls.iter().map(|url| probing::ask_once(members, url))).await;
         found.answers = answers.into_iter().flatten().collect();
         // The copy may be from before a CA rotation.
         if needs_cas && found.answers.is_empty() && may_have_quorum(&found, &now.target) {

@@ -1,9 +1,8 @@
 //! The file of `scheduler.mesos_credential`.
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use etcd_conditions::Condition;
 use etcd_config::load::json_text;
 use etcd_config::text_file;
 use mesos_v1::Credential;
@@ -11,33 +10,35 @@ use mesos_v1::Credential;
 use crate::adapters::credential_file::{Changes, CredentialFile};
 use crate::adapters::secrets::Unusable;
 
-static FILE: OnceLock<Arc<CredentialFile<Vec<Credential>>>> = OnceLock::new();
+/// The credential of `scheduler.mesos_credential`, and the file that it follows.
+#[derive(Clone)]
+pub(crate) struct MesosCredentialFile {
+    /// Its clones in the Mesos clients see each new secret.
+    pub(crate) credential: Credential,
+    pub(crate) file: Arc<CredentialFile<Vec<Credential>>>,
+}
 
-/// A credential that follows the file for as long as the runtime runs.
-pub(crate) fn follow(path: &Path, principal: String) -> Result<Credential, Unusable> {
-    let initial = read(path, &principal)?;
-    let credential = Credential::new(String::new());
-    credential.replace_with(&initial);
-    let owned = path.to_owned();
-    let reload = move || read(&owned, &principal).map_err(|error| error.to_string());
-    let file =
-        FILE.get_or_init(|| CredentialFile::new(vec![path.to_owned()], initial, reload));
-    let (shared, mut changes) = (credential.clone(), Changes::subscribe());
-    tokio::spawn(async move {
+impl MesosCredentialFile {
+    pub(crate) fn open(path: &Path, principal: String) -> Result<Self, Unusable> {
+        let initial = read(path, &principal)?;
+        let credential = Credential::new(String::new());
+        credential.replace_with(&initial);
+        let owned = path.to_owned();
+        let reload = move || read(&owned, &principal).map_err(|error| error.to_string());
+        Ok(MesosCredentialFile {
+            credential,
+            file: CredentialFile::new(vec![path.to_owned()], initial, reload),
+        })
+    }
+
+    /// Copies each new content of the file to the credential. It never returns.
+    pub(crate) async fn follow(self) {
+        let mut changes = Changes::subscribe();
         loop {
+            self.credential.replace_with(&self.file.current());
             changes.next().await;
-            shared.replace_with(&file.current());
         }
-    });
-    Ok(credential)
-}
-
-pub(crate) fn failure() -> Option<String> {
-    FILE.get()?.failure()
-}
-
-pub(crate) fn condition() -> Option<Condition> {
-    FILE.get()?.condition()
+    }
 }
 
 /// The whole file is one credential, or else each line is one.

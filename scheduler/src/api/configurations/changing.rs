@@ -161,8 +161,13 @@ pub(crate) async fn change(
             .map(|change| change.option)
             .collect();
         if let Wanted::Merged(body) | Wanted::Only(body) = sent.wanted
-            && let Err((option, reason)) =
-                Box::pin(super::resources::validate(&options, body, &names)).await
+            && let Err((option, reason)) = Box::pin(super::resources::validate(
+                &options,
+                body,
+                &names,
+                &state.readers.client.secrets,
+            ))
+            .await
         {
             return Err(refused(
                 StatusCode::CONFLICT,
@@ -269,7 +274,7 @@ async fn propose(
     if brought::is_touched(&proposal.changes)
         && let Ok(options) = proposal.options()
     {
-        let refusals = brought::judge(&options).await;
+        let refusals = brought::validate(&options, &state.readers.client.secrets).await;
         if !refusals.is_empty() {
             return Err(NotProposed::Refused(refusals).into());
         }

@@ -6,7 +6,7 @@ use etcd_config::load::Origin;
 use etcd_config::{GivenOptions, Options};
 use tokio::time::timeout;
 
-use crate::adapters::secrets;
+use crate::adapters::secrets::SecretReader;
 use crate::controllers::workers::probe_store;
 
 /// A client waits 30 s for the answer.
@@ -19,6 +19,7 @@ pub(super) async fn validate(
     stored: &Options,
     request: &[u8],
     changed: &[&str],
+    secrets: &SecretReader,
 ) -> Result<(), (&'static str, String)> {
     // Only the next scheduler has the new account, and so access to its secrets.
     if changed
@@ -40,14 +41,14 @@ pub(super) async fn validate(
         if let Some(place) = place
             && changed.contains(&option)
         {
-            check(option, secrets::read(place)).await?;
+            check(option, secrets.read(place)).await?;
         }
     }
     match ["backup.store", "backup.credentials"]
         .into_iter()
         .find(|option| changed.contains(option))
     {
-        Some(option) => check(option, probe_store(options)).await,
+        Some(option) => check(option, probe_store(options, secrets)).await,
         None => Ok(()),
     }
 }
@@ -75,7 +76,13 @@ mod tests {
         drop(listener);
         let request = serde_json::json!({"etcd": {"tls_ca_key_uri": url}}).to_string();
         let option = "etcd.tls_ca_key_uri";
-        let result = validate(&Options::default(), request.as_bytes(), &[option]).await;
+        let result = validate(
+            &Options::default(),
+            request.as_bytes(),
+            &[option],
+            &SecretReader::without_account(),
+        )
+        .await;
         assert_eq!(result.unwrap_err().0, option);
     }
 
@@ -88,12 +95,29 @@ mod tests {
         options.etcd.root_password = Some(missing.display().to_string());
         for option in ["backup.store", "etcd.root_password"] {
             assert_eq!(
-                validate(&options, b"{}", &[option]).await.unwrap_err().0,
+                validate(&options, b"{}", &[option], &SecretReader::without_account())
+                    .await
+                    .unwrap_err()
+                    .0,
                 option
             );
         }
-        validate(&options, b"{}", &["node.count"]).await.unwrap();
+        validate(
+            &options,
+            b"{}",
+            &["node.count"],
+            &SecretReader::without_account(),
+        )
+        .await
+        .unwrap();
         std::fs::create_dir(missing).unwrap();
-        validate(&options, b"{}", &["backup.store"]).await.unwrap();
+        validate(
+            &options,
+            b"{}",
+            &["backup.store"],
+            &SecretReader::without_account(),
+        )
+        .await
+        .unwrap();
     }
 }

@@ -210,7 +210,8 @@ impl Repository {
         let new = Config::new(options, &self.context.scratch.directory);
         let mut keys = None;
         if new.credentials != old.credentials
-            && let Ok(settings) = settings::read(new.credentials.as_deref()).await
+            && let Ok(settings) =
+                settings::read(self.context.secrets(), new.credentials.as_deref()).await
         {
             keys = Store::open(&new.url, settings, &self.context.service)
                 .ok()
@@ -349,23 +350,29 @@ impl Repository {
     /// The settings in `backup.credentials`, or the last ones with which the store could be opened.
     async fn settings(&self) -> Result<Vec<(String, String)>, NoBackup> {
         let (config, from) = (self.config(), self.source_of_settings());
-        let opened = match settings::read(config.credentials.as_deref()).await {
-            Ok(settings) => {
-                Store::open(&config.url, settings.clone(), &self.context.service)
-                    .and_then(|store| {
-                        let had_key = config.settings.current().is_some_and(|previous| {
-                            previous.iter().any(|(name, _)| name == "AGE_SECRET_KEY")
-                        });
-                        if had_key && store.key_ids().is_empty() {
-                            let why = "AGE_SECRET_KEY is missing. Only a restart \
+        let opened =
+            match settings::read(self.context.secrets(), config.credentials.as_deref())
+                .await
+            {
+                Ok(settings) => {
+                    Store::open(&config.url, settings.clone(), &self.context.service)
+                        .and_then(|store| {
+                            let had_key =
+                                config.settings.current().is_some_and(|previous| {
+                                    previous
+                                        .iter()
+                                        .any(|(name, _)| name == "AGE_SECRET_KEY")
+                                });
+                            if had_key && store.key_ids().is_empty() {
+                                let why = "AGE_SECRET_KEY is missing. Only a restart \
                                        switches the encryption off";
-                            return Err(BackupError::Setting(why.to_owned()));
-                        }
-                        Ok(settings)
-                    })
-            }
-            Err(why) => Err(BackupError::Setting(why)),
-        };
+                                return Err(BackupError::Setting(why.to_owned()));
+                            }
+                            Ok(settings)
+                        })
+                }
+                Err(why) => Err(BackupError::Setting(why)),
+            };
         let (read, failure) = match opened {
             Ok(settings) => (Ok(settings), None),
             Err(error) => (Err(format!("{from}: {error}")), Some(error)),

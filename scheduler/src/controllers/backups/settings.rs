@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use etcd_backup::settings::is_for_store;
 
-use crate::adapters::secrets;
+use crate::adapters::secrets::SecretReader;
 
 /// The profile that Amazon's tools use if nobody names another.
 const DEFAULT: &str = "default";
@@ -13,9 +13,12 @@ const DEFAULT: &str = "default";
 const OUTPUT: &str = "output";
 
 /// Settings from the file or URL of `backup.credentials`. Without one, those of the environment.
-pub(crate) async fn read(place: Option<&str>) -> Result<Vec<(String, String)>, String> {
+pub(crate) async fn read(
+    secrets: &SecretReader,
+    place: Option<&str>,
+) -> Result<Vec<(String, String)>, String> {
     if let Some(place) = place {
-        return understood(&secrets::read_text(place).await?);
+        return understood(&secrets.read_text(place).await?);
     }
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -182,7 +185,7 @@ mod tests {
         let file = directory.path().join("credentials");
         let read = async |bytes: &[u8]| {
             std::fs::write(&file, bytes).unwrap();
-            super::read(file.to_str()).await
+            super::read(&SecretReader::without_account(), file.to_str()).await
         };
         let key = ("AGE_SECRET_KEY".to_owned(), "x".to_owned());
         assert_eq!(

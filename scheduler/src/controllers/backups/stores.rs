@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::settings;
+use crate::adapters::secrets::SecretReader;
 
 /// In the state directory.
 const FILE: &str = "backup-stores.json";
@@ -95,11 +96,14 @@ impl Stores {
 }
 
 /// `None` for the scheduler's own disk.
-async fn open_store(options: &Options) -> Result<Option<Store>, BackupError> {
+async fn open_store(
+    options: &Options,
+    secrets: &SecretReader,
+) -> Result<Option<Store>, BackupError> {
     let Some(url) = &options.backup.store else {
         return Ok(None);
     };
-    let settings = settings::read(options.backup.credentials.as_deref())
+    let settings = settings::read(secrets, options.backup.credentials.as_deref())
         .await
         .map_err(BackupError::Setting)?;
     let store = Store::open(url, settings, options.service.name.as_str())?;
@@ -108,8 +112,11 @@ async fn open_store(options: &Options) -> Result<Option<Store>, BackupError> {
 }
 
 /// Checks that `backup.store` answers and accepts the credentials. It may be read-only, as for a drill.
-pub(crate) async fn probe_store(options: &Options) -> Result<(), BackupError> {
-    match open_store(options).await? {
+pub(crate) async fn probe_store(
+    options: &Options,
+    secrets: &SecretReader,
+) -> Result<(), BackupError> {
+    match open_store(options, secrets).await? {
         Some(store) => store.probe().await,
         None => Ok(()),
     }
@@ -118,9 +125,10 @@ pub(crate) async fn probe_store(options: &Options) -> Result<(), BackupError> {
 /// Checks that this host can list `backup.store` and decrypt its newest backup. Writes nothing.
 pub(crate) async fn validate_store(
     options: &Options,
+    secrets: &SecretReader,
     known: &Arc<Known>,
 ) -> Result<(), BackupError> {
-    let Some((store, url)) = open_store(options)
+    let Some((store, url)) = open_store(options, secrets)
         .await?
         .zip(options.backup.store.as_ref())
     else {

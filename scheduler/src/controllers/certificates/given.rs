@@ -8,7 +8,7 @@ use etcd_api::sealed::KeptAuthority;
 use etcd_config::EtcdOptions;
 
 use super::reading;
-use crate::adapters::secrets::{self, Unusable};
+use crate::adapters::secrets::{SecretReader, Unusable};
 
 /// Where they are, and what was there last.
 pub(super) struct Given {
@@ -48,13 +48,13 @@ impl Given {
     /// # Errors
     ///
     /// Why it is not known whether they have changed.
-    pub(super) async fn fetch(&self) -> Result<(), Unusable> {
+    pub(super) async fn fetch(&self, secrets: &SecretReader) -> Result<(), Unusable> {
         if self.are_files() {
             return Ok(());
         }
         let mut fetched = Ok(Vec::new());
         for (option, place) in &self.places {
-            let text = secrets::read(place).await;
+            let text = secrets.read(place).await;
             let text = text.and_then(|it| reading::text(&it));
             fetched = fetched.and_then(|mut texts: Vec<String>| {
                 texts.push(text.map_err(|why| Unusable::new(option, place, why))?);
@@ -113,11 +113,14 @@ impl Given {
 /// # Errors
 ///
 /// What is wrong, and what would be right.
-pub async fn judge_given(etcd: &EtcdOptions) -> Result<(), Unusable> {
+pub(crate) async fn validate_given(
+    etcd: &EtcdOptions,
+    secrets: &SecretReader,
+) -> Result<(), Unusable> {
     let Some(given) = Given::new(etcd) else {
         return Ok(());
     };
-    given.fetch().await?;
+    given.fetch(secrets).await?;
     given.authority()?;
     given.trusted()?;
     Ok(())

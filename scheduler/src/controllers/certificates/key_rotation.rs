@@ -17,7 +17,7 @@ impl Certificates {
             changes.next_or_retry().await;
             // A URL may count requests, so it is fetched again only on a reload.
             if std::mem::replace(&mut reloads, credential_file::reloads()) != reloads {
-                self.sealing.fetch().await;
+                self.sealing.fetch(&self.secrets).await;
             }
             let Some(standbys) = self.store.standby_reports() else {
                 continue;

@@ -58,9 +58,8 @@ use rcgen::KeyPair;
 use rustls::ClientConfig;
 use x509_parser::certificate::X509Certificate;
 
-use crate::adapters::members::tls::OWN_CALLS;
 use crate::adapters::mesos::framework::mesos_dns_name;
-use crate::adapters::secrets::Unusable;
+use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::service_account::ServiceAccount;
 use crate::adapters::store::{Store, StoreError};
 use authorities::{Authority, Leaf, RENEW_AFTER};
@@ -68,9 +67,9 @@ use dcos::DcosAuthority;
 use given::Given;
 use sealing::Sealing;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::watch;
-pub use given::judge_given;
+#[expect(deprecated, reason = "their released paths")]
+pub use crate::compat::{for_url, judge_given, watch};
+pub(crate) use given::validate_given;
 pub(crate) use key_file::Key;
 pub use requests::{NoCertificates, Refusals, Wanted};
 pub(crate) use sealing::KEY_FILE;
@@ -172,6 +171,7 @@ pub struct Certificates {
     service: String,
     state_dir: PathBuf,
     sealing: Sealing,
+    secrets: SecretReader,
     /// An authority of the operator for clients.
     given: Option<Given>,
     /// The authority of DC/OS, if it signs in place of ours.
@@ -206,27 +206,34 @@ struct Opened {
     server_users: BTreeSet<String>,
 }
 
+/// The files with which the scheduler calls members. A scheduler that cannot open its CAs still uses them.
+pub(crate) fn client_files(options: &Options) -> TlsFiles {
+    let [ca, certificate, key] =
+        OWN_FILES.map(|name| options.scheduler.state_dir.join(name));
+    let has_identity = options.signer() != Signer::Members;
+    TlsFiles {
+        ca,
+        identity: has_identity.then_some(ClientIdentity { certificate, key }),
+    }
+}
+
 impl Certificates {
     /// Reads and writes nothing yet. Most services have no TLS. DC/OS signs for an account if
     /// there is one.
-    #[must_use]
-    pub fn new(
+    pub(crate) fn with_secrets(
         store: Arc<Store>,
         options: &Options,
         dcos: Option<ServiceAccount>,
+        secrets: SecretReader,
     ) -> Self {
         let (scheduler, etcd) = (&options.scheduler, &options.etcd);
-        // A scheduler that cannot open its authorities still calls members with these files.
-        let [ca, certificate, key] = OWN_FILES.map(|it| scheduler.state_dir.join(it));
         let signer = options.signer();
-        let identity = Some(ClientIdentity { certificate, key });
-        let identity = identity.filter(|_| signer != Signer::Members);
-        let _ = OWN_CALLS.set(TlsFiles { ca, identity });
         Certificates {
             store,
             service: options.service.name.as_str().to_owned(),
             state_dir: scheduler.state_dir.clone(),
             sealing: Sealing::new(options),
+            secrets,
             given: Given::new(etcd),
             dcos: dcos.map(|account| Arc::new(DcosAuthority::new(account))),
             signer,
@@ -254,7 +261,7 @@ impl Certificates {
             return;
         }
         let Some(dcos) = self.dcos.as_ref().filter(|_| !self.are_open()) else {
-            self.sealing.fetch().await;
+            self.sealing.fetch(&self.secrets).await;
             return;
         };
         let root = dcos.root().await;
@@ -275,7 +282,7 @@ impl Certificates {
     /// Why that is not known.
     pub async fn look_for_given(&self) -> Result<(), CertificateError> {
         match &self.given {
-            Some(given) => Ok(given.fetch().await?),
+            Some(given) => Ok(given.fetch(&self.secrets).await?),
             None => Ok(()),
         }
     }
@@ -630,8 +637,6 @@ pub fn are_needed(target: &Target, record: &Record) -> bool {
     let mut recipes = record.recipes();
     target.tls.has_certificates() || recipes.any(|it| it.tls.has_certificates())
 }
-
-pub use crate::adapters::members::tls::for_url;
 
 fn write(path: &Path, text: &str) -> Result<(), CertificateError> {
     write_private(path, text.as_bytes()).map_err(|source| CertificateError::File {

@@ -12,7 +12,7 @@ use rcgen::KeyPair;
 use super::key_file::{self, Key, SHORTEST_KEY};
 use super::{CertificateError, write};
 use crate::adapters::credential_file::Fingerprint;
-use crate::adapters::secrets;
+use crate::adapters::secrets::SecretReader;
 
 /// The key file beside the state store, if an operator gives no key.
 pub(crate) const KEY_FILE: &str = "certificate-authorities.key";
@@ -43,13 +43,14 @@ enum Source {
 /// fingerprints of the keys in its file.
 pub(crate) async fn validate_key(
     options: &Options,
+    secrets: &SecretReader,
     sealed: &[String],
 ) -> Result<Vec<Fingerprint>, CertificateError> {
     if options.signer() != Signer::Scheduler {
         return Ok(Vec::new());
     }
     let sealing = Sealing::new(options);
-    sealing.fetch().await;
+    sealing.fetch(secrets).await;
     let validated = sealing.read().and_then(|file| {
         if !sealed.is_empty() {
             sealing.open(sealed)?;
@@ -89,11 +90,11 @@ impl Sealing {
     }
 
     /// Fetches the key. The one that is known stays until there is another.
-    pub(super) async fn fetch(&self) {
+    pub(super) async fn fetch(&self, secrets: &SecretReader) {
         let Source::Url(url, key) = &self.source else {
             return;
         };
-        let fetched = secrets::read(url).await;
+        let fetched = secrets.read(url).await;
         let mut key = lock(key);
         if fetched.is_ok() || key.is_err() {
             *key = fetched;

@@ -25,7 +25,12 @@ fn certificates(directory: &Path, change: impl FnOnce(&mut Options)) -> Certific
     let mut options = Options::default();
     options.scheduler.state_dir = directory.to_owned();
     change(&mut options);
-    Certificates::new(Arc::new(Store::open(directory).unwrap()), &options, None)
+    Certificates::with_secrets(
+        Arc::new(Store::open(directory).unwrap()),
+        &options,
+        None,
+        Default::default(),
+    )
 }
 
 fn open(
@@ -470,12 +475,18 @@ async fn dcos_signs_for_a_service_account() {
     options.etcd.tls_ca = etcd_config::TlsCa::Dcos;
     let store = Arc::new(Store::open(directory.path()).unwrap());
     // Without its account, the scheduler makes no authorities of its own.
-    let without = Certificates::new(Arc::clone(&store), &options, None);
+    let without = Certificates::with_secrets(
+        Arc::clone(&store),
+        &options,
+        None,
+        Default::default(),
+    );
     without.prepare().await;
     let why = without.open(&Numbers::default()).unwrap_err().to_string();
     assert!(why.contains("service.service_account_secret"), "{why}");
     assert_eq!(store.authorities().unwrap(), None);
-    let certificates = Certificates::new(store, &options, Some(account));
+    let certificates =
+        Certificates::with_secrets(store, &options, Some(account), Default::default());
     certificates.prepare().await;
     let why = certificates
         .open(&Numbers::default())

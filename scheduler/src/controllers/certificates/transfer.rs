@@ -9,11 +9,12 @@ use etcd_planner::record::Authority;
 use super::key_file::{self, Key};
 use super::sealing::Sealing;
 use super::{CertificateError, Certificates};
+use crate::adapters::secrets::SecretReader;
 
 /// As [`Certificates::keys_for_reading`]. Empty if they cannot be read.
 pub(crate) async fn provided_keys(options: &Options) -> Vec<Key> {
     let sealing = Sealing::new(options);
-    sealing.fetch().await;
+    sealing.fetch(&SecretReader::without_account()).await;
     sealing.initial_keys().unwrap_or_default()
 }
 
@@ -25,7 +26,7 @@ impl Certificates {
     /// Has a key at a URL fetched, unless that was done.
     pub(crate) async fn fetch_key(&self) {
         if self.sealing.initial_keys().is_err() {
-            self.sealing.fetch().await;
+            self.sealing.fetch(&self.secrets).await;
         }
     }
 

@@ -3,9 +3,12 @@
 
 use etcd_config::{Change, Options, Refusal, Value};
 
-use crate::adapters::secrets::{self, Unusable};
+use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::controllers::certificates;
 use crate::controllers::certificates::api_tls;
+
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::judge;
 
 /// Members begin to use what options name when one of these changes.
 const SWITCHES: [&str; 6] = [
@@ -24,14 +27,14 @@ pub fn is_touched(changes: &[Change]) -> bool {
 }
 
 /// What members could not use.
-pub async fn judge(options: &Options) -> Vec<Refusal> {
+pub(crate) async fn validate(options: &Options, secrets: &SecretReader) -> Vec<Refusal> {
     let etcd = &options.etcd;
     let mut found = Vec::new();
     if etcd.tls_enabled {
-        found.extend(certificates::judge_given(etcd).await.err());
+        found.extend(certificates::validate_given(etcd, secrets).await.err());
     }
     if etcd.auth_enabled {
-        let password = secrets::root_password(etcd.root_password.as_deref());
+        let password = secrets.root_password(etcd.root_password.as_deref());
         found.extend(password.await.err());
     }
     found.into_iter().map(refusal).collect()

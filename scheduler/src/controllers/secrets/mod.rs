@@ -156,7 +156,10 @@ impl SecretWatcher {
             .current
             .retain(|option, _| watched.paths.contains_key(option.as_str()));
         let changes = revocations.update(&host, &snapshot);
-        revocations.retired_secrets().publish();
+        self.context
+            .secrets()
+            .revoked
+            .replace(revocations.retired_secrets());
         for (option, how) in changes {
             self.context.announce(What::SecretChanged { option }, &how);
         }

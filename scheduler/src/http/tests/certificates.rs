@@ -97,7 +97,12 @@ fn restarted_with_members_on(ports: [u16; 3], change: fn(&mut Model)) -> Service
     let mut options = samples::options_in(service._directory.path());
     options.etcd.use_auto_tls = true;
     let store = Arc::clone(&service.state.store);
-    service.state.certificates = Arc::new(Certificates::new(store, &options, None));
+    service.state.certificates = Arc::new(Certificates::with_secrets(
+        store,
+        &options,
+        None,
+        Default::default(),
+    ));
     service
 }
 

@@ -11,6 +11,7 @@ use etcd_config::Options;
 use etcd_launch::write_private;
 
 use super::{Init, InitError, print_line};
+use crate::adapters::secrets::SecretReader;
 use crate::controllers::certificates::api_ca;
 use crate::controllers::secrets;
 use crate::controllers::workers::read_store_settings;
@@ -161,7 +162,8 @@ impl Files {
                 "note     --store-credentials is not read, because backup.credentials is not a missing file",
             );
         }
-        let settings = read_store_settings(source).await;
+        let settings =
+            read_store_settings(&SecretReader::without_account(), source).await;
         self.store_settings = settings.map_err(|why| {
             InitError::Usage(format!("cannot use the store's credentials: {why}"))
         })?;

@@ -49,7 +49,12 @@ impl Site {
     }
 
     fn scheduler(&self) -> Breaker {
-        Breaker::open(&self.store, self.published.subscribe()).unwrap()
+        Breaker::open(
+            &self.store,
+            self.published.subscribe(),
+            MemberTls::default(),
+        )
+        .unwrap()
     }
 
     fn restart_member(&self) {

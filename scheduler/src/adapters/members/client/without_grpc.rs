@@ -13,15 +13,19 @@ use tokio_rustls::TlsConnector;
 
 use super::Connection;
 use super::requests::V2_PUT;
-use crate::adapters::members::tls::for_url;
+use crate::adapters::members::tls::MemberTls;
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
 const V2_PUT_WITHIN: Duration = Duration::from_secs(8);
 
 /// `None` if the scheduler's certificate cannot be used.
-async fn http_client(url: &str, within: Duration) -> Option<reqwest::Client> {
+async fn http_client(
+    tls: &MemberTls,
+    url: &str,
+    within: Duration,
+) -> Option<reqwest::Client> {
     let client = etcd_resolver::http_client().no_proxy().timeout(within);
-    let client = match for_url(url) {
+    let client = match tls.for_url(url) {
         Some(files) => {
             client.tls_backend_preconfigured(trust::client_config(files).await?)
         }
@@ -32,8 +36,12 @@ async fn http_client(url: &str, within: Duration) -> Option<reqwest::Client> {
 }
 
 /// The metrics page of a member, where it shows one. It has no cluster ID.
-pub(crate) async fn metrics(url: &str, within: Duration) -> Option<String> {
-    let request = http_client(url, within)
+pub(crate) async fn metrics(
+    tls: &MemberTls,
+    url: &str,
+    within: Duration,
+) -> Option<String> {
+    let request = http_client(tls, url, within)
         .await?
         .get(format!("{url}/metrics"));
     let answer = request.send().await.ok()?.error_for_status().ok()?;
@@ -69,7 +77,7 @@ impl Connection {
         };
         let http_failed =
             |error: reqwest::Error| failed(&error.without_url().to_string());
-        let http = http_client(self.url(), V2_PUT_WITHIN).await;
+        let http = http_client(&self.client.tls, self.url(), V2_PUT_WITHIN).await;
         let http =
             http.ok_or_else(|| failed("the scheduler's certificate cannot be used"))?;
         for node in nodes {

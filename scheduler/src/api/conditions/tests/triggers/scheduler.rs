@@ -255,8 +255,12 @@ impl Scheduler {
     fn open_cas(&mut self, change: impl FnOnce(&mut Options)) {
         let mut options = samples::options_in(self.directory.path());
         change(&mut options);
-        let certificates =
-            Certificates::new(Arc::clone(&self.state.store), &options, None);
+        let certificates = Certificates::with_secrets(
+            Arc::clone(&self.state.store),
+            &options,
+            None,
+            Default::default(),
+        );
         certificates.open(&Authority::default()).unwrap();
         self.state.certificates = Arc::new(certificates);
     }
