@@ -22,6 +22,7 @@ use tracing::info;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer, asking, download, orders};
+use crate::controllers::jobs::Job;
 use crate::controllers::workers::{NoBackup, Upload};
 use crate::state::commands::{Actor, Command};
 
@@ -205,7 +206,7 @@ pub(crate) async fn archive(
     if ![TAR_GZ, DB, DB_ZST].contains(&format) {
         return Err(Refusal::BadFormat.into());
     }
-    let manifest = state.backups.snapshots.find(&id).await?;
+    let manifest = state.backups.snapshots.find(&id, &Job::default()).await?;
     let read = |from| state.backups.repository.read(&manifest, from);
     let name = format!("attachment; filename=\"etcd-{}.{format}\"", manifest.id);
     let headers = [

@@ -1,27 +1,26 @@
-//! Deadlines and cancellation for all background jobs.
+//! Jobs: background work that has an end, such as one backup or one listing.
 //!
-//! A job without [`progress`] is overdue at its deadline, and is abandoned some time later. It ends by being dropped, so
-//! that works even if its I/O never returns. Blocking calls therefore belong on other threads.
+//! Each job gets a [`Job`] handle, through which it reports progress. A job without progress is overdue at its deadline,
+//! and is abandoned some time later. It ends by being dropped, so that works even if its I/O never returns. Blocking
+//! calls therefore belong on other threads.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition, Remedy};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::errors::NoBackup;
+use crate::adapters::members::breaker::Initiator;
 
 /// A job is abandoned after so many deadlines without progress.
 const ABANDONED_AFTER_DEADLINES: u32 = 6;
 /// For a backup to abort its upload, whose parts the store would otherwise keep.
 const CLEAN_UP_WITHIN: Duration = Duration::from_secs(10);
-
-tokio::task_local! {
-    /// The jobs that this task works for, the innermost last.
-    static CURRENT: Vec<Arc<Job>>;
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum JobKind {
@@ -84,26 +83,116 @@ impl fmt::Display for JobKind {
     }
 }
 
-struct Job {
-    kind: JobKind,
-    progress_at: Mutex<Instant>,
+/// The handle of a job. Clones refer to the same job, and may go to other tasks and threads.
+///
+/// Jobs form a tree. Its root stands for whoever has asked, and has no deadline. The default is a root for the
+/// scheduler's own work.
+#[derive(Clone, Debug)]
+pub(crate) struct Job(Arc<JobState>);
+
+#[derive(Debug)]
+struct JobState {
+    /// `None` for a root.
+    kind: Option<JobKind>,
+    parent: Option<Job>,
+    initiator: Initiator,
+    activity: Mutex<Activity>,
     cancellation: CancellationToken,
 }
 
+#[derive(Debug)]
+struct Activity {
+    progress_at: Instant,
+    /// How many calls of [`Job::wait_for`] are in progress, in this job and its descendants.
+    waits: usize,
+}
+
+impl Default for Job {
+    fn default() -> Self {
+        Job::root(Initiator::Scheduler)
+    }
+}
+
 impl Job {
-    fn progress_at(&self) -> Instant {
-        *lock(&self.progress_at)
+    /// The parent of the jobs that `initiator` asks for.
+    pub(crate) fn root(initiator: Initiator) -> Self {
+        Job::new(None, None, initiator)
     }
 
-    fn is_overdue(&self) -> bool {
-        self.progress_at().elapsed() >= self.kind.deadline()
+    fn new(kind: Option<JobKind>, parent: Option<Job>, initiator: Initiator) -> Self {
+        Job(Arc::new(JobState {
+            kind,
+            parent,
+            initiator,
+            activity: Mutex::new(Activity {
+                progress_at: Instant::now(),
+                waits: 0,
+            }),
+            cancellation: CancellationToken::new(),
+        }))
+    }
+
+    /// Who has asked for the root of this job.
+    pub(crate) fn initiator(&self) -> Initiator {
+        self.0.initiator
+    }
+
+    /// Restarts the deadline of this job and of its ancestors, which may be waiting for it.
+    pub(crate) fn progress(&self) {
+        self.record_activity(|_| {});
+    }
+
+    fn record_activity(&self, change: impl Fn(&mut Activity)) {
+        for job in std::iter::successors(Some(self), |job| job.0.parent.as_ref()) {
+            let mut activity = lock(&job.0.activity);
+            activity.progress_at = Instant::now();
+            change(&mut activity);
+        }
+    }
+
+    /// Suspends the deadline while the job waits for something that has a time limit of its own, such as another job.
+    pub(crate) async fn wait_for<F: Future>(&self, end: F) -> F::Output {
+        struct Wait<'a>(&'a Job);
+
+        impl Drop for Wait<'_> {
+            fn drop(&mut self) {
+                self.0.record_activity(|activity| activity.waits -= 1);
+            }
+        }
+
+        self.record_activity(|activity| activity.waits += 1);
+        let _wait = Wait(self);
+        end.await
+    }
+
+    /// Ends a part of the job as soon as the job is cancelled or abandoned, so that the rest can clean up.
+    pub(crate) async fn interruptible<T>(
+        &self,
+        part: impl Future<Output = Result<T, NoBackup>>,
+    ) -> Result<T, NoBackup> {
+        tokio::select! {
+            result = part => result,
+            error = self.interruption() => Err(error),
+        }
+    }
+
+    fn idle_time(&self) -> Duration {
+        let activity = lock(&self.0.activity);
+        if activity.waits > 0 {
+            return Duration::ZERO;
+        }
+        activity.progress_at.elapsed()
     }
 
     /// Returns when the job is cancelled or abandoned.
     async fn interruption(&self) -> NoBackup {
-        let limit = self.kind.limit();
-        while self.progress_at().elapsed() < limit {
-            if timeout_at(self.progress_at() + limit, self.cancellation.cancelled())
+        let Some(kind) = &self.0.kind else {
+            return std::future::pending().await;
+        };
+        let limit = kind.limit();
+        while self.idle_time() < limit {
+            let remaining = limit.saturating_sub(self.idle_time());
+            if timeout(remaining, self.0.cancellation.cancelled())
                 .await
                 .is_ok()
             {
@@ -111,10 +200,21 @@ impl Job {
             }
         }
         NoBackup::BrokenOff(format!(
-            "{} made no progress for {} min",
-            self.kind,
+            "{kind} made no progress for {} min",
             limit.as_secs() / 60
         ))
+    }
+}
+
+/// A job's entry in [`Jobs`]. It ends with the job's future, whereas children and threads may keep the handle.
+struct RunningJob {
+    kind: JobKind,
+    handle: Job,
+}
+
+impl RunningJob {
+    fn is_overdue(&self) -> bool {
+        self.handle.idle_time() >= self.kind.deadline()
     }
 }
 
@@ -122,30 +222,35 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// All running jobs, and the tasks of those that outlive their callers.
 #[derive(Default)]
-pub(crate) struct Jobs(Mutex<Vec<Weak<Job>>>);
+pub(crate) struct Jobs {
+    running: Mutex<Vec<Weak<RunningJob>>>,
+    tasks: Mutex<JoinSet<()>>,
+}
 
 impl Jobs {
-    /// Fails if the job is cancelled or abandoned.
-    pub(crate) fn run<F: Future>(
+    /// Runs `work` as a child of `parent`. Fails if the job is cancelled or abandoned. That does not end its children.
+    pub(crate) fn run<W, F>(
         &self,
         kind: JobKind,
-        work: F,
-    ) -> impl Future<Output = Result<F::Output, NoBackup>> + use<F> {
-        let job = Arc::new(Job {
-            kind,
-            progress_at: Mutex::new(Instant::now()),
-            cancellation: CancellationToken::new(),
-        });
-        let mut all = lock(&self.0);
-        all.retain(|job| job.strong_count() > 0);
-        all.push(Arc::downgrade(&job));
-        let mut jobs = CURRENT.try_with(Vec::clone).unwrap_or_default();
-        jobs.push(Arc::clone(&job));
-        let work = CURRENT.scope(jobs, Box::pin(work));
+        parent: &Job,
+        work: W,
+    ) -> impl Future<Output = Result<F::Output, NoBackup>> + use<W, F>
+    where
+        W: FnOnce(Job) -> F,
+        F: Future,
+    {
+        let handle =
+            Job::new(Some(kind.clone()), Some(parent.clone()), parent.initiator());
+        let work = Box::pin(work(handle.clone()));
+        let job = Arc::new(RunningJob { kind, handle });
+        let mut running = lock(&self.running);
+        running.retain(|job| job.strong_count() > 0);
+        running.push(Arc::downgrade(&job));
         async move {
             let interrupted = async {
-                let error = job.interruption().await;
+                let error = job.handle.interruption().await;
                 if matches!(job.kind, JobKind::Backup(_)) {
                     sleep(CLEAN_UP_WITHIN).await;
                 }
@@ -159,8 +264,25 @@ impl Jobs {
         }
     }
 
-    fn running(&self) -> Vec<Arc<Job>> {
-        lock(&self.0).iter().filter_map(Weak::upgrade).collect()
+    /// Runs work that has to reach its end even if its caller does not wait. The receiver fails if the work panics.
+    pub(crate) fn spawn<F>(&self, work: F) -> oneshot::Receiver<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let (sender, receiver) = oneshot::channel();
+        let mut tasks = lock(&self.tasks);
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(async move {
+            let _ = sender.send(work.await);
+        });
+        receiver
+    }
+
+    fn running(&self) -> Vec<Arc<RunningJob>> {
+        lock(&self.running)
+            .iter()
+            .filter_map(Weak::upgrade)
+            .collect()
     }
 
     pub(crate) fn cancel(&self, kind: &JobKind) {
@@ -175,9 +297,9 @@ impl Jobs {
         });
     }
 
-    fn cancel_if(&self, is_meant: impl Fn(&Job) -> bool) {
+    fn cancel_if(&self, is_meant: impl Fn(&RunningJob) -> bool) {
         for job in self.running().iter().filter(|job| is_meant(job)) {
-            job.cancellation.cancel();
+            job.handle.0.cancellation.cancel();
         }
     }
 
@@ -195,36 +317,35 @@ impl Jobs {
     }
 }
 
-/// Restarts the deadlines of the jobs that this task works for.
-pub(crate) fn progress() {
-    // The same code also serves requests, which are no jobs.
-    let _ = CURRENT.try_with(|jobs| {
-        for job in jobs {
-            *lock(&job.progress_at) = Instant::now();
-        }
-    });
-}
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
 
-/// Waits for another job, which has a deadline of its own.
-pub(crate) async fn behind_another<F: Future>(end: F) -> F::Output {
-    let mut end = std::pin::pin!(end);
-    loop {
-        progress();
-        if let Ok(output) = timeout(Duration::from_secs(60), &mut end).await {
-            return output;
-        }
-    }
-}
+    use super::*;
 
-/// Ends a part of a job as soon as that is interrupted, so that the rest can clean up.
-pub(crate) async fn interruptible<T>(
-    part: impl Future<Output = Result<T, NoBackup>>,
-) -> Result<T, NoBackup> {
-    let Ok(Some(job)) = CURRENT.try_with(|jobs| jobs.last().cloned()) else {
-        return part.await;
-    };
-    tokio::select! {
-        result = part => result,
-        error = job.interruption() => Err(error),
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_parent_is_overdue_only_when_its_child_in_another_task_has_stalled() {
+        let jobs = Arc::new(Jobs::default());
+        let root = Job::default();
+        let owner = Arc::clone(&jobs);
+        let parent = jobs.run(JobKind::PrefixRestore, &root, move |parent| {
+            owner.spawn(owner.run(JobKind::Retention, &parent, |child| async move {
+                for _ in 0..10 {
+                    sleep(4 * MINUTE).await;
+                    child.progress();
+                }
+                child.wait_for(sleep(40 * MINUTE)).await;
+                pending::<()>().await;
+            }))
+        });
+        let _parent = jobs.spawn(parent);
+        for _ in 0..84 {
+            sleep(MINUTE).await;
+            assert_eq!(jobs.overdue().count(), 0);
+        }
+        sleep(2 * MINUTE).await;
+        assert_eq!(jobs.overdue().count(), 2);
     }
 }

@@ -30,7 +30,7 @@ use crate::controllers::backups::retention::Retention;
 use crate::controllers::backups::schedule::BackupSchedule;
 use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::backups::verification::Verifier;
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::KeyReader;
 use crate::controllers::keyspace::comparing::MemberComparison;
 use crate::controllers::keyspace::usage::UsageMeter;
@@ -249,7 +249,7 @@ impl Backups {
         from: u64,
     ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, BackupError>>), NoBackup>
     {
-        self.snapshots.read(id, from).await
+        self.snapshots.read(id, from, &Job::default()).await
     }
 
     /// The keys of a backup.
@@ -294,8 +294,14 @@ impl Backups {
         must_save: bool,
         without_saving: bool,
     ) -> Result<(RestoreSource, bool), NoBackup> {
-        let check = self.restore.prepare_restore(id, must_save, without_saving);
-        self.context.jobs.run(JobKind::RestoreCheck, check).await?
+        let check = |job| {
+            self.restore
+                .prepare_restore(id, must_save, without_saving, job)
+        };
+        self.context
+            .jobs
+            .run(JobKind::RestoreCheck, &Job::default(), check)
+            .await?
     }
 
     /// The id of the cluster. Empty before there is one.

@@ -38,6 +38,14 @@ pub(crate) enum Request {
     CatchUp,
 }
 
+/// Who has asked for a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Initiator {
+    /// The scheduler by itself, or a client of the API that only reads. Either may ask again and again.
+    #[default]
+    Scheduler,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{pod} failed while the scheduler was requesting {request}. To protect the other members, such requests \

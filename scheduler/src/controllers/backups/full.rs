@@ -23,7 +23,7 @@ use super::retention::Retention;
 use super::verification::Verifier;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::controllers::jobs::{self, JobKind};
+use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
 use crate::told::events::NewEvent;
 
@@ -79,13 +79,19 @@ impl FullBackups {
     pub(crate) fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
         self.context.readers.client.breaker.reset();
         self.context.jobs.cancel_overdue();
-        self.start(by)
+        self.start(by, Job::default())
     }
 
-    pub(crate) fn start(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        by: &str,
+        parent: Job,
+    ) -> Result<Backup, NoBackup> {
         let begun = self.enter(by)?;
         let (this, backup) = (Arc::clone(self), begun.clone());
-        tokio::spawn(async move { this.take_and_verify(&backup).await });
+        self.context
+            .jobs
+            .spawn(async move { this.take_and_verify(&backup, &parent).await });
         Ok(begun)
     }
 
@@ -99,7 +105,7 @@ impl FullBackups {
         target: TargetId,
     ) -> Result<SnapshotTaken, NoBackup> {
         let begun = self.enter("an update of etcd")?;
-        let (manifest, path) = self.take_and_tidy(&begun).await?;
+        let (manifest, path) = self.take_and_tidy(&begun, &Job::default()).await?;
         Ok(SnapshotTaken {
             target,
             path,
@@ -113,8 +119,9 @@ impl FullBackups {
     pub(crate) async fn take_and_verify(
         self: &Arc<Self>,
         backup: &Backup,
+        parent: &Job,
     ) -> Result<(), NoBackup> {
-        let (manifest, _) = self.take_and_tidy(backup).await?;
+        let (manifest, _) = self.take_and_tidy(backup, parent).await?;
         self.begin_verification(&manifest);
         Ok(())
     }
@@ -123,7 +130,7 @@ impl FullBackups {
     /// even to make space.
     pub(crate) async fn take_unrequested(&self, backup: &Backup) -> Result<(), NoBackup> {
         let (manifest, _) = self
-            .take_with(backup, BackupKind::Regular, WhenFull::Fail)
+            .take_with(backup, BackupKind::Regular, WhenFull::Fail, &Job::default())
             .await?;
         self.begin_verification(&manifest);
         Ok(())
@@ -141,10 +148,11 @@ impl FullBackups {
     pub(crate) async fn take_and_tidy(
         &self,
         backup: &Backup,
+        parent: &Job,
     ) -> Result<(Manifest, String), NoBackup> {
-        let taken = self.take(backup, BackupKind::Regular).await?;
+        let taken = self.take(backup, BackupKind::Regular, parent).await?;
         self.retention
-            .delete_old(self.repository.config().keep)
+            .delete_old(self.repository.config().keep, parent)
             .await;
         Ok(taken)
     }
@@ -154,8 +162,10 @@ impl FullBackups {
         &self,
         backup: &Backup,
         kind: BackupKind,
+        parent: &Job,
     ) -> Result<(Manifest, String), NoBackup> {
-        self.take_with(backup, kind, WhenFull::DeleteOld).await
+        self.take_with(backup, kind, WhenFull::DeleteOld, parent)
+            .await
     }
 
     async fn take_with(
@@ -163,28 +173,34 @@ impl FullBackups {
         backup: &Backup,
         kind: BackupKind,
         when_full: WhenFull,
+        parent: &Job,
     ) -> Result<(Manifest, String), NoBackup> {
         let mut path = String::new();
-        let taken = Box::pin(async {
+        let location = &mut path;
+        let taken = |job| async move {
             let store = self.repository.store().await?;
-            let manifest = taking::take(self, &store, backup, kind, when_full).await?;
-            path = store.location(&manifest);
+            let manifest =
+                taking::take(self, &store, backup, kind, when_full, &job).await?;
+            *location = store.location(&manifest);
             Ok(manifest)
-        });
-        let manifest = self.follow_copy(backup, taken).await?;
+        };
+        let manifest = self.follow_copy(backup, parent, taken).await?;
         Ok((manifest, path))
     }
 
     /// Copies data to the store as a backup that was entered, and tells how that ended.
-    pub(crate) async fn follow_copy(
+    pub(crate) async fn follow_copy<F: Future<Output = Result<Manifest, NoBackup>>>(
         &self,
         backup: &Backup,
-        copy: impl Future<Output = Result<Manifest, NoBackup>>,
+        parent: &Job,
+        copy: impl FnOnce(Job) -> F,
     ) -> Result<Manifest, NoBackup> {
-        let copy = self.context.jobs.run(
-            JobKind::Backup(backup.id.clone()),
-            self.context.fence.run(copy),
-        );
+        let copy =
+            self.context
+                .jobs
+                .run(JobKind::Backup(backup.id.clone()), parent, |job| {
+                    self.context.fence.run(copy(job))
+                });
         self.context.persist().await;
         let copied = caught(async { copy.await?? }).await;
         let id = backup.id.clone();
@@ -221,8 +237,8 @@ impl FullBackups {
     }
 
     /// Notes how much was copied.
-    pub(crate) fn note_progress(&self, copied: u64, length: u64) {
-        jobs::progress();
+    pub(crate) fn note_progress(&self, copied: u64, length: u64, job: &Job) {
+        job.progress();
         self.attempt.send_if_modified(|attempt| {
             if let Some(backup) = &mut attempt.backup {
                 (backup.copied_bytes, backup.database_bytes) = (copied, length);
@@ -244,7 +260,7 @@ impl FullBackups {
         let runs = |it: &Backup| it.id == id && it.state == BackupState::Running;
         let mut attempt = self.attempt.subscribe();
         let ended = attempt.wait_for(|it| !it.backup.as_ref().is_some_and(runs));
-        let ended = jobs::behind_another(ended).await.ok()?;
+        let ended = ended.await.ok()?;
         ended.backup.clone().filter(|it| it.id == id)
     }
 
@@ -275,11 +291,11 @@ impl FullBackups {
     pub(crate) async fn take_safety_backup(
         &self,
         restored: &str,
+        parent: &Job,
     ) -> Result<Manifest, NoBackup> {
-        let backup = self
-            .enter_next(&format!("{} {restored}", BackupKind::SAFETY_PREFIX))
-            .await?;
-        Ok(self.take(&backup, BackupKind::Safety).await?.0)
+        let by = format!("{} {restored}", BackupKind::SAFETY_PREFIX);
+        let backup = parent.wait_for(self.enter_next(&by)).await?;
+        Ok(self.take(&backup, BackupKind::Safety, parent).await?.0)
     }
 
     /// Cancels or forgets the attempt with this ID, and returns it. `None` if the backup is complete.

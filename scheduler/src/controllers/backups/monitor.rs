@@ -118,8 +118,10 @@ impl Monitor {
 
     async fn refresh_segments(&self) {
         let repository = Arc::clone(&self.repository);
-        let listing =
-            tokio::spawn(async move { repository.list_segments(FRESH_FOR).await });
+        let listing = self
+            .context
+            .jobs
+            .spawn(async move { repository.list_segments(FRESH_FOR).await });
         // The catalog says so if they have never been listed.
         let _ = timeout(LISTED_WITHIN, listing).await;
     }

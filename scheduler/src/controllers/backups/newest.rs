@@ -19,7 +19,7 @@ use super::recorder::{Recorder, RecorderStatus};
 use super::repository::Repository;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::controllers::jobs::{self, JobKind};
+use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
 use crate::state::published::Published;
 
@@ -101,11 +101,12 @@ impl NewestFinder {
                     if is_fresh {
                         continue;
                     }
-                    let reading = caught(self.read_all_clusters(&clusters, &last));
+                    let reading =
+                        |job| caught(self.read_all_clusters(&clusters, &last, job));
                     let read = self
                         .context
                         .jobs
-                        .run(JobKind::NewestBackup, Box::pin(reading))
+                        .run(JobKind::NewestBackup, &Job::default(), reading)
                         .await;
                     last_look = Some((Instant::now(), clusters));
                     match read.flatten() {
@@ -126,8 +127,9 @@ impl NewestFinder {
         &self,
         to_compare: &BTreeSet<ClusterId>,
         last: &StoredBackups,
+        job: Job,
     ) -> Result<StoredBackups, NoBackup> {
-        self.repository.look().await?;
+        job.wait_for(self.repository.look()).await?;
         self.repository.list_segments(REFRESH_INTERVAL).await?;
         let catalog = self.repository.catalog();
         if let Some((url, why)) = catalog.listing().unreadable_stores.first() {
@@ -153,7 +155,7 @@ impl NewestFinder {
             let earlier = known.iter().find(|known| known.id == backup.id);
             backup.position = earlier.and_then(|earlier| earlier.position);
             if backup.position.is_none() && to_compare.contains(&cluster_id) {
-                match self.raft_position(point).await {
+                match self.raft_position(point, &job).await {
                     Ok(Some(position)) => backup.position = Some(position),
                     // The catalog now knows of a damaged one, and the next look gets another point.
                     Ok(None)
@@ -180,7 +182,9 @@ impl NewestFinder {
                 let read = self
                     .context
                     .jobs
-                    .run(JobKind::NewestBackup, caught(self.read_newest(&last)))
+                    .run(JobKind::NewestBackup, &Job::default(), |job| {
+                        caught(self.read_newest(&last, job))
+                    })
                     .await
                     .flatten();
                 read.unwrap_or_else(|why| NewestBackup::Unreadable(why.to_string()))
@@ -200,13 +204,17 @@ impl NewestFinder {
     }
 
     /// Reads every file of the newest recovery point, so that the advice names only what can be built.
-    async fn read_newest(&self, last: &NewestBackup) -> Result<NewestBackup, NoBackup> {
+    async fn read_newest(
+        &self,
+        last: &NewestBackup,
+        job: Job,
+    ) -> Result<NewestBackup, NoBackup> {
         match self.recorder.status() {
             RecorderStatus::Blocked(why) => return Ok(NewestBackup::Unreadable(why)),
             RecorderStatus::Recording => return Ok(NewestBackup::Pending),
             RecorderStatus::Stopped(_) => {}
         }
-        self.repository.look().await?;
+        job.wait_for(self.repository.look()).await?;
         self.repository.list_segments(REFRESH_INTERVAL).await?;
         let catalog = self.repository.catalog();
         let Some(Latest {
@@ -226,7 +234,7 @@ impl NewestFinder {
         if matches!(last, NewestBackup::Read { id: known, .. } if *known == id) {
             return Ok(last.clone());
         }
-        match self.raft_position(point).await {
+        match self.raft_position(point, &job).await {
             Ok(Some(position)) => Ok(NewestBackup::Read { id, position }),
             Ok(None) => Ok(NewestBackup::Unreadable(format!(
                 "the database in backup {id} cannot be parsed"
@@ -243,6 +251,7 @@ impl NewestFinder {
     async fn raft_position(
         &self,
         point: RecoveryPoint,
+        job: &Job,
     ) -> Result<Option<LogPosition>, NoBackup> {
         let store = self.repository.store().await?;
         let (mut term, mut index) = (0, 0);
@@ -253,11 +262,11 @@ impl NewestFinder {
         ));
         while let Some((_, batch)) = batches.next().await {
             let batch = batch?;
-            jobs::progress();
+            job.progress();
             term = batch.raft_term.max(term);
             index = batch.raft_index.max(index);
         }
-        let contents = self.repository.check(&point.base).await?;
+        let contents = self.repository.check(&point.base, job).await?;
         Ok(contents.map(|contents| LogPosition {
             term: contents.applied_term.max(term),
             index: contents.applied_index.max(index),

@@ -33,7 +33,7 @@ use super::stores::{Found, Stores};
 use crate::adapters::credential_file::Changes;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::state::published::Published;
 pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
 pub(crate) use sandbox::SandboxBackup;
@@ -43,6 +43,8 @@ const FILE: &str = "backup-manifests.json";
 
 /// While somebody waits for the answer, a look may take so long. Clients wait 30 seconds.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(8);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// In the state directory: snapshots that were built from backups.
 const CACHE_DIRECTORY: &str = "derived";
@@ -460,7 +462,9 @@ impl Repository {
         let listed = self
             .context
             .jobs
-            .run(JobKind::Listing, listed)
+            .run(JobKind::Listing, &Job::default(), |job| {
+                self.track_answers(job, listed)
+            })
             .await
             .flatten();
         if let Some(text) = self.manifests.changed()
@@ -486,6 +490,20 @@ impl Repository {
         self.record_timeline();
         self.notify();
         Ok(())
+    }
+
+    /// Counts the store's answers as progress of a listing, which may have to read thousands of manifests.
+    async fn track_answers<F: Future>(&self, job: Job, listing: F) -> F::Output {
+        let mut listing = Box::pin(listing);
+        loop {
+            let answers = self.manifests.heard();
+            if let Ok(output) = timeout(PROGRESS_INTERVAL, &mut listing).await {
+                return output;
+            }
+            if self.manifests.heard() != answers {
+                job.progress();
+            }
+        }
     }
 
     async fn list_store(&self) -> Result<Listed, NoBackup> {
@@ -521,7 +539,7 @@ impl Repository {
     pub(crate) async fn listed(self: &Arc<Self>) -> Result<(), NoBackup> {
         let this = Arc::clone(self);
         let heard = self.manifests.heard();
-        let mut listing = tokio::spawn(async move { this.look().await });
+        let mut listing = self.context.jobs.spawn(async move { this.look().await });
         let ended = match timeout(ANSWERED_WITHIN, &mut listing).await {
             Ok(ended) => ended,
             Err(_) if self.manifests.heard() == heard => listing.await,

@@ -31,6 +31,7 @@ use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::aside;
 use crate::controllers::options::etcd_choice;
 use crate::state::freshness;
@@ -75,17 +76,22 @@ impl RestoreChecker {
         id: &str,
         must_save: bool,
         without_saving: bool,
+        job: Job,
     ) -> Result<(RestoreSource, bool), NoBackup> {
         let (backup, _) = backup_id::split(id);
         // It may still be on its way from a URL.
-        if let Some(why) = self.full.copy_ended(backup).await.and_then(|it| it.error) {
+        if let Some(why) = job
+            .wait_for(self.full.copy_ended(backup))
+            .await
+            .and_then(|it| it.error)
+        {
             return Err(NoBackup::NotImported(why));
         }
         let current = current_revision(self).await;
         let announce = |manifest: &Manifest| self.announce(manifest, current);
-        let (manifest, passed_over) = match self.for_one_pass(id).await {
+        let (manifest, passed_over) = match self.for_one_pass(id, &job).await {
             Some(manifest) => (manifest, None),
-            None => self.check_announcing(id, &announce).await?,
+            None => self.check_announcing(id, &announce, &job).await?,
         };
         info!(id = manifest.id, "the backup can be restored");
         if must_save && !without_saving {
@@ -109,7 +115,7 @@ impl RestoreChecker {
 
     /// The backup, if the cluster is lost and the manifest alone shows that the service can use it. Its archive is then read
     /// once, and checked on its way to the executors.
-    async fn for_one_pass(&self, id: &str) -> Option<Manifest> {
+    async fn for_one_pass(&self, id: &str, job: &Job) -> Option<Manifest> {
         let mut published = self.context.published.clone();
         // The pass that asks for this check is published only afterwards.
         let is_checking = published.wait_for(|published| {
@@ -126,10 +132,10 @@ impl RestoreChecker {
             .clone();
         published.record.restore.as_ref()?.unchecked.as_ref()?;
 
-        self.repository.look().await.ok()?;
+        job.wait_for(self.repository.look()).await.ok()?;
         let resolved = self.snapshots.resolve(id).await.ok()?;
         let has_users = resolved.point.base.auth.is_none_or(|auth| auth.is_enabled);
-        let manifest = self.snapshots.find(id).await.ok()?;
+        let manifest = self.snapshots.find(id, job).await.ok()?;
         let at_most = Contents {
             live_bytes: manifest.database_bytes,
             has_users,
@@ -267,7 +273,7 @@ impl RestoreChecker {
         &self,
         id: &str,
     ) -> Result<(Manifest, Option<String>), NoBackup> {
-        self.check_announcing(id, &|_| {}).await
+        self.check_announcing(id, &|_| {}, &Job::default()).await
     }
 
     /// `announce` gets each backup that the ID may mean, before it is read.
@@ -275,18 +281,19 @@ impl RestoreChecker {
         &self,
         id: &str,
         announce: &(dyn Fn(&Manifest) + Sync),
+        job: &Job,
     ) -> Result<(Manifest, Option<String>), NoBackup> {
-        self.repository.look().await?;
+        job.wait_for(self.repository.look()).await?;
         let Intact {
             manifest,
             contents,
             skipped,
-        } = match self.read_intact(id, announce).await {
+        } = match self.read_intact(id, announce, job).await {
             Err(NoBackup::Damaged {
                 id: damaged,
                 mut why,
             }) if !id.starts_with(LATEST) => {
-                if let Ok(good) = self.read_intact(LATEST, &|_| {}).await {
+                if let Ok(good) = self.read_intact(LATEST, &|_| {}, job).await {
                     why += &format!(
                         ". The newest good backup is {0}. To restore it, type `restore {0}`",
                         good.manifest.id
@@ -337,14 +344,15 @@ impl RestoreChecker {
         &self,
         id: &str,
         announce: &(dyn Fn(&Manifest) + Sync),
+        job: &Job,
     ) -> Result<Intact, NoBackup> {
         let mut attempts = 0..self.repository.catalog().listing().backups.len();
         loop {
             let read = async {
-                let manifest = self.snapshots.find(id).await?;
+                let manifest = self.snapshots.find(id, job).await?;
                 announce(&manifest);
                 Ok(Intact {
-                    contents: self.repository.check(&manifest).await?,
+                    contents: self.repository.check(&manifest, job).await?,
                     skipped: self.snapshots.resolve(id).await?.skipped,
                     manifest,
                 })

@@ -15,7 +15,7 @@ use super::repository::Repository;
 use super::restore_sources::RestoreSources;
 use super::verification::Verifier;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::controllers::jobs::{self, JobKind};
+use crate::controllers::jobs::{Job, JobKind};
 
 const DELETED_AT_ONCE: usize = 8;
 
@@ -50,13 +50,13 @@ impl Retention {
         self.warning.borrow().clone()
     }
 
-    pub(crate) async fn delete_old(&self, keep: Keep) {
-        let deletion = caught(self.try_delete_old(keep));
+    pub(crate) async fn delete_old(&self, keep: Keep, parent: &Job) {
+        let deletion = |job| caught(self.try_delete_old(keep, job));
         match self
             .repository
             .context
             .jobs
-            .run(JobKind::Retention, deletion)
+            .run(JobKind::Retention, parent, deletion)
             .await
             .flatten()
         {
@@ -74,11 +74,16 @@ impl Retention {
     }
 
     /// Returns the errors of single deletions.
-    async fn try_delete_old(&self, keep: Keep) -> Result<Vec<NoBackup>, NoBackup> {
-        let mut halves_seen = self.halves_seen.lock().await;
+    async fn try_delete_old(
+        &self,
+        keep: Keep,
+        job: Job,
+    ) -> Result<Vec<NoBackup>, NoBackup> {
+        let job = &job;
+        let mut halves_seen = job.wait_for(self.halves_seen.lock()).await;
         let config = self.repository.config();
         let store = &self.repository.store().await?;
-        self.repository.look().await?;
+        job.wait_for(self.repository.look()).await?;
         self.repository.know_segments().await?;
         let catalog = self
             .repository
@@ -96,7 +101,9 @@ impl Retention {
             .map(|entry| entry.manifest.clone())
             .collect();
         let deletions = stream::iter(expired).map(|backup| async move {
-            self.delete_backup(store, &backup, reason).await
+            self.delete_backup(store, &backup, reason)
+                .await
+                .inspect(|()| job.progress())
         });
         let mut results: Vec<_> = deletions
             .buffer_unordered(store.concurrency(DELETED_AT_ONCE))
@@ -127,7 +134,7 @@ impl Retention {
             if !catalog.are_segments_held(timeline, |id| self.repository.is_held(id)) {
                 results.push(
                     self.repository
-                        .delete_segments(&config.url, timeline, until)
+                        .delete_segments(&config.url, timeline, until, job)
                         .await,
                 );
             }
@@ -174,7 +181,6 @@ impl Retention {
     }
 
     fn report(&self, id: &str, reason: &str) {
-        jobs::progress();
         self.repository
             .context
             .announce(What::BackupDeleted { id: id.to_owned() }, reason);

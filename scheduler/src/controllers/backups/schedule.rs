@@ -17,7 +17,7 @@ use super::verification::Verifier;
 use crate::adapters::members::snapshots::{Donors, can_be_taken};
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 
 /// Each look at a store on the network is some requests.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
@@ -152,7 +152,10 @@ impl BackupSchedule {
                 can_be_taken(&self.context.published.borrow(), Donors::Healthy);
             if has_source
                 && !self.context.prepares_restore()
-                && self.full.start("the continuous backup").is_ok()
+                && self
+                    .full
+                    .start("the continuous backup", Job::default())
+                    .is_ok()
             {
                 self.context.announce(
                     What::BackupDue {
@@ -178,7 +181,7 @@ impl BackupSchedule {
         let opens = async {
             self.context
                 .jobs
-                .run(JobKind::Listing, repository.store())
+                .run(JobKind::Listing, &Job::default(), |_| repository.store())
                 .await
                 .flatten()
                 .is_ok()
@@ -194,7 +197,9 @@ impl BackupSchedule {
         }
         self.context
             .jobs
-            .run(JobKind::Listing, repository.know_segments())
+            .run(JobKind::Listing, &Job::default(), |_| {
+                repository.know_segments()
+            })
             .await?
     }
 
@@ -224,7 +229,11 @@ impl BackupSchedule {
         let Ok(begun) = self.full.enter("the schedule") else {
             return TRY_AGAIN_AFTER;
         };
-        let has_failed = self.full.take_and_verify(&begun).await.is_err();
+        let has_failed = self
+            .full
+            .take_and_verify(&begun, &Job::default())
+            .await
+            .is_err();
         let mut state = self.state();
         state.failures = if has_failed { state.failures + 1 } else { 0 };
         state.last_ended = Some(Instant::now());

@@ -29,6 +29,7 @@ use super::recorder::Recorder;
 use super::repository::Repository;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::{Coming, Doing, KeyReader};
 
 /// A diff reads two.
@@ -83,12 +84,16 @@ impl Snapshots {
     }
 
     /// The manifest of any id, with its archive. A build continues if the caller goes.
-    pub(crate) async fn find(self: &Arc<Self>, id: &str) -> Result<Manifest, NoBackup> {
+    pub(crate) async fn find(
+        self: &Arc<Self>,
+        id: &str,
+        job: &Job,
+    ) -> Result<Manifest, NoBackup> {
         let mut attempts = 1..ATTEMPTS;
         loop {
             let resolved = self.resolve(id).await?;
             let has_alternatives = backup_id::is_moment(&resolved.manifest.id);
-            match Box::pin(self.derive(resolved)).await {
+            match Box::pin(self.derive(resolved, job.clone())).await {
                 Err(NoBackup::DamagedSegment { .. } | NoBackup::Damaged { .. })
                     if has_alternatives && attempts.next().is_some() => {}
                 found => return found,
@@ -105,7 +110,11 @@ impl Snapshots {
         self.derived.get(id)
     }
 
-    async fn derive(self: &Arc<Self>, inputs: Resolved) -> Result<Manifest, NoBackup> {
+    async fn derive(
+        self: &Arc<Self>,
+        inputs: Resolved,
+        job: Job,
+    ) -> Result<Manifest, NoBackup> {
         let (this, unbuilt) = (Arc::clone(self), inputs.manifest.clone());
         if unbuilt.id == inputs.point.base.id || !unbuilt.archive_sha256.is_empty() {
             return Ok(unbuilt);
@@ -114,7 +123,7 @@ impl Snapshots {
             let _alone = this.derived.building.blocking_lock();
             match this.derived.get(&unbuilt.id) {
                 Some(cached) => Ok(cached),
-                None => this.build(&inputs, unbuilt),
+                None => this.build(&inputs, unbuilt, &job),
             }
         });
         built.await.unwrap_or(Err(NoBackup::Crashed))
@@ -142,14 +151,16 @@ impl Snapshots {
         &self,
         inputs: &Resolved,
         mut unbuilt: Manifest,
+        job: &Job,
     ) -> Result<Manifest, NoBackup> {
         let (runtime, base) = (Handle::current(), &inputs.point.base);
         self.judge_room_for(base, 0)?;
         let store = runtime.block_on(self.repository.store())?;
         let changes = backup_id::is_moment(&unbuilt.id).then_some(&inputs.point);
-        let changes = changes.map(|it| runtime.block_on(self.changes(&store, base, it)));
+        let changes =
+            changes.map(|it| runtime.block_on(self.changes(&store, base, it, job)));
         let changes = changes.transpose()?;
-        let mut file = runtime.block_on(self.repository.unpack_to_scratch(base))?;
+        let mut file = runtime.block_on(self.repository.unpack_to_scratch(base, job))?;
         Rewritten {
             file,
             keys_with_unknown_ttl: unbuilt.keys_with_unknown_ttl,
@@ -160,7 +171,7 @@ impl Snapshots {
             &self.context.scratch,
         )
         .map_err(BackupError::from)?;
-        let manifest = runtime.block_on(pack(&store, unbuilt, file))?;
+        let manifest = runtime.block_on(pack(&store, unbuilt, file, job))?;
         let evicted = {
             let mut built = self.derived.built();
             built.push((manifest.clone(), Instant::now()));
@@ -184,6 +195,7 @@ impl Snapshots {
         store: &Store,
         base: &Manifest,
         moment: &RecoveryPoint,
+        job: &Job,
     ) -> Result<ChangeLog, NoBackup> {
         let log = ChangeLog::new(moment.revision, &self.context.scratch);
         let mut log = log.map_err(BackupError::from)?;
@@ -193,6 +205,7 @@ impl Snapshots {
             moment.segments.clone()
         ));
         while let Some((_, batch)) = batches.next().await {
+            job.progress();
             log.add(batch?).map_err(BackupError::from)?;
             self.judge_room_for(base, log.bytes())?;
         }
@@ -208,9 +221,10 @@ impl Snapshots {
         self: &Arc<Self>,
         id: &str,
         from: u64,
+        job: &Job,
     ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, BackupError>>), NoBackup>
     {
-        let manifest = self.find(id).await?;
+        let manifest = self.find(id, job).await?;
         let pieces = self.repository.read(&manifest, from).await?;
         Ok((manifest, pieces))
     }
@@ -231,7 +245,7 @@ impl Snapshots {
             true => format!("building {id} from a full backup and segments"),
             false => format!("waiting for the store to send backup {id}"),
         });
-        let (manifest, pieces) = self.read(id, 0).await?;
+        let (manifest, pieces) = self.read(id, 0, doing.job()).await?;
         let coming = Coming {
             name: format!("backup {}", manifest.id),
             bytes: manifest.archive_bytes,
@@ -247,6 +261,7 @@ async fn pack(
     store: &Store,
     mut manifest: Manifest,
     mut file: File,
+    job: &Job,
 ) -> Result<Manifest, BackupError> {
     file.rewind()?;
     manifest.database_bytes = file.metadata()?.len() + SHA256.output_len() as u64;
@@ -256,6 +271,7 @@ async fn pack(
         vec![0; 256 << 10],
     );
     while let length @ 1.. = file.read(&mut piece)? {
+        job.progress();
         sum.update(&piece[..length]);
         writing.put(&piece[..length]).await?;
     }

@@ -31,7 +31,7 @@ use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::mesos::translate::statuses;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::{Doing, KeyReader, aside};
 
 /// How long an agent with enough resources is looked for.
@@ -133,19 +133,27 @@ impl Verifier {
         let failures = retry.map_or(0, |retry| retry.failures);
         let (this, manifest) = (Arc::clone(self), manifest.clone());
         let started_ms = self.context.clock.now().0;
-        tokio::spawn(async move {
+        self.context.jobs.spawn(async move {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
-            let followed = async {
-                let outcome = this.follow(manifest.clone(), asked, told).await;
-                // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
-                if outcome.is_ok() || failures == 0 {
-                    this.repository.reread_damaged_segments().await;
-                    this.verify_moment(&manifest).await;
-                }
-                Ok(outcome)
+            let (this, manifest) = (&this, &manifest);
+            let followed = |job: Job| {
+                caught(async move {
+                    let outcome = this.follow(manifest.clone(), asked, told, &job).await;
+                    // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
+                    if outcome.is_ok() || failures == 0 {
+                        this.repository.reread_damaged_segments().await;
+                        this.verify_moment(manifest, job).await;
+                    }
+                    Ok(outcome)
+                })
             };
             let job = JobKind::Verification(id.clone());
-            let outcome = this.context.jobs.run(job, caught(followed)).await.flatten();
+            let outcome = this
+                .context
+                .jobs
+                .run(job, &Job::default(), followed)
+                .await
+                .flatten();
             if let Err(why) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
                 this.repository.note_unverified(&id, &why);
                 this.retry_later(id, failures + 1);
@@ -250,14 +258,15 @@ impl Verifier {
         manifest: Manifest,
         asked: Verification,
         mut told: watch::Receiver<Told>,
+        job: &Job,
     ) -> Result<(), String> {
-        let found = self.look_into(asked, &mut told).await;
+        let found = job.wait_for(self.look_into(asked, &mut told)).await;
         let has_run = matches!(*told.borrow(), Told::HasEnded(_));
         let error = match found {
             Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
             Ok(Verified::Damaged { why }) => Some(why),
             // Of a damaged archive, the agent sees only that the data breaks off.
-            Err(_) if has_run && self.repository.is_damaged(&manifest).await => {
+            Err(_) if has_run && self.repository.is_damaged(&manifest, job).await => {
                 return Ok(());
             }
             Err(why) => return Err(why),
@@ -358,14 +367,14 @@ const FLUSHED_FOR_VERIFICATION_WITHIN: Duration = Duration::from_secs(60);
 
 impl Verifier {
     /// Compares the current moment with the cluster, as part of a backup's verification.
-    pub(crate) async fn verify_moment(self: &Arc<Self>, with: &Manifest) {
+    pub(crate) async fn verify_moment(self: &Arc<Self>, with: &Manifest, job: Job) {
         if !self.repository.config().options.continuous
             || !self.context.published.borrow().supports_continuous_backup()
             || with.cluster_id != self.context.cluster_id()
         {
             return;
         }
-        let compared = Box::pin(self.compare_moment(&with.cluster_id)).await;
+        let compared = Box::pin(self.compare_moment(&with.cluster_id, job)).await;
         let (revision, error) = match compared {
             Ok((revision, difference)) => (Some(revision), difference),
             Err(why) => (None, Some(why.to_string())),
@@ -382,8 +391,9 @@ impl Verifier {
     async fn compare_moment(
         self: &Arc<Self>,
         cluster_id: &str,
+        job: Job,
     ) -> Result<(i64, Option<String>), NoKeys> {
-        let (wanted, doing) = (Wanted::default(), Doing::default());
+        let (wanted, doing) = (Wanted::default(), Doing::default().for_job(job));
         let (live, _) = self.keys.keys_now(&wanted, &doing).await?;
         let revision = live.revision.max(1);
         let (expected, leases) =

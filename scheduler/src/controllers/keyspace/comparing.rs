@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::{Doing, KeyReader, aside};
 use crate::adapters::members::hashing::fit_in_memory;
 use crate::controllers::context::Context;
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -78,14 +78,17 @@ impl MemberComparison {
         let round = self
             .context
             .jobs
-            .run(JobKind::Comparison, self.compare())
+            .run(JobKind::Comparison, &Job::default(), |job| {
+                self.compare(job)
+            })
             .await
             .unwrap_or_else(|error| Err(error.to_string()));
         self.error.send_replace(round.as_ref().err().cloned());
         round
     }
 
-    async fn compare(&self) -> Result<Comparison, String> {
+    async fn compare(&self, job: Job) -> Result<Comparison, String> {
+        let doing = Doing::default().for_job(job);
         let mut round = Comparison {
             revision: 0,
             hashes: Default::default(),
@@ -94,7 +97,7 @@ impl MemberComparison {
         for pod in pods {
             let read = self
                 .keys
-                .keys_from(Some(pod), &Wanted::default(), &Doing::default())
+                .keys_from(Some(pod), &Wanted::default(), &doing)
                 .await;
             let (database, source) = read.map_err(|why| why.to_string())?;
             if round.hashes.is_empty() {

@@ -19,24 +19,40 @@ use crate::adapters::members::snapshots;
 use crate::adapters::members::snapshots::{Donors, Source};
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
-use crate::controllers::jobs;
+use crate::controllers::jobs::Job;
 
 /// The network and the reader work side by side.
 const PIECES_AHEAD: usize = 8;
 
 /// What a long piece of work is doing, in words for operators. Clones say the same.
 #[derive(Clone, Debug, Default)]
-pub struct Doing(Arc<Mutex<String>>);
+pub struct Doing {
+    text: Arc<Mutex<String>>,
+    /// The job that the work belongs to. Released functions have no other parameter for it.
+    job: Job,
+}
 
 impl Doing {
+    /// The same text, for work that belongs to `job`.
+    pub(crate) fn for_job(&self, job: Job) -> Self {
+        Doing {
+            text: Arc::clone(&self.text),
+            job,
+        }
+    }
+
+    pub(crate) fn job(&self) -> &Job {
+        &self.job
+    }
+
     /// Says something else from now on.
     pub fn set(&self, text: impl Into<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = text.into();
+        *self.text.lock().unwrap_or_else(PoisonError::into_inner) = text.into();
     }
 
     /// What it says.
     pub fn get(&self) -> String {
-        self.0
+        self.text
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -137,7 +153,7 @@ impl KeyReader {
 
     pub(crate) async fn turn(&self, doing: &Doing) -> tokio::sync::MutexGuard<'_, ()> {
         doing.set("waiting until the scheduler has read a database for another request");
-        self.reading_keys.lock().await
+        doing.job.wait_for(self.reading_keys.lock()).await
     }
 
     pub(crate) async fn read_keys(
@@ -155,7 +171,7 @@ impl KeyReader {
         );
         let mut received = 0;
         while let Some(piece) = coming.pieces.try_next().await? {
-            jobs::progress();
+            doing.job.progress();
             received += piece.len() as u64;
             let percent = (received * 100 / coming.bytes.max(1)).min(100);
             doing.set(format!("reading {}: {percent} %", coming.name));

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::{Doing, KeyReader, aside};
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoKeys;
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
 use crate::state::published::Published;
 
@@ -191,7 +191,7 @@ impl UsageMeter {
         };
         if let Some(doing) = begun {
             let (this, prefix) = (Arc::clone(self), prefix.to_owned());
-            let measuring = tokio::spawn(async move {
+            let measuring = self.context.jobs.spawn(async move {
                 let measured = this.measure(&prefix, &doing).await;
                 let usages = &mut this.state();
                 usages.recent.insert(prefix, measured);
@@ -218,7 +218,9 @@ impl UsageMeter {
                 let measured = self
                     .context
                     .jobs
-                    .run(JobKind::Usage, self.measure("", &Doing::default()))
+                    .run(JobKind::Usage, &Job::default(), |job| async move {
+                        self.measure("", &Doing::default().for_job(job)).await
+                    })
                     .await;
                 self.state().of_full = measured.ok().zip(Some(fill));
             }

@@ -4,14 +4,14 @@
 mod writing_back;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_api::What;
 use etcd_api::keys::{PartialRestore, PartialState, PrefixOrder};
 use etcd_backoff::Backoff;
 use etcd_backup::catalog::Warning;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::adapters::members::snapshots::{self, Donors, can_be_taken};
@@ -22,9 +22,9 @@ use crate::controllers::backups::retention::Retention;
 use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::{Doing, KeyReader, aside};
-use crate::state::clock;
+
 use crate::state::commands::Actor;
 use crate::told::events::NewEvent;
 
@@ -168,7 +168,7 @@ impl PrefixRestore {
         let restore = PartialRestore {
             order,
             by: by.to_string(),
-            begun_at_ms: clock::now().0,
+            begun_at_ms: self.context.clock.now().0,
             ..PartialRestore::default()
         };
         put(&store, &restore).await?;
@@ -209,7 +209,9 @@ impl PrefixRestore {
         let taken = true;
         let mut event = NewEvent::of_service(What::OperatorRequest { request, taken });
         event.asked_by = Some(by);
-        self.context.events.add(vec![event], clock::now());
+        self.context
+            .events
+            .add(vec![event], self.context.clock.now());
     }
 
     fn run_partial(self: &Arc<Self>, store: &Arc<Store>, restore: PartialRestore) {
@@ -220,12 +222,11 @@ impl PrefixRestore {
         self.keep_source(&restore.order);
         self.restore.send_replace(Some(restore));
         let (this, store) = (Arc::clone(self), Arc::clone(store));
-        tokio::spawn(async move {
-            let mut is_stopped = this.is_stopped.subscribe();
+        self.context.jobs.spawn(async move { let mut is_stopped = this.is_stopped.subscribe();
             let work = caught(
                 this.context
                     .jobs
-                    .run(JobKind::PrefixRestore, this.try_until_written(&store)),
+                    .run(JobKind::PrefixRestore, &Job::default(), |job| this.try_until_written(&store, job)),
             );
             let (state, why) = tokio::select! {
                 ended = Box::pin(work) => match ended.unwrap_or_else(|why| Err(why.into())) {
@@ -270,8 +271,9 @@ impl PrefixRestore {
     async fn try_until_written(
         self: &Arc<Self>,
         store: &Arc<Store>,
+        job: Job,
     ) -> Result<(), NoKeys> {
-        let (order, doing) = (self.get().order, &self.doing);
+        let (order, doing) = (self.get().order, &self.doing.for_job(job));
         let (mut backup, mut most) = (None, 0);
         let hold_saved = || self.get().saved_as.map(|id| self.repository.hold(&id));
         let mut hold = hold_saved();
@@ -282,14 +284,15 @@ impl PrefixRestore {
                 // Read first: a damaged backup must not cost another one.
                 let backup = match &backup {
                     Some(read) => read,
-                    None => &*backup.insert(self.values_for(&order).await?),
+                    None => &*backup.insert(self.values_for(&order, doing).await?),
                 };
-                self.save_present(store).await?;
+                self.save_present(store, doing.job()).await?;
                 hold = hold_saved();
-                let written = self
-                    .context
-                    .fence
-                    .run(self.write_back(&order, Arc::clone(backup)));
+                let written = self.context.fence.run(self.write_back(
+                    &order,
+                    Arc::clone(backup),
+                    doing,
+                ));
                 written.await.map_err(NoBackup::from)?
             };
             let why = match tried.await {
@@ -313,7 +316,11 @@ impl PrefixRestore {
 
     /// Only keys that have not changed since the preview are written. So one backup from after the
     /// preview has all values that are overwritten.
-    async fn save_present(self: &Arc<Self>, store: &Arc<Store>) -> Result<(), NoKeys> {
+    async fn save_present(
+        self: &Arc<Self>,
+        store: &Arc<Store>,
+        job: &Job,
+    ) -> Result<(), NoKeys> {
         let mut restore = self.get();
         if restore.saved_as.is_some() {
             return Ok(());
@@ -325,11 +332,13 @@ impl PrefixRestore {
         }
         self.doing.set("saving the current data as a backup");
         let restored = format!("a prefix of {}", restore.order.backup);
-        let this = Arc::clone(self);
+        let (this, job) = (Arc::clone(self), job.clone());
         // A backup comes to its end also if the restore is stopped.
-        let saved =
-            tokio::spawn(async move { this.full.take_safety_backup(&restored).await })
-                .await;
+        let saved = self
+            .context
+            .jobs
+            .spawn(async move { this.full.take_safety_backup(&restored, &job).await })
+            .await;
         let saved = saved.unwrap_or(Err(NoBackup::Crashed));
         let saved = saved.map_err(NoKeys::NotSaved)?;
         if saved.revision < restore.order.revision {
@@ -357,7 +366,7 @@ impl PrefixRestore {
         let event = NewEvent::of_service(What::PartialRestoreEnded { id });
         self.context
             .events
-            .add(vec![event.because(Some(how))], clock::now());
+            .add(vec![event.because(Some(how))], self.context.clock.now());
         self.restore.send_replace(Some(ended));
     }
 }

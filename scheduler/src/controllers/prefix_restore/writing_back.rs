@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
 use crate::controllers::errors::NoKeys;
-use crate::controllers::jobs;
+
 use crate::controllers::keyspace::usage::Fill;
 use crate::controllers::keyspace::{Doing, aside};
 
@@ -105,9 +105,10 @@ impl PrefixRestore {
     pub(crate) async fn values_for(
         self: &Arc<Self>,
         order: &PrefixOrder,
+        doing: &Doing,
     ) -> Result<Arc<Database>, NoKeys> {
         let wanted = order.wanted(true);
-        let read = self.snapshots.keys_of(&order.backup, &wanted, &self.doing);
+        let read = self.snapshots.keys_of(&order.backup, &wanted, doing);
         Ok(Arc::new(read.await?))
     }
 
@@ -116,9 +117,10 @@ impl PrefixRestore {
         self: &Arc<Self>,
         order: &PrefixOrder,
         backup: Arc<Database>,
+        doing: &Doing,
     ) -> Result<(), NoKeys> {
         let wanted = order.wanted(false);
-        let (cluster, source) = self.keys.keys_now(&wanted, &self.doing).await?;
+        let (cluster, source) = self.keys.keys_now(&wanted, doing).await?;
         let url = &source.url;
         let member = self
             .context
@@ -156,8 +158,8 @@ impl PrefixRestore {
             }
         });
         while let Some((writes, reply)) = batches.recv().await {
-            jobs::progress();
-            self.doing.set(format!("writing to {}", source.pod));
+            doing.job().progress();
+            doing.set(format!("writing to {}", source.pod));
             self.judge_cluster(order)?;
             // Clients write, too.
             if writes.iter().any(|write| write.value.is_some()) {

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::backups::repository::Repository;
 use super::certificates::{self, CertificateError, Certificates};
 use super::errors::NoBackup;
-use super::jobs::JobKind;
+use super::jobs::{Job, JobKind};
 use crate::adapters::credential_file;
 use crate::adapters::mesos::adoption::LostState;
 use crate::adapters::store::{Entry, Store, StoreError};
@@ -149,7 +149,9 @@ impl StateCopies {
                         .repository
                         .context
                         .jobs
-                        .run(JobKind::StateCopy, self.save(&published))
+                        .run(JobKind::StateCopy, &Job::default(), |_| {
+                            self.save(&published)
+                        })
                         .await;
                     let failure = saved
                         .unwrap_or_else(|error| Err(error.into()))

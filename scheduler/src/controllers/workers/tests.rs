@@ -16,7 +16,7 @@ use tokio::time::{Instant, advance, sleep};
 use super::*;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::client::tests::Etcd;
-use crate::controllers::jobs;
+
 use crate::samples;
 use crate::state::clock::Clock;
 use crate::state::published::Published;
@@ -201,9 +201,10 @@ async fn a_backup_whose_io_never_returns_is_overdue_and_then_cancelled_or_abando
         let backups =
             samples::backups(state.path(), samples::published(&samples::healthy_model()));
         let backup = backups.full.enter("alice").unwrap();
-        let copy = backups.full.follow_copy(&backup, async {
+        let root = Job::default();
+        let copy = backups.full.follow_copy(&backup, &root, |job| async move {
             sleep(4 * MINUTE).await;
-            jobs::progress();
+            job.progress();
             pending().await
         });
         let operator = async {

@@ -18,11 +18,11 @@ use futures_util::future::OptionFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
-use tokio_util::task::AbortOnDropHandle;
+use tokio::task::JoinSet;
 
 use super::FullBackups;
 use crate::controllers::errors::NoBackup;
-use crate::controllers::jobs;
+use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::spawn_parser;
 
 /// Data of a client, and how many bytes it has if that was said.
@@ -215,9 +215,13 @@ impl FullBackups {
         let backup = entered.unwrap_or_else(|_| self.enter(&by))?;
         let this = Arc::clone(self);
         // It comes to an end also if nobody waits for it any more.
-        let task = tokio::spawn(async move {
-            let copy = this.copy(&backup, upload, is_plain_copy, imported());
-            let imported = this.follow_copy(&backup, Box::pin(copy)).await;
+        let task = self.context.jobs.spawn(async move {
+            let (this, backup) = (&this, &backup);
+            let copy = |job| async move {
+                this.copy(backup, upload, is_plain_copy, imported(), &job)
+                    .await
+            };
+            let imported = this.follow_copy(backup, &Job::default(), copy).await;
             if let Err(why) = &imported
                 && !matches!(why, NoBackup::Canceled)
             {
@@ -243,16 +247,17 @@ impl FullBackups {
     ) -> Result<Backup, NoBackup> {
         let begun = self.enter(&format!("import by {by}"))?;
         let (this, backup, url) = (Arc::clone(self), begun.clone(), url.to_owned());
-        tokio::spawn(async move {
-            let copy = async {
+        self.context.jobs.spawn(async move {
+            let (this, backup) = (&this, &backup);
+            let copy = |job: Job| async move {
                 let upload = async {
                     let opened = open_url(&url).await;
                     opened.map_err(|why| broken(why.without_url()))
                 };
-                let upload = jobs::interruptible(upload).await?;
-                this.copy(&backup, upload, false, imported()).await
+                let upload = job.interruptible(upload).await?;
+                this.copy(backup, upload, false, imported(), &job).await
             };
-            this.follow_copy(&backup, Box::pin(copy)).await
+            this.follow_copy(backup, &Job::default(), copy).await
         });
         Ok(begun)
     }
@@ -265,7 +270,8 @@ impl FullBackups {
                 .check_store_space(directory, source.length)
                 .await?;
         }
-        self.scan(source, Some(Wanted::default()), None).await
+        self.scan(source, Some(Wanted::default()), None, &Job::default())
+            .await
     }
 
     async fn scan(
@@ -273,6 +279,7 @@ impl FullBackups {
         source: Source,
         wanted: Option<Wanted>,
         mut writing: Option<&mut Writing>,
+        job: &Job,
     ) -> Result<Scanned, NoBackup> {
         let length = source.length;
         let (sender, parser) = wanted
@@ -287,7 +294,8 @@ impl FullBackups {
             .unzip();
         // The checksum takes as long as packing, so it gets a task of its own.
         let (checked, mut pieces) = mpsc::channel(PIECES_AHEAD);
-        let contents = AbortOnDropHandle::new(tokio::spawn(source.forward(checked)));
+        let mut checksum = JoinSet::new();
+        checksum.spawn(source.forward(checked));
         let mut received = 0;
         while let Some(piece) = pieces.recv().await {
             received += piece.len() as u64;
@@ -296,7 +304,7 @@ impl FullBackups {
             }
             if let Some(writing) = &mut writing {
                 writing.put(&piece).await?;
-                self.note_progress(received, length);
+                self.note_progress(received, length, job);
             }
             if let Some(sender) = &sender {
                 // What the parser does not understand is left to etcd.
@@ -305,7 +313,11 @@ impl FullBackups {
         }
         drop(sender);
         Ok(Scanned {
-            contents: contents.await.map_err(|_| NoBackup::Crashed)??,
+            contents: checksum
+                .join_next()
+                .await
+                .and_then(Result::ok)
+                .ok_or(NoBackup::Crashed)??,
             database: OptionFuture::from(parser).await.and_then(Result::ok),
             bytes: length,
         })
@@ -318,9 +330,12 @@ impl FullBackups {
         upload: Upload,
         is_plain_copy: bool,
         known: Manifest,
+        job: &Job,
     ) -> Result<Manifest, NoBackup> {
         let store = self.repository.store().await?;
-        let source = jobs::interruptible(Source::open(upload, is_plain_copy)).await?;
+        let source = job
+            .interruptible(Source::open(upload, is_plain_copy))
+            .await?;
         let length = source.length;
         if let Some(directory) = store.directory() {
             self.context.check_store_space(directory, length).await?;
@@ -328,10 +343,10 @@ impl FullBackups {
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         // No key is empty, so this finds only the revision.
         let wanted = (known.revision == 0).then(|| Wanted::of("", Some(""), false));
-        let copied = self.scan(source, wanted, Some(&mut writing));
+        let copied = self.scan(source, wanted, Some(&mut writing), job);
         let Scanned {
             contents, database, ..
-        } = match jobs::interruptible(copied).await {
+        } = match job.interruptible(copied).await {
             Ok(scanned) => scanned,
             Err(why) => {
                 writing.abort().await;

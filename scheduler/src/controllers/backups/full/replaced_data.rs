@@ -10,6 +10,7 @@ use etcd_planner::Event;
 use super::FullBackups;
 use super::importing::Upload;
 use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::jobs::Job;
 
 /// An upload that the planner waits for.
 pub(crate) struct Expected {
@@ -83,11 +84,15 @@ impl FullBackups {
         } = expected;
         let saved = caught(async {
             let backup = self.enter_next(&manifest.by).await?;
-            let stored = async {
-                let manifest = self.copy(&backup, upload, true, manifest).await?;
-                self.repository.check(&manifest).await.map(|_| manifest)
+            let (this, backup) = (&self, &backup);
+            let stored = |job| async move {
+                let manifest = this.copy(backup, upload, true, manifest, &job).await?;
+                this.repository
+                    .check(&manifest, &job)
+                    .await
+                    .map(|_| manifest)
             };
-            self.follow_copy(&backup, Box::pin(stored)).await
+            self.follow_copy(backup, &Job::default(), stored).await
         });
         let result = saved.await.map(drop).map_err(|why| match why {
             NoBackup::NotImported(why) => why,

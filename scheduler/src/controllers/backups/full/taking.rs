@@ -18,7 +18,7 @@ use crate::adapters::members::snapshots;
 use crate::adapters::members::snapshots::{Begun, Donors, Source};
 use crate::controllers::backups::recorder::{FLUSHED_WITHIN, auth_of};
 use crate::controllers::errors::NoBackup;
-use crate::controllers::jobs;
+use crate::controllers::jobs::Job;
 use crate::state::published::Published;
 
 /// What a backup does if the scheduler's own disk has no space for it.
@@ -35,10 +35,11 @@ pub(crate) async fn take(
     backup: &Backup,
     kind: BackupKind,
     when_full: WhenFull,
+    job: &Job,
 ) -> Result<Manifest, NoBackup> {
     // A store that cannot be read is found out before a member is asked for all its data.
     if backups.repository.listing_age().is_none() {
-        backups.repository.look().await?;
+        job.wait_for(backups.repository.look()).await?;
     }
     // They only refine the doubt, and must not prevent a backup.
     let _ = backups.repository.know_segments().await;
@@ -65,7 +66,7 @@ pub(crate) async fn take(
             .catalog()
             .keep_to_make_room()
             .ok_or(full)?;
-        backups.retention.delete_old(keep).await;
+        backups.retention.delete_old(keep, job).await;
         backups
             .context
             .check_store_space(directory, begun.length)
@@ -89,7 +90,7 @@ pub(crate) async fn take(
         ..Manifest::default()
     };
     let mut writing = store.begin(&cluster_id, backup.begun_at_ms, begun.length)?;
-    let copy = jobs::interruptible(copy(backups, begun, &mut writing));
+    let copy = job.interruptible(copy(backups, begun, &mut writing, job));
     let content = content(backups, &published, &source, manifest.revision);
     let (copied, content) = tokio::join!(copy, content);
     if let Err(why) = copied {
@@ -169,13 +170,14 @@ async fn copy(
     backups: &FullBackups,
     mut begun: Begun,
     writing: &mut Writing,
+    job: &Job,
 ) -> Result<(), NoBackup> {
     let mut copied = 0;
     let mut next = Ok(Some(begun.first));
     while let Some(data) = next? {
         writing.put(&data).await?;
         copied += data.len() as u64;
-        backups.note_progress(copied, begun.length);
+        backups.note_progress(copied, begun.length, job);
         next = begun
             .stream
             .next()

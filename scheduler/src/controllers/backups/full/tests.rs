@@ -117,7 +117,7 @@ async fn a_panic_is_the_end_of_a_backup() {
     let begun = backups.full.enter("alice").unwrap();
     let ended = backups
         .full
-        .follow_copy(&begun, async { panic!("a defect") })
+        .follow_copy(&begun, &Job::default(), |_| async { panic!("a defect") })
         .await;
     assert!(matches!(ended, Err(NoBackup::Crashed)));
     assert!(backups.warnings()[0].contains("an internal error"));
@@ -157,7 +157,7 @@ async fn a_refused_delete_does_not_stop_the_others() {
         last: 1,
         ..Keep::default()
     };
-    backups.retention.delete_old(keep).await;
+    backups.retention.delete_old(keep, &Job::default()).await;
     assert_eq!(store.list().await.unwrap().len(), 2);
     let warnings = backups.warnings();
     assert!(warnings[0].starts_with("Old backups cannot be deleted (1): "));
@@ -166,7 +166,7 @@ async fn a_refused_delete_does_not_stop_the_others() {
     assert_eq!(events.last().unwrap().why.as_ref(), warnings.first());
     // The store takes it now.
     std::fs::remove_dir(&oldest).unwrap();
-    backups.retention.delete_old(keep).await;
+    backups.retention.delete_old(keep, &Job::default()).await;
     assert_eq!(store.list().await.unwrap().len(), 1);
     assert_eq!(
         (backups.warnings(), troubles(&backups)),
@@ -201,7 +201,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     write(&store, 6 * 86_400, manifest).await;
     backups
         .retention
-        .delete_old(backups.repository.config().keep)
+        .delete_old(backups.repository.config().keep, &Job::default())
         .await;
     let left = store.list().await.unwrap();
     let ids = before.backups.into_iter().map(|it| it.id);
@@ -234,7 +234,7 @@ async fn a_worse_backup_displaces_no_good_one() {
         last: 1,
         ..Keep::default()
     };
-    backups.retention.delete_old(keep).await;
+    backups.retention.delete_old(keep, &Job::default()).await;
     let left = store.list().await.unwrap();
     assert_eq!(
         left.iter().map(|it| it.revision).collect::<Vec<_>>(),
@@ -437,7 +437,7 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
         last: 1,
         ..Keep::default()
     };
-    backups.retention.delete_old(keep).await;
+    backups.retention.delete_old(keep, &Job::default()).await;
     assert_eq!(ids(&store.list().await.unwrap()), [7, 6]);
     backups.delete(&all[1].id).await.unwrap();
 
@@ -472,7 +472,7 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
         last: 1,
         ..Keep::default()
     };
-    backups.retention.delete_old(keep).await;
+    backups.retention.delete_old(keep, &Job::default()).await;
     assert_eq!(backups.repository.manifests().await.len(), 3);
     let events = backups.context.events.after(None, 10).events;
     assert_eq!(events[1].text, format!("backup {} was deleted", old.id));
@@ -482,7 +482,7 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
     backups
         .repository
         .edit_config(|it| it.taken_over = vec!["aa".into()]);
-    backups.retention.delete_old(keep).await;
+    backups.retention.delete_old(keep, &Job::default()).await;
     assert_eq!(backups.repository.manifests().await.len(), 2);
 }
 

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::Recorder;
 use super::buffer::SegmentBuffer;
 use crate::controllers::errors::{NoBackup, NoKeys};
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::aside;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,8 +51,13 @@ impl Recorder {
                 attempts_left,
                 ..
             } = skip;
-            let backfill = aside(move || Ok(this.backfill(&runtime, &skip, &backup)?));
-            let ended = self.context.jobs.run(JobKind::Backfill, backfill).await;
+            let backfill =
+                |job| aside(move || Ok(this.backfill(&runtime, &skip, &backup, &job)?));
+            let ended = self
+                .context
+                .jobs
+                .run(JobKind::Backfill, &Job::default(), backfill)
+                .await;
             match ended.unwrap_or_else(|error| Err(error.into())) {
                 Ok(()) => info!("closed the gap of the continuous backup"),
                 Err(error)
@@ -112,17 +117,19 @@ impl Recorder {
         runtime: &Handle,
         skip: &Skip,
         backup: &Manifest,
+        job: &Job,
     ) -> Result<(), NoBackup> {
         if skip.after.revision >= skip.until.revision {
             return Ok(());
         }
-        let file = runtime.block_on(self.repository.unpack_to_scratch(backup))?;
+        let file = runtime.block_on(self.repository.unpack_to_scratch(backup, job))?;
         let history = History::open(&file).map_err(BackupError::from)?;
         let store_open = |buffer: &mut SegmentBuffer| {
             let Some(mut sealed) = buffer.seal() else {
                 return Ok(());
             };
             buffer.is_packing = false;
+            job.progress();
             for (id, ttl) in &mut sealed.leases {
                 *ttl = history.leases.get(id).copied();
             }

@@ -9,6 +9,7 @@ use etcd_keys::Wanted;
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::Doing;
 use crate::controllers::workers::Backups;
 use crate::samples;
@@ -132,7 +133,7 @@ async fn the_retention_keeps_what_the_window_needs() {
         last: 1,
         ..Keep::default()
     };
-    backups.retention.delete_old(keep).await;
+    backups.retention.delete_old(keep, &Job::default()).await;
     let left = store.list().await.unwrap();
     assert_eq!(
         left.iter().map(|it| it.revision).collect::<Vec<_>>(),

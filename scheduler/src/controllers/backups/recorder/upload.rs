@@ -9,7 +9,7 @@ use super::buffer::{SegmentBuffer, Unstored};
 use super::watching::{CHECKPOINT_EVERY, RETRY_STORE_AFTER, Session};
 use super::{Recorder, leases};
 use crate::controllers::errors::NoBackup;
-use crate::controllers::jobs::JobKind;
+use crate::controllers::jobs::{Job, JobKind};
 
 impl Session<'_> {
     /// Stores each segment when it is due, until the watch has ended.
@@ -91,7 +91,7 @@ impl Session<'_> {
                 .recorder
                 .context
                 .jobs
-                .run(JobKind::SegmentUpload, attempt())
+                .run(JobKind::SegmentUpload, &Job::default(), |_| attempt())
                 .await
                 .flatten()
             {

@@ -23,7 +23,7 @@ use tracing::{info, warn};
 use super::Repository;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::errors::NoKeys;
-use crate::controllers::jobs;
+use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::{aside, spawn_parser};
 use crate::told::events::NewEvent;
 
@@ -46,13 +46,14 @@ impl Repository {
     pub(crate) async fn check(
         &self,
         manifest: &Manifest,
+        job: &Job,
     ) -> Result<Option<Contents>, NoBackup> {
         let is_proven = manifest
             .verified
             .as_ref()
             .is_some_and(|result| result.error.is_none())
             || self.state().last_written.as_ref() == Some(&manifest.archive_sha256);
-        let checked = check(&self.store().await?, manifest, is_proven).await;
+        let checked = check(&self.store().await?, manifest, is_proven, job).await;
         if let Err(NoBackup::Damaged { why, .. }) = &checked {
             self.note_verified(manifest.clone(), Some(why.clone()))
                 .await;
@@ -112,8 +113,11 @@ impl Repository {
         aside(move || Ok(etcd_keys::looks::counts(&database)?)).await
     }
 
-    pub(crate) async fn is_damaged(&self, manifest: &Manifest) -> bool {
-        matches!(self.check(manifest).await, Err(NoBackup::Damaged { .. }))
+    pub(crate) async fn is_damaged(&self, manifest: &Manifest, job: &Job) -> bool {
+        matches!(
+            self.check(manifest, job).await,
+            Err(NoBackup::Damaged { .. })
+        )
     }
 
     /// Reports whether a backup can be restored, and writes that into its manifest.
@@ -205,14 +209,15 @@ impl Repository {
     pub(crate) async fn unpack_to_scratch(
         &self,
         backup: &Manifest,
+        job: &Job,
     ) -> Result<File, NoBackup> {
         self.context
             .check_space(&self.context.scratch.directory, backup.database_bytes)?;
         let mut file = self.context.scratch.file().map_err(BackupError::from)?;
-        let Err(why) = unpack(&self.store().await?, backup, &mut file).await else {
+        let Err(why) = unpack(&self.store().await?, backup, &mut file, job).await else {
             return Ok(file);
         };
-        if self.is_damaged(backup).await {
+        if self.is_damaged(backup, job).await {
             return Err(NoBackup::Damaged {
                 id: backup.id.clone(),
                 why: why.to_string(),
@@ -226,11 +231,12 @@ async fn unpack(
     store: &Store,
     manifest: &Manifest,
     file: &mut File,
+    job: &Job,
 ) -> Result<(), BackupError> {
     let (mut pieces, mut unpacker) =
         (store.read(manifest, 0).await?, Unpacker::default());
     while let Some(piece) = pieces.try_next().await? {
-        jobs::progress();
+        job.progress();
         file.write_all(&unpacker.unpack(&piece)?)?;
     }
     Ok(file.write_all(&unpacker.finish()?)?)
@@ -244,6 +250,7 @@ async fn check(
     store: &Store,
     manifest: &Manifest,
     is_proven: bool,
+    job: &Job,
 ) -> Result<Option<Contents>, NoBackup> {
     let damaged = |why: String| NoBackup::Damaged {
         id: manifest.id.clone(),
@@ -269,7 +276,7 @@ async fn check(
     });
     loop {
         let piece = pieces.try_next().await.map_err(not_read)?;
-        jobs::progress();
+        job.progress();
         let data = match &piece {
             Some(piece) => unpacker.unpack(piece),
             None => unpacker.finish(),

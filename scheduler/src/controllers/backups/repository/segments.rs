@@ -16,6 +16,7 @@ use tracing::warn;
 
 use super::Repository;
 use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::jobs::Job;
 
 /// Only this scheduler writes its segments, so a listing finds little that it does not know.
 const LIST_EVERY: Duration = Duration::from_secs(600);
@@ -235,6 +236,7 @@ impl Repository {
         url: &str,
         timeline: &TimelineId,
         until: i64,
+        job: &Job,
     ) -> Result<(), NoBackup> {
         let store = &self.store().await?;
         let _alone = self.listing_segments.lock().await;
@@ -251,8 +253,12 @@ impl Repository {
             );
             state.listing.remove_segments(timeline, until);
         });
-        let deletions = stream::iter(expired)
-            .map(|segment| async move { store.delete_segment(timeline, &segment).await });
+        let deletions = stream::iter(expired).map(|segment| async move {
+            store
+                .delete_segment(timeline, &segment)
+                .await
+                .inspect(|()| job.progress())
+        });
         Ok(deletions
             .buffer_unordered(store.concurrency(DELETED_AT_ONCE))
             .try_collect()

@@ -48,7 +48,7 @@ async fn damaged_and_strange_archives_are_refused() {
         .await;
     let id = imported.unwrap().id;
     let store = backups.repository.store().await.unwrap();
-    let manifest = backups.snapshots.find(&id).await.unwrap();
+    let manifest = backups.snapshots.find(&id, &Job::default()).await.unwrap();
     let file = store.location(&manifest);
     let archive = fs::read(&file).unwrap();
     let check = async |archive: &[u8], expected: &str| {
@@ -220,8 +220,18 @@ async fn damaged_ones_give_way(credentials: &str) {
         .map(|backup| backup.verification_error().is_some());
     assert_eq!(marked.collect::<Vec<_>>(), [false, true, true, true]);
     // A task that verifies a backup sees only that the data breaks off.
-    assert!(!backups.repository.is_damaged(&all[0]).await);
-    assert!(backups.repository.is_damaged(&all[3]).await);
+    assert!(
+        !backups
+            .repository
+            .is_damaged(&all[0], &Job::default())
+            .await
+    );
+    assert!(
+        backups
+            .repository
+            .is_damaged(&all[3], &Job::default())
+            .await
+    );
 }
 
 #[tokio::test]

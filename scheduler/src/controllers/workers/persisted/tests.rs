@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::adapters::store::Fence;
 use crate::adapters::store::fence::tests::StandInLock;
+use crate::controllers::jobs::Job;
 use crate::samples;
 
 const FORMAT_1: &str = r#"{"format": 1, "value": {
@@ -128,7 +129,9 @@ async fn another_host_lists_the_earlier_store() {
     let backup = first.full.enter("alice").unwrap();
     first
         .full
-        .follow_copy(&backup, async { Ok(upload(&first, &backup.id).await) })
+        .follow_copy(&backup, &Job::default(), |_| async {
+            Ok(upload(&first, &backup.id).await)
+        })
         .await
         .unwrap();
     first.persist().await;

@@ -49,7 +49,12 @@ async fn start_scheduler(
 
 async fn back_up(service: &Service) -> String {
     let backup = service.backups.full.enter_next("alice").await.unwrap();
-    service.backups.full.take_and_verify(&backup).await.unwrap();
+    service
+        .backups
+        .full
+        .take_and_verify(&backup, &Job::default())
+        .await
+        .unwrap();
     backup.id
 }
 
@@ -148,14 +153,22 @@ async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
     }
     let full = &site.service.backups.full;
     let backup = full.enter("alice").unwrap();
-    full.take(&backup, etcd_backup::catalog::BackupKind::Regular)
-        .await
-        .unwrap();
+    full.take(
+        &backup,
+        etcd_backup::catalog::BackupKind::Regular,
+        &Job::default(),
+    )
+    .await
+    .unwrap();
     etcdctl(&site.etcd, &["del", "--prefix", "/"]);
     let backup = full.enter("alice").unwrap();
-    full.take(&backup, etcd_backup::catalog::BackupKind::Regular)
-        .await
-        .unwrap();
+    full.take(
+        &backup,
+        etcd_backup::catalog::BackupKind::Regular,
+        &Job::default(),
+    )
+    .await
+    .unwrap();
     assert!(site.warns_of_loss());
 
     let before = site.service.ids();
