@@ -20,6 +20,7 @@ use etcd_launch::PodIndex;
 
 use super::refusal::{Answer, Refusal};
 use super::{ApiState, answer, download};
+use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::reading::Reading;
 use crate::adapters::members::snapshots::{
     Begun, Donors, ENDED_WITHIN, GuardedStream, Source, begin_any, file_name,
@@ -67,7 +68,13 @@ pub(crate) async fn take(
     if !published.record.cluster.is_formed() {
         return Err(Refusal::NoData.into());
     }
-    let begun = begin_any(&published, &state.readers, Donors::Healthy).await;
+    let begun = begin_any(
+        &published,
+        &state.readers,
+        Donors::Healthy,
+        Initiator::Scheduler,
+    )
+    .await;
     let (source, begun, reading) = begun.map_err(|why| {
         tracing::warn!(%by, why, "no member can provide a snapshot");
         Refusal::NoSnapshot(why)

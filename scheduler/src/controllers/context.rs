@@ -15,6 +15,7 @@ use etcd_planner::alarms::megabytes;
 use etcd_planner::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::credential::MesosCredentialFile;
@@ -22,7 +23,7 @@ use crate::adapters::mesos::role::RoleFacts;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
-use crate::controllers::jobs::Jobs;
+use crate::controllers::jobs::{Job, Jobs};
 use crate::controllers::options::marathon::Sandbox;
 use crate::state::clock::Clock;
 use crate::state::commands::SaveOrder;
@@ -122,6 +123,13 @@ impl Context {
 
     pub(crate) fn secrets(&self) -> &SecretReader {
         &self.readers.client.secrets
+    }
+
+    /// The parent of the jobs for a command that an operator gave at this calendar time.
+    pub(crate) fn operator_request(&self, asked_at_ms: u64) -> Job {
+        Job::root(Initiator::Operator {
+            asked_at: self.clock.to_monotonic(asked_at_ms),
+        })
     }
 
     /// The id of the cluster. Empty before there is one.

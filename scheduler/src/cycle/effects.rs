@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 pub use crate::adapters::artifacts::source::{FileSource, NoCall};
 use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
+use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Connection;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::members::trials;
@@ -484,14 +485,16 @@ async fn ask_members(
     {
         return Err("a client is reading a snapshot from this member".to_owned());
     }
+    // Only `defragment --free-space` compacts, and its round begins with that command.
+    let initiator = match effect {
+        Effect::Compact { round, .. } => Initiator::Operator { asked_at: *round },
+        _ => Initiator::Scheduler,
+    };
+    let members = readers.client.on_behalf_of(initiator);
     // A refusal says more than a member that is down.
     let (mut refused, mut away) = (None, "no member is running".to_owned());
     for url in client_urls {
-        let client = match readers
-            .client
-            .connect_with(url, CallLimits::default())
-            .await
-        {
+        let client = match members.connect_with(url, CallLimits::default()).await {
             Ok(client) => Arc::new(client),
             Err(error) => {
                 away = error.to_string();

@@ -297,7 +297,12 @@ async fn prepare(
     }
     let metrics = Arc::new(Metrics::default());
     let tls = MemberTls::new(certificates::client_files(options));
-    let breaker = Breaker::open(&store, published.clone(), tls.clone())?;
+    let breaker = Breaker::open(
+        &store,
+        published.clone(),
+        tls.clone(),
+        clock::Clock::system(),
+    )?;
     let readers = Readers::new(
         Client::new(published.clone(), observer, store.fence(), breaker)
             .with_credentials(tls, secrets),

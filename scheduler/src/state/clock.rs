@@ -12,17 +12,44 @@ pub fn now() -> Timestamp {
     Timestamp::default().plus(since_epoch())
 }
 
-/// The calendar of the controllers, which tests replace. Their durations come from tokio's clock.
+/// Both clocks, for the controllers and the breaker. Tests replace them.
 #[derive(Clone)]
-pub(crate) struct Clock(pub(crate) Arc<dyn Fn() -> Timestamp + Send + Sync>);
+pub(crate) struct Clock {
+    pub(crate) calendar: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+    pub(crate) monotonic: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+}
 
 impl Clock {
     pub(crate) fn system() -> Self {
-        Clock(Arc::new(now))
+        Clock {
+            calendar: Arc::new(now),
+            monotonic: Arc::new(monotonic),
+        }
+    }
+
+    /// Follows tokio's paused time from `start` on.
+    #[cfg(test)]
+    pub(crate) fn simulated(start: Timestamp) -> Self {
+        let started = tokio::time::Instant::now();
+        let read = Arc::new(move || start.plus(started.elapsed()));
+        Clock {
+            calendar: read.clone(),
+            monotonic: read,
+        }
     }
 
     pub(crate) fn now(&self) -> Timestamp {
-        (self.0)()
+        (self.calendar)()
+    }
+
+    pub(crate) fn monotonic(&self) -> Timestamp {
+        (self.monotonic)()
+    }
+
+    /// The monotonic time of a stored calendar time. One from the future counts as equally far in the past.
+    pub(crate) fn to_monotonic(&self, at_ms: u64) -> Timestamp {
+        let age = Duration::from_millis(self.now().0.abs_diff(at_ms));
+        self.monotonic().minus(age)
     }
 }
 

@@ -3,6 +3,11 @@
 //!
 //! A request is persisted before it is sent. Unless it succeeds, it counts as fatal until the same etcd
 //! process answers again.
+//!
+//! The breaker holds back what the scheduler does by itself. An operator's repair, such as freeing a full database, may
+//! need the very request that is suspended, so it passes the suspensions that the operator could know of. If a member
+//! fails under that attempt, the new suspension is later than the command and stops it. So no retry, no other member
+//! and no restart of the scheduler gets a second attempt from the same command.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::tls::MemberTls;
 use super::{client, memory_bytes};
 use crate::adapters::store::{Entry, Store, StoreError};
-use crate::state::clock;
+use crate::state::clock::Clock;
 use crate::state::published::{Published, PublishedReceiver};
 
 const KEY: &str = "member-requests";
@@ -44,6 +49,17 @@ pub(crate) enum Initiator {
     /// The scheduler by itself, or a client of the API that only reads. Either may ask again and again.
     #[default]
     Scheduler,
+    /// An operator's command, given at this monotonic time.
+    Operator { asked_at: Timestamp },
+}
+
+impl Initiator {
+    fn overrides(self, failure: &Sent) -> bool {
+        match self {
+            Initiator::Scheduler => false,
+            Initiator::Operator { asked_at } => failure.since < asked_at,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,6 +106,7 @@ struct Shared {
     entry: Entry<Vec<Sent>>,
     published: PublishedReceiver,
     tls: MemberTls,
+    clock: Clock,
 }
 
 /// The default admits everything.
@@ -107,11 +124,11 @@ impl Breaker {
         store: &Arc<Store>,
         published: PublishedReceiver,
         tls: MemberTls,
+        clock: Clock,
     ) -> Result<Self, StoreError> {
         let (entry, mut sent) = Entry::<Vec<Sent>>::open(store, KEY)?;
         for request in &mut sent {
-            let age = Duration::from_millis(clock::now().0.abs_diff(request.at_ms));
-            request.since = clock::monotonic().minus(age);
+            request.since = clock.to_monotonic(request.at_ms);
         }
         let sent = Mutex::new(sent);
         Ok(Breaker(Some(Arc::new(Shared {
@@ -120,6 +137,7 @@ impl Breaker {
             entry,
             published,
             tls,
+            clock,
         }))))
     }
 
@@ -130,6 +148,7 @@ impl Breaker {
         pod: PodIndex,
         url: &str,
         bytes: u64,
+        initiator: Initiator,
     ) -> Result<Permit, Suspended> {
         let Some(shared) = &self.0 else {
             return Ok(Permit::default());
@@ -139,12 +158,10 @@ impl Breaker {
             return Ok(Permit::default());
         }
         shared.check_members().await;
-        if let Some(suspended) = self
-            .suspensions()
-            .into_iter()
-            .find(|suspended| suspended.request == request)
-        {
-            return Err(suspended);
+        let blocks =
+            |failure: &&Sent| failure.is_fatal(request) && !initiator.overrides(failure);
+        if let Some(failure) = shared.sent().iter().find(blocks) {
+            return Err(failure.suspension(&shared.clock));
         }
         let number = uuid::Uuid::new_v4().as_u128();
         let launch = published
@@ -161,13 +178,15 @@ impl Breaker {
             pod,
             url: url.to_owned(),
             started_ms,
-            at_ms: clock::now().0,
+            at_ms: shared.clock.now().0,
             stage: Stage::Running(number),
-            since: clock::monotonic(),
+            since: shared.clock.monotonic(),
         });
         let permit = Permit(Some(Tracked {
             shared: Arc::clone(shared),
             number,
+            request,
+            initiator,
             task_id: launch.task_id.clone(),
         }));
         shared.save().await;
@@ -175,15 +194,12 @@ impl Breaker {
     }
 
     pub(crate) fn suspensions(&self) -> Vec<Suspended> {
-        let all = self.0.iter().flat_map(|shared| shared.sent().clone());
-        let fatal = all.filter(|sent| sent.stage == Stage::Fatal);
-        fatal
-            .map(|sent| Suspended {
-                request: sent.request,
-                pod: sent.pod,
-                minutes: sent.remaining_ms().div_ceil(60_000),
-            })
-            .collect()
+        let Some(shared) = &self.0 else {
+            return Vec::new();
+        };
+        let sent = shared.sent();
+        let fatal = sent.iter().filter(|sent| sent.stage == Stage::Fatal);
+        fatal.map(|sent| sent.suspension(&shared.clock)).collect()
     }
 
     /// Ends all suspensions, at an operator's request.
@@ -216,8 +232,20 @@ impl Sent {
         matches!(self.stage, Stage::Running(_))
     }
 
-    fn remaining_ms(&self) -> u64 {
-        SUSPENSION_MS.saturating_sub(clock::monotonic().0.saturating_sub(self.since.0))
+    fn is_fatal(&self, request: Request) -> bool {
+        self.stage == Stage::Fatal && self.request == request
+    }
+
+    fn suspension(&self, clock: &Clock) -> Suspended {
+        Suspended {
+            request: self.request,
+            pod: self.pod,
+            minutes: self.remaining_ms(clock).div_ceil(60_000),
+        }
+    }
+
+    fn remaining_ms(&self, clock: &Clock) -> u64 {
+        SUSPENSION_MS.saturating_sub(clock.monotonic().0.saturating_sub(self.since.0))
     }
 }
 
@@ -233,7 +261,7 @@ impl Shared {
     /// When the process has started at the latest. `None` for a member that is down already, and so does
     /// not die of a request. One that is only slow is the likeliest to.
     async fn started_by_ms(&self, url: &str) -> Option<u64> {
-        let (asked, asked_ms) = (Instant::now(), clock::now().0);
+        let (asked, asked_ms) = (Instant::now(), self.clock.now().0);
         let answer = self.started_ms(url).await;
         let mut known = self
             .last_started_ms
@@ -263,7 +291,7 @@ impl Shared {
         let mut ended = self.sent().clone();
         ended.retain(|sent| !sent.is_running());
         for checked in ended {
-            let is_over = checked.remaining_ms() == 0
+            let is_over = checked.remaining_ms(&self.clock) == 0
                 || self
                     .started_ms(&checked.url)
                     .await
@@ -304,17 +332,23 @@ pub(crate) struct Permit(Option<Tracked>);
 struct Tracked {
     shared: Arc<Shared>,
     number: u128,
+    request: Request,
+    initiator: Initiator,
     task_id: TaskId,
 }
 
 impl Permit {
     pub(crate) async fn succeeded(self) {
-        if let Some(Tracked { shared, number, .. }) = &self.0 {
-            shared
-                .sent()
-                .retain(|sent| sent.stage != Stage::Running(*number));
-            shared.save().await;
-        }
+        let Some(tracked) = &self.0 else {
+            return;
+        };
+        // An operator's attempt that a member has survived ends the suspensions that it has passed.
+        tracked.shared.sent().retain(|sent| {
+            let is_disproved =
+                sent.is_fatal(tracked.request) && tracked.initiator.overrides(sent);
+            sent.stage != Stage::Running(tracked.number) && !is_disproved
+        });
+        tracked.shared.save().await;
     }
 }
 
@@ -326,7 +360,8 @@ impl Drop for Tracked {
                 return true;
             }
             sent.stage = Stage::Interrupted;
-            (sent.at_ms, sent.since) = (clock::now().0, clock::monotonic());
+            (sent.at_ms, sent.since) =
+                (self.shared.clock.now().0, self.shared.clock.monotonic());
             !is_planned
         });
     }

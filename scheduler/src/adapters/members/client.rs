@@ -26,7 +26,7 @@ use self::requests::{Access, Cost, Rule};
 use self::versions::Versions;
 pub(super) use self::versions::is_password_change_unsafe;
 pub(crate) use self::without_grpc::{certificate_of, metrics};
-use super::breaker::{Breaker, Permit};
+use super::breaker::{Breaker, Initiator, Permit};
 use super::host_errors;
 use super::probing::running_members;
 use super::tls::MemberTls;
@@ -51,6 +51,7 @@ pub(crate) struct Client {
     service: Option<(PublishedReceiver, Observer)>,
     fence: Fence,
     pub(crate) breaker: Breaker,
+    initiator: Initiator,
     pub(crate) tls: MemberTls,
     /// For the password of `root`, and for the controllers, whose released constructors take only a client.
     pub(crate) secrets: SecretReader,
@@ -82,6 +83,14 @@ impl Client {
             tls,
             secrets,
             ..self
+        }
+    }
+
+    /// The same client, whose requests the breaker attributes to `initiator`.
+    pub(crate) fn on_behalf_of(&self, initiator: Initiator) -> Self {
+        Client {
+            initiator,
+            ..self.clone()
         }
     }
 
@@ -245,7 +254,13 @@ impl Connection {
             && let Some(pod) = self.pod(published)
         {
             let bytes = bytes.unwrap_or_else(|| used_bytes(published));
-            let admitted = self.client.breaker.admit(request, pod, self.url(), bytes);
+            let admitted = self.client.breaker.admit(
+                request,
+                pod,
+                self.url(),
+                bytes,
+                self.client.initiator,
+            );
             permit = Box::pin(admitted).await.map_err(not_sent)?;
         }
         if rule.access != Access::Read {

@@ -11,7 +11,7 @@ use etcd_planner::health::serving::{Serving, Witness};
 use etcd_planner::record::{Cluster, Membership};
 use tokio::sync::mpsc;
 
-use super::breaker::Permit;
+use super::breaker::{Initiator, Permit};
 use super::client::{Client, Connection};
 use super::growth;
 use crate::adapters::members::probing::running_members;
@@ -235,13 +235,15 @@ pub(crate) async fn begin_any(
     published: &Published,
     readers: &Readers,
     donors: Donors,
+    initiator: Initiator,
 ) -> Result<(Source, Begun, Reading), String> {
+    let client = readers.client.on_behalf_of(initiator);
     let mut failures = Vec::new();
     let is_newest = !are_left(published, donors);
     for source in sources(published, donors) {
         let pod = source.pod;
         let reading = readers.begin(pod);
-        let begun = Box::pin(begin(&readers.client, &source, is_newest));
+        let begun = Box::pin(begin(&client, &source, is_newest));
         match tokio::time::timeout(BEGUN_WITHIN, begun).await {
             Ok(Ok(begun)) => return Ok((source, begun, reading)),
             Ok(Err(EtcdError::NotSent { reason })) => return Err(reason),

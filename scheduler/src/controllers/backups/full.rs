@@ -79,7 +79,10 @@ impl FullBackups {
     pub(crate) fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
         self.context.readers.client.breaker.reset();
         self.context.jobs.cancel_overdue();
-        self.start(by, Job::default())
+        self.start(
+            by,
+            self.context.operator_request(self.context.clock.now().0),
+        )
     }
 
     pub(crate) fn start(

@@ -136,6 +136,7 @@ impl KeyReader {
             &published,
             &self.context.readers,
             pod.map_or(Donors::Healthy, Donors::Only),
+            doing.job.initiator(),
         )
         .await;
         let (source, begun, _reading) = begun.map_err(NoKeys::NoSnapshot)?;

@@ -220,13 +220,14 @@ impl PrefixRestore {
         let hold = self.repository.hold(&restore.order.backup);
         // A run of the retention that starts now may reach this backup after the hold has ended.
         self.keep_source(&restore.order);
+        let request = self.context.operator_request(restore.begun_at_ms);
         self.restore.send_replace(Some(restore));
         let (this, store) = (Arc::clone(self), Arc::clone(store));
         self.context.jobs.spawn(async move { let mut is_stopped = this.is_stopped.subscribe();
             let work = caught(
                 this.context
                     .jobs
-                    .run(JobKind::PrefixRestore, &Job::default(), |job| this.try_until_written(&store, job)),
+                    .run(JobKind::PrefixRestore, &request, |job| this.try_until_written(&store, job)),
             );
             let (state, why) = tokio::select! {
                 ended = Box::pin(work) => match ended.unwrap_or_else(|why| Err(why.into())) {

@@ -75,6 +75,9 @@ impl PrefixRestore {
         mut order: PrefixOrder,
         doing: &Doing,
     ) -> Result<PrefixPreview, NoKeys> {
+        // No prefix restore begins without its preview.
+        let doing =
+            &doing.for_job(self.context.operator_request(self.context.clock.now().0));
         let wanted = order.wanted(false);
         let backup = self
             .snapshots

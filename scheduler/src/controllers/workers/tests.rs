@@ -38,7 +38,7 @@ fn url(store: &TempDir) -> Option<String> {
 impl Service {
     /// All three pods are this one etcd. The service starts `age` after the samples' time.
     async fn new(etcd: &Etcd, store: &TempDir, age: Duration) -> Self {
-        let (started, calendar) = (Instant::now(), samples::NOW.plus(age));
+        let calendar = samples::NOW.plus(age);
         let status = etcd.client.status().await.unwrap();
         let mut published = samples::published(&samples::healthy_model());
         if let Cluster::Formed(cluster) = &mut published.record.cluster {
@@ -72,7 +72,7 @@ impl Service {
         let log = Arc::new(EventLog::starting("test", calendar));
         let mut context =
             Context::new(&options, published, readers, results, log, Arc::default());
-        context.clock = Clock(Arc::new(move || calendar.plus(started.elapsed())));
+        context.clock = Clock::simulated(calendar);
         Service {
             backups: Arc::new(Backups::with_context(&options, context)),
             options,

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::samples;
+use crate::state::clock;
 
 const LARGE: u64 = 1 << 30;
 const FORMAT_1: &str = r#"{"format": 1, "value": [{"request": "snapshot", "pod": 1, "url": "URL", "started_ms": 5, "at_ms": TIME}]}"#;
@@ -53,6 +54,7 @@ impl Site {
             &self.store,
             self.published.subscribe(),
             MemberTls::default(),
+            Clock::system(),
         )
         .unwrap()
     }
@@ -63,7 +65,13 @@ impl Site {
 
     async fn snapshot(&self, breaker: &Breaker, pod: u16) -> Result<Permit, Suspended> {
         breaker
-            .admit(Request::Snapshot, PodIndex(pod), &self.url, LARGE)
+            .admit(
+                Request::Snapshot,
+                PodIndex(pod),
+                &self.url,
+                LARGE,
+                Initiator::Scheduler,
+            )
             .await
     }
 }
@@ -84,7 +92,7 @@ async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
         for (request, bytes) in [(Request::Hash, LARGE), (Request::Snapshot, 1 << 20)] {
             assert!(
                 breaker
-                    .admit(request, PodIndex(2), &site.url, bytes)
+                    .admit(request, PodIndex(2), &site.url, bytes, Initiator::Scheduler)
                     .await
                     .is_ok()
             );
@@ -164,4 +172,37 @@ async fn a_suspension_of_format_1_lasts_an_hour() {
             is_suspended
         );
     }
+}
+
+#[tokio::test]
+async fn an_operators_repair_gets_one_attempt_on_one_member() {
+    let site = Site::new().await;
+    let breaker = site.scheduler();
+    drop(site.snapshot(&breaker, 1).await.unwrap());
+    site.restart_member();
+    let repair = async |breaker: &Breaker, operator| {
+        breaker
+            .admit(Request::Snapshot, PodIndex(2), &site.url, LARGE, operator)
+            .await
+    };
+    let command = async || {
+        // Times have whole milliseconds.
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        let asked_at = clock::monotonic();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        Initiator::Operator { asked_at }
+    };
+
+    let first = command().await;
+    let attempt = repair(&breaker, first).await.unwrap();
+    assert!(site.snapshot(&breaker, 0).await.is_err());
+    drop(attempt);
+    site.restart_member();
+    for breaker in [&breaker, &site.scheduler()] {
+        assert_eq!(repair(breaker, first).await.err().unwrap().pod, PodIndex(2));
+    }
+
+    let second = command().await;
+    repair(&breaker, second).await.unwrap().succeeded().await;
+    assert_eq!(breaker.suspensions(), []);
 }

@@ -50,7 +50,13 @@ pub(crate) async fn take(
     };
     // Asked first: a change after it must cause another backup.
     let auth = auth(backups, &published).await;
-    let begun = snapshots::begin_any(&published, &backups.context.readers, donors).await;
+    let begun = snapshots::begin_any(
+        &published,
+        &backups.context.readers,
+        donors,
+        job.initiator(),
+    )
+    .await;
     let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
     if let Some(directory) = store.directory()
         && let Err(full) = backups
