@@ -24,6 +24,7 @@ use crate::controllers::certificates::{
     Certificates, client_files, validate_given, watch_with,
 };
 use crate::controllers::options::brought;
+use crate::controllers::workers::Backups;
 use crate::start::command_line::CommandLine;
 use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
@@ -207,4 +208,25 @@ pub async fn judge_given(etcd: &EtcdOptions) -> Result<(), Unusable> {
 #[deprecated(note = "it relies on state of the whole process; use `start::run`")]
 pub async fn judge(options: &Options) -> Vec<Refusal> {
     brought::validate(options, &SecretReader::default()).await
+}
+
+impl Backups {
+    /// Takes backups when they are due, for as long as the scheduler runs.
+    #[deprecated(note = "a panic ends it unnoticed; use `start::run`")]
+    pub async fn keep_schedule(self: Arc<Self>) {
+        tokio::join!(
+            Arc::clone(&self.schedule).run(),
+            Arc::clone(&self.schedule).keep_listed(),
+            self.monitor.run()
+        );
+    }
+
+    /// Takes the full backups that the continuous backup needs. Runs as long as the event loop.
+    #[deprecated(note = "`keep_schedule` takes these backups too")]
+    pub async fn keep_continuous(self: Arc<Self>) {
+        tokio::select! {
+            () = Arc::clone(&self.schedule).run() => {}
+            () = self.context.results.closed() => {}
+        }
+    }
 }

@@ -1,6 +1,11 @@
 //! The scheduler: everything around the planner that touches clocks, files, networks and
 //! processes. `start/mod.rs` puts the parts together, and ARCHITECTURE.md lists the layers.
 
+#![cfg_attr(
+    test,
+    expect(clippy::disallowed_methods, reason = "tests call stores directly")
+)]
+
 mod adapters;
 mod api;
 mod compat;

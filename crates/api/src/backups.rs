@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/backups`.
+/// The backups in a store: `GET /v1/backups` without the pins of [`BackupOverview`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupList {
     /// The URL of the store.
@@ -29,6 +29,103 @@ pub struct BackupList {
     pub notes: Vec<String>,
     /// The oldest one comes first. The newest one can be in progress or have failed.
     pub backups: Vec<Backup>,
+}
+
+/// `GET /v1/backups`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BackupList")]
+#[non_exhaustive]
+pub struct BackupOverview {
+    /// What every release answers.
+    #[serde(flatten)]
+    pub list: BackupList,
+    /// The backups that retention must not delete yet. Absent if there are none, and before 1.6.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pins: Vec<BackupPin>,
+}
+
+impl BackupOverview {
+    /// Adds the pins to a list.
+    #[must_use]
+    pub fn new(list: BackupList, pins: Vec<BackupPin>) -> Self {
+        BackupOverview { list, pins }
+    }
+}
+
+/// Protects a backup from retention for a time. `backup delete` still deletes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BackupPin {
+    /// The ID of the full backup.
+    pub backup: String,
+    /// Why it is kept.
+    pub reason: PinReason,
+    /// When the pin ends, in milliseconds since 1970. Absent while `status` warns of the lost keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends_at_ms: Option<u64>,
+    /// For a recovery point: the segments from the backup up to this revision are pinned too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<i64>,
+    /// Before an upgrade: the etcd version that wrote the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_version: Option<String>,
+    /// Before an upgrade: the target configuration of that update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_id: Option<String>,
+}
+
+/// Why a backup is pinned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PinReason {
+    /// A restore has read it, and the operator may need more of it.
+    RestoreSource,
+    /// It was taken before the members got another etcd version.
+    BeforeUpgrade,
+    /// It has the keys that a later backup lacks.
+    BeforeKeyLoss,
+    /// A reason of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl BackupPin {
+    /// A pin of a full backup alone.
+    #[must_use]
+    pub fn new(backup: &str, reason: PinReason, ends_at_ms: Option<u64>) -> Self {
+        BackupPin {
+            backup: backup.to_owned(),
+            reason,
+            ends_at_ms,
+            revision: None,
+            etcd_version: None,
+            target_id: None,
+        }
+    }
+
+    /// A sentence for operators. `format_time` gets milliseconds since 1970.
+    pub fn describe(&self, format_time: impl FnOnce(u64) -> String) -> String {
+        let end = match self.ends_at_ms {
+            Some(ends_at_ms) => format!("until {}", format_time(ends_at_ms)),
+            None => "while `status` warns of lost keys".to_owned(),
+        };
+        let reason = match (self.reason, &self.etcd_version) {
+            (PinReason::RestoreSource, _) => "a restore has read it".to_owned(),
+            (PinReason::BeforeUpgrade, Some(version)) => {
+                format!("it is from etcd {version}, before a version change")
+            }
+            (PinReason::BeforeKeyLoss, _) => {
+                "it is from before keys were lost".to_owned()
+            }
+            _ => "the scheduler needs it".to_owned(),
+        };
+        let segments = match self.revision {
+            Some(revision) => format!(", with the changes up to revision {revision},"),
+            None => String::new(),
+        };
+        format!("{}{segments} is pinned {end}: {reason}.", self.backup)
+    }
 }
 
 /// Consecutive revisions of one cluster, each of which can be restored.

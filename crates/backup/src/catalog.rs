@@ -204,6 +204,12 @@ impl Catalog {
         &self.source
     }
 
+    /// The time of its answers, in milliseconds since 1970.
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
     /// The full backup with an ID.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Entry> {

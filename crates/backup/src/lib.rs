@@ -24,6 +24,7 @@
 pub mod archive;
 pub mod catalog;
 pub mod checked_stream;
+mod compat;
 mod connecting;
 pub mod doubt;
 mod encryption;

@@ -45,7 +45,7 @@ pub(crate) fn routes() -> Routes {
 }
 
 async fn list(State(state): State<ApiState>) -> Answer {
-    Ok(answer::ok(&state.backups.list().await?))
+    Ok(answer::ok(&state.backups.monitor.overview().await?))
 }
 
 async fn create(

@@ -34,6 +34,11 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
         pod.slow_write_ms = state.history.slow_write_ms(index);
     }
+    if let Some(snapshot) = &published.record.snapshot
+        && state.backups.repository.lacks(snapshot)
+    {
+        status.update_snapshot = None;
+    }
     status.standbys = state.store.standbys();
     status.newest_backup_at_ms = state.backups.newest();
     status.recovery_point_ms = state.backups.repository.catalog().recovery_point_ms();

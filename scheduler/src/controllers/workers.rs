@@ -19,7 +19,7 @@ use mesos_v1::v1;
 use tokio::sync::mpsc;
 
 use crate::adapters::members::reading::Readers;
-use crate::adapters::store::{Entry, Store};
+use crate::adapters::store::Store;
 use crate::controllers::backups::full::FullBackups;
 use crate::controllers::backups::monitor::Monitor;
 use crate::controllers::backups::newest::NewestFinder;
@@ -61,7 +61,7 @@ pub struct Backups {
     pub(crate) verifier: Arc<Verifier>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) full: Arc<FullBackups>,
-    pub(crate) schedule: BackupSchedule,
+    pub(crate) schedule: Arc<BackupSchedule>,
     pub(crate) restore: RestoreChecker,
     pub(crate) monitor: Monitor,
     pub(crate) comparison: MemberComparison,
@@ -69,7 +69,7 @@ pub struct Backups {
     usage: Arc<UsageMeter>,
     /// Held while the options change.
     reconfiguring: tokio::sync::Mutex<()>,
-    persisted: Option<Entry<persisted::Persisted>>,
+    persisted: Option<persisted::Entries>,
 }
 
 impl Backups {
@@ -112,13 +112,13 @@ impl Backups {
             retention.clone(),
         ));
         Backups {
-            schedule: BackupSchedule::new(
+            schedule: Arc::new(BackupSchedule::new(
                 repository.clone(),
                 recorder.clone(),
                 snapshots.clone(),
                 verifier.clone(),
                 full.clone(),
-            ),
+            )),
             restore: RestoreChecker::new(
                 repository.clone(),
                 snapshots.clone(),
@@ -138,7 +138,6 @@ impl Backups {
                 keys.clone(),
                 snapshots.clone(),
                 full.clone(),
-                retention.clone(),
             )),
             usage: Arc::new(UsageMeter::new(keys.clone())),
             reconfiguring: tokio::sync::Mutex::default(),
@@ -234,7 +233,7 @@ impl Backups {
 
     /// All backups, as the store has them now.
     pub async fn list(self: &Arc<Self>) -> Result<BackupList, NoBackup> {
-        self.monitor.list().await
+        Ok(self.monitor.overview().await?.list)
     }
 
     /// One backup. `latest` is the newest one that is complete.
@@ -392,11 +391,6 @@ impl Backups {
         self.recorder.record_changes().await;
     }
 
-    /// Runs as long as the event loop.
-    pub async fn keep_continuous(self: Arc<Self>) {
-        self.schedule.keep_continuous().await;
-    }
-
     /// Deletes a backup. One that is under way ends.
     pub async fn delete(self: &Arc<Self>, id: &str) -> Result<Backup, NoBackup> {
         match self.full.abort(id).await? {
@@ -435,11 +429,6 @@ impl Backups {
             .iter()
             .map(ToString::to_string)
             .collect()
-    }
-
-    /// Takes backups when they are due, for as long as the scheduler runs.
-    pub async fn keep_schedule(self: Arc<Self>) {
-        tokio::join!(self.schedule.keep_schedule(), self.monitor.run());
     }
 
     /// Runs as long as the event loop. An archive is read only while the cluster has no quorum.

@@ -163,9 +163,12 @@ async fn run_active(
     api.tls.clone_from(&doors.tls);
     api.backups.resume_partial_restore(&api.store).await;
     tokio::spawn(Arc::clone(&api.backups).keep_persisted());
-    tokio::spawn(Arc::clone(&api.backups).keep_schedule());
+    tokio::spawn(Arc::clone(&api.backups.schedule).run());
+    tokio::spawn(Arc::clone(&api.backups.schedule).keep_listed());
+    let backups = Arc::clone(&api.backups);
+    tokio::spawn(async move { backups.monitor.run().await });
     tokio::spawn(Arc::clone(&api.backups).record_changes());
-    tokio::spawn(Arc::clone(&api.backups).keep_continuous());
+
     tokio::spawn(Arc::clone(&api.backups.recorder).backfill_gaps());
     tokio::spawn(Arc::clone(&api.backups).watch_usage());
     tokio::spawn(Arc::clone(&api.backups).watch_newest());

@@ -3,8 +3,9 @@
 use axum::extract::{Extension, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
-use etcd_api::backups::{Backup, BackupList, BackupState};
+use etcd_api::backups::{Backup, BackupOverview, BackupState};
 use etcd_api::routes::Who;
+use etcd_backup::catalog::utc;
 use maud::{Markup, html};
 
 use super::actions::button;
@@ -23,8 +24,8 @@ pub(super) async fn show(
     let content = html! {
         h1 { "Backups" }
         (button(scope, "back-up", "", "Back up now"))
-        @match state.backups.list().await {
-            Ok(list) => (table(&list, scope, now)),
+        @match state.backups.monitor.overview().await {
+            Ok(overview) => (table(&overview, scope, now)),
             Err(why) => p.trouble { (why) },
         }
     };
@@ -38,7 +39,8 @@ pub(super) async fn show(
     frame.around(&asked, &content)
 }
 
-fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
+fn table(overview: &BackupOverview, scope: Who, now: u64) -> Markup {
+    let list = &overview.list;
     html! {
         p {
             "In " code { (list.store) } ". "
@@ -47,6 +49,7 @@ fn table(list: &BackupList, scope: Who, now: u64) -> Markup {
                 None => "None is scheduled.",
             }
         }
+        @for pin in &overview.pins { p.faint { (pin.describe(utc)) } }
         @for note in &list.notes { p.faint { (note) } }
         (super::timeline::render(list, now))
         @if !list.recoverable.is_empty() {

@@ -7,7 +7,7 @@ use super::Sent::{List, ValueOf, Variable};
 use super::argument::{flag, option, parameter, word};
 use super::{Argument, Ask, Typed, api, ask};
 use crate::agents::Agent;
-use crate::backups::{Backup, BackupList, RestoreCheck, V2Node};
+use crate::backups::{Backup, BackupOverview, RestoreCheck, V2Node};
 use crate::configurations::{ConfigurationDiff, ConfigurationOptions};
 use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
 use crate::diagnostic::Diagnostic;
@@ -227,7 +227,7 @@ pub static ASKS: &[Ask] = {
         .answers(&[gives::<Backup>("202", "The backup that was started."),
             refuses("409", "Another backup is in progress.")]),
     ask("backup list", "List all backups, and the time ranges of the continuous backup.")
-        .reads("/v1/backups", &[gives::<BackupList>("200", "The backups."), NO_STORE]),
+        .reads("/v1/backups", &[gives::<BackupOverview>("200", "The backups."), NO_STORE]),
     ask("backup show", "Show a backup, and its progress.").reads("/v1/backups/{id}", BACKUP).with(&[ID, AT, REVISION]),
     ask("backup keys", "Count and list the keys of a backup.")
         .at(Get, "/v1/backups/{id}/keys", Writers).answers(KEYS).with(&[SAVED, PREFIX, VALUES, LIMIT, AT, REVISION]),

@@ -281,12 +281,10 @@ impl Catalog {
         })
     }
 
-    /// What other options would cost, once retention has run.
+    /// What is restorable in this catalog and not in `after`, if anything.
     #[must_use]
-    pub fn change_cost(&self, changed: &Catalog) -> Option<Cost> {
-        let before = self.pruned();
-        let after = changed.pruned();
-        let backups = before
+    pub fn lost_in(&self, after: &Catalog) -> Option<Cost> {
+        let backups = self
             .restorable_ids()
             .difference(&after.restorable_ids())
             .copied()
@@ -294,7 +292,7 @@ impl Catalog {
             .collect();
         let cost = Cost {
             backups,
-            ranges: before.ranges_lost_in(&after),
+            ranges: self.ranges_lost_in(after),
         };
         (cost != Cost::default()).then_some(cost)
     }

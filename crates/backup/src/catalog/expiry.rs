@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{BackupId, Catalog, Entry, Location, TimelineId, View};
+use super::{Catalog, Entry, Location, TimelineId, View};
 use crate::order::is_ahead;
 use crate::{Keep, Manifest};
 
@@ -215,7 +215,7 @@ impl Catalog {
     }
 
     /// The catalog after retention has run.
-    pub(super) fn pruned(&self) -> Catalog {
+    pub(crate) fn pruned(&self) -> Catalog {
         let expired: BTreeSet<_> = self
             .expired_backups()
             .into_iter()
@@ -230,9 +230,9 @@ impl Catalog {
         })
     }
 
-    /// The backups that expire once a good one is taken at a time, or now.
+    /// The catalog once a good backup has been taken at a time, or now. That backup has an empty ID.
     #[must_use]
-    pub fn expiring_next(&self, at_ms: Option<u64>) -> Vec<BackupId> {
+    pub fn after_next_backup(&self, at_ms: Option<u64>) -> Catalog {
         let next = Manifest {
             cluster_id: self
                 .current()
@@ -245,17 +245,11 @@ impl Catalog {
                 .map_or(0, |point| point.revision),
             ..Manifest::default()
         };
-        let later = Catalog {
+        Catalog {
             now_ms: next.begun_at_ms,
             ..self.with(|listing, _, _| {
                 Arc::make_mut(&mut listing.backups).push(next.into())
             })
-        };
-        later
-            .expired_backups()
-            .into_iter()
-            .map(|entry| entry.id.clone())
-            .filter(|id| !id.is_empty())
-            .collect()
+        }
     }
 }

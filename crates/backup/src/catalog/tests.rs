@@ -207,7 +207,8 @@ fn an_option_change_names_what_it_costs() {
     );
     let cost = |change: fn(&mut Listing, &mut Service, &mut Policy)| {
         before
-            .change_cost(&before.with(change))
+            .pruned()
+            .lost_in(&before.with(change).pruned())
             .map(|cost| cost.to_string())
     };
     assert_eq!(cost(|_, _, policy| policy.keep.last = 9), None);

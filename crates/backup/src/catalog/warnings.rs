@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use etcd_api::backup_id::LATEST;
 
-use super::{BackupId, BackupKind, Catalog, Defect, Entry, Location, View};
+use super::{
+    BackupId, BackupKind, Catalog, Defect, Entry, Location, RecoveryPoint, View,
+};
 use crate::order::is_ahead;
 use crate::store::Segment;
 use crate::{Doubt, Manifest, doubt};
@@ -136,6 +138,16 @@ impl DeletionSearch {
             self.intact_revision = Some(self.started_after);
         }
     }
+}
+
+/// The loss of data that a doubted backup shows.
+struct Loss<'a> {
+    doubt: &'a Doubt,
+    /// The last backup before it.
+    better: &'a Manifest,
+    /// Whether another cluster has taken the place of the one with the data.
+    is_whole_cluster: bool,
+    advised: Option<RecoveryPoint>,
 }
 
 impl Catalog {
@@ -311,38 +323,68 @@ impl Catalog {
         })
     }
 
-    fn worse(&self, Entry { id, manifest, .. }: &Entry) -> Option<Warning> {
+    /// The data that the warning [`Warning::Worse`] relies on: the last good backup, and the recovery point that it
+    /// advises to restore. Empty without that warning.
+    #[must_use]
+    pub fn points_before_loss(&self) -> Vec<RecoveryPoint> {
+        let mut backups = self.lineage_backups().into_iter();
+        let newest = backups.rfind(|entry| entry.is_base() && entry.is_intact());
+        let Some(loss) = newest.and_then(|entry| self.loss(&entry.manifest)) else {
+            return Vec::new();
+        };
+        let mut points = Vec::from_iter(loss.advised);
+        if points.iter().all(|point| point.base.id != loss.better.id) {
+            points.push(loss.better.clone().into());
+        }
+        points
+    }
+
+    fn loss<'a>(&'a self, manifest: &'a Manifest) -> Option<Loss<'a>> {
         let doubt = manifest.doubt.as_ref()?;
         let better = &self.get(&doubt.better)?.manifest;
         if self.is_restored() && !self.is_current(&manifest.cluster_id) {
             return None;
         }
-        let (restore, hint) = if doubt.begins_anew
-            || better.cluster_id != manifest.cluster_id
-        {
+        let is_whole_cluster =
+            doubt.begins_anew || better.cluster_id != manifest.cluster_id;
+        let advised = if is_whole_cluster {
             // Restoring `latest` explains what is ambiguous or skipped.
             let latest = self
                 .latest()
                 .ok()
                 .filter(|latest| latest.skipped.is_empty());
-            (
-                latest.map_or(LATEST.to_owned(), |latest| latest.point.to_string()),
-                "",
-            )
+            latest.map(|latest| latest.point)
         } else {
             let intact = self.intact_revision(&better.id);
-            let point = self.newest_point_until(
-                &better.cluster_id,
-                intact.unwrap_or(better.revision),
-            );
-            let hint = if intact.is_none() && self.is_continuous(&better.cluster_id) {
+            self.newest_point_until(&better.cluster_id, intact.unwrap_or(better.revision))
+        };
+        Some(Loss {
+            doubt,
+            better,
+            is_whole_cluster,
+            advised,
+        })
+    }
+
+    fn worse(&self, Entry { id, manifest, .. }: &Entry) -> Option<Warning> {
+        let Loss {
+            doubt,
+            better,
+            is_whole_cluster,
+            advised,
+        } = self.loss(manifest)?;
+        let advised = advised.map(|point| point.to_string());
+        let (restore, hint) = if is_whole_cluster {
+            (advised.unwrap_or(LATEST.to_owned()), "")
+        } else {
+            let is_located = self.intact_revision(&better.id).is_some();
+            let hint = if !is_located && self.is_continuous(&better.cluster_id) {
                 " (`backup history` may find a newer recovery point), and then `backup create`"
             } else {
                 ", which keeps later writes, and then `backup create`"
             };
             (
-                point.map_or(better.id.clone(), |point| point.to_string())
-                    + " --all-keys --only-missing",
+                advised.unwrap_or(better.id.clone()) + " --all-keys --only-missing",
                 hint,
             )
         };

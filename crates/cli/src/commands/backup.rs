@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backup_id::is_moment;
-use etcd_api::backups::{Backup, BackupList, BackupState, RecoveryRange};
+use etcd_api::backups::{Backup, BackupOverview, BackupState, RecoveryRange};
 use etcd_api::keys::size;
 use sha2::{Digest, Sha256};
 
@@ -469,7 +469,8 @@ fn word(state: BackupState) -> &'static str {
     }
 }
 
-pub(crate) fn listed(list: &BackupList, paint: Paint) -> String {
+pub(crate) fn listed(overview: &BackupOverview, paint: Paint) -> String {
+    let list = &overview.list;
     let mut text = format!("Store: {}\n", list.store);
     if list.is_own_disk {
         text += "This is the disk of the scheduler. Set backup.store to keep backups elsewhere.\n";
@@ -491,6 +492,12 @@ pub(crate) fn listed(list: &BackupList, paint: Paint) -> String {
             list.deleted_next.join(", ")
         );
     }
+    text.extend(
+        overview
+            .pins
+            .iter()
+            .map(|pin| pin.describe(utc::text) + "\n"),
+    );
     text.extend(list.notes.iter().map(|note| format!("{note}\n")));
     if list.backups.is_empty() {
         return text + "There are no backups yet.";
@@ -580,7 +587,7 @@ fn row(backup: &Backup) -> [Cell; 7] {
 
 #[cfg(test)]
 mod tests {
-    use etcd_api::backups::BackupContent;
+    use etcd_api::backups::{BackupContent, BackupList};
 
     use super::*;
 
@@ -596,7 +603,10 @@ mod tests {
         let own = "Store: file:///backups\nThis is the disk of the scheduler. Set backup.store \
             to keep backups elsewhere.\n";
         let empty = format!("{own}There are no backups yet.");
-        assert_eq!(listed(&list, Paint::Plain), empty);
+        assert_eq!(
+            listed(&BackupOverview::new(list.clone(), Vec::new()), Paint::Plain),
+            empty
+        );
         let backup = |id: &str, state| Backup {
             id: id.into(),
             state,
@@ -625,14 +635,23 @@ mod tests {
             BACKUP  STATE     VERIFIED  SIZE     REVISION  ETCD    BY\n\
             1       complete  no        3072 kB  7         3.6.17  alice\n\
             2       failed    -         3072 kB  -         -       alice\n";
-        assert_eq!(listed(&list, Paint::Plain), expected);
+        assert_eq!(
+            listed(&BackupOverview::new(list.clone(), Vec::new()), Paint::Plain),
+            expected
+        );
         list.backups[0].doubt = Some("it has 3 keys, and 0 has 9".into());
         list.backups[1].earlier_store = Some("file:///old".into());
         let remarks =
             "\n1 may lack data: it has 3 keys, and 0 has 9.\n2 is in file:///old.\n";
-        assert_eq!(listed(&list, Paint::Plain), expected.to_owned() + remarks);
+        assert_eq!(
+            listed(&BackupOverview::new(list.clone(), Vec::new()), Paint::Plain),
+            expected.to_owned() + remarks
+        );
         (list.kept, list.deleted_next) = (Some("the newest 2".into()), vec!["1".into()]);
         let said = "The store keeps the newest 2.\nDeleted after the next backup: 1\n";
-        assert!(listed(&list, Paint::Plain).contains(said));
+        assert!(
+            listed(&BackupOverview::new(list.clone(), Vec::new()), Paint::Plain)
+                .contains(said)
+        );
     }
 }

@@ -71,6 +71,11 @@ impl FullBackups {
         self.attempt.borrow().backup.clone()
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        self.attempt()
+            .is_some_and(|backup| backup.state == BackupState::Running)
+    }
+
     /// Starts a backup in the background for an operator, even if a member failed during the last one.
     ///
     /// # Errors
@@ -125,7 +130,7 @@ impl FullBackups {
         parent: &Job,
     ) -> Result<(), NoBackup> {
         let (manifest, _) = self.take_and_tidy(backup, parent).await?;
-        self.begin_verification(&manifest);
+        self.verifier.add_new_backup(&manifest);
         Ok(())
     }
 
@@ -135,16 +140,8 @@ impl FullBackups {
         let (manifest, _) = self
             .take_with(backup, BackupKind::Regular, WhenFull::Fail, &Job::default())
             .await?;
-        self.begin_verification(&manifest);
+        self.verifier.add_new_backup(&manifest);
         Ok(())
-    }
-
-    fn begin_verification(&self, manifest: &Manifest) {
-        if self.repository.config().verifies
-            && let Err(why) = self.verifier.verify(manifest)
-        {
-            info!(id = manifest.id, %why, "the backup is not verified");
-        }
     }
 
     /// Takes a backup that was entered, and deletes those that are not needed any more.
@@ -216,10 +213,11 @@ impl FullBackups {
                 NewEvent::of_service(What::BackupComplete { id })
             }
             Err(why) => {
+                let error = self.explain_failure(why);
                 self.attempt.send_modify(|attempt| {
                     if let Some(backup) = &mut attempt.backup {
                         backup.state = BackupState::Failed;
-                        backup.error = Some(why.to_string());
+                        backup.error = Some(error);
                     }
                 });
                 self.failure_event(id, why)
@@ -231,6 +229,19 @@ impl FullBackups {
         self.repository.notify();
         self.context.persist().await;
         copied
+    }
+
+    /// Retention makes no space by deleting a pinned backup, so the operator has to know of that way.
+    fn explain_failure(&self, why: &NoBackup) -> String {
+        let catalog = self.repository.catalog();
+        let pins = self.repository.pins().listed(&catalog);
+        let is_full = matches!(why, NoBackup::NoRoom { .. } | NoBackup::DiskLimit { .. });
+        if is_full && !pins.is_empty() {
+            return format!(
+                "{why}. `backup list` shows pinned backups, which only `backup delete` removes"
+            );
+        }
+        why.to_string()
     }
 
     fn failure_event(&self, id: String, why: &NoBackup) -> NewEvent {

@@ -1,5 +1,5 @@
-//! The workers behind backups. They do the I/O, and `etcd_backup::catalog` decides. Each one keeps its state
-//! private, and uses only those above it.
+//! The workers behind backups. They do the I/O, and `decision` says what to take, verify and delete, from
+//! `etcd_backup::catalog` and the `pins`. Each worker keeps its state private, and uses only those above it.
 //!
 //! | worker | job |
 //! |---|---|
@@ -7,19 +7,22 @@
 //! | `recorder` | turns a watch into segments |
 //! | `snapshots` | resolves an ID, and builds the snapshot of a recovery point |
 //! | `verification` | restores backups into a temporary etcd |
-//! | `retention` | deletes, except what `restore_sources` keeps |
+//! | `retention` | deletes what the decision permits |
 //! | `full` | takes and imports full backups, one at a time |
-//! | `schedule` | starts those that are due |
+//! | `schedule` | starts the backups and verifications that are due, and keeps the listing current |
 //! | `restoring`, `newest` | check data before a restore, and find the newest after a quorum loss |
 //! | `monitor` | reports lists, warnings and metrics |
 
+mod attempts;
 pub(crate) mod config;
+pub(crate) mod decision;
 pub(crate) mod full;
 pub(crate) mod monitor;
 pub(crate) mod newest;
+pub(crate) mod pins;
 pub(crate) mod recorder;
 pub(crate) mod repository;
-pub(crate) mod restore_sources;
+
 pub(crate) mod restoring;
 pub(crate) mod retention;
 pub(crate) mod schedule;

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_api::What;
-use etcd_api::backups::{Backup, BackupList};
+use etcd_api::backups::{Backup, BackupList, BackupOverview};
 use etcd_backup::catalog::{Catalog, Latest, Warning};
 use tokio::time::{Instant, timeout};
 
 use super::full::FullBackups;
-use super::recorder::{Recorder, RecorderStatus};
+use super::recorder::{Recorder, RecorderStatus, describe_due};
 use super::repository::Repository;
 use super::retention::Retention;
 use super::schedule::next_scheduled_ms;
@@ -71,7 +71,7 @@ impl Monitor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) async fn list(&self) -> Result<BackupList, NoBackup> {
+    pub(crate) async fn overview(&self) -> Result<BackupOverview, NoBackup> {
         // The listing may miss a backup that ends meanwhile.
         let attempt_before = self.full.attempt();
         let store = self.repository.store().await?;
@@ -88,15 +88,17 @@ impl Monitor {
             .zip(next_at_ms)
             .flat_map(|(schedule, next)| schedule.times_after(next));
         let later_at_ms = later.take(2).collect();
-        let sources = self.retention.restore_sources().clone();
-        let now_ms = self.repository.context.clock.now().0;
-        let next_run_ms = next_at_ms.unwrap_or_default().max(now_ms);
+        let retention = self.repository.dry_run(config.keep);
+        let pins = self.repository.pins().listed(&catalog);
         let mut sandbox_notes = self.repository.left_behind_notes("");
         sandbox_notes.extend(self.repository.restart_cost());
         let list = move |catalog: &Catalog| {
             let mut backups = Repository::describe_all(catalog, &store);
             backups.extend(attempt.filter(|attempt| catalog.get(&attempt.id).is_none()));
-            BackupList {
+            let expired = retention
+                .decide(&catalog.after_next_backup(next_at_ms))
+                .backups_to_delete;
+            let list = BackupList {
                 store: config.url.clone(),
                 is_own_disk: config.is_own_disk,
                 next_at_ms,
@@ -104,14 +106,14 @@ impl Monitor {
                 kept: Some(config.kept.clone()),
                 recoverable: catalog.ranges(),
                 notes: [catalog.caveats(), sandbox_notes].concat(),
-                deleted_next: catalog
-                    .expiring_next(next_at_ms)
+                deleted_next: expired
                     .iter()
-                    .filter(|id| !sources.keeps(id, next_run_ms))
-                    .map(ToString::to_string)
+                    .map(|permit| permit.manifest().id.clone())
+                    .filter(|id| !id.is_empty())
                     .collect(),
                 backups,
-            }
+            };
+            BackupOverview::new(list, pins)
         };
         self.repository.query(list).await
     }
@@ -228,9 +230,15 @@ impl Monitor {
 
     fn behind(&self, catalog: &Catalog) -> Option<Warning> {
         let lag = catalog.excessive_lag(self.recording_for()?)?;
-        let why = match (self.recorder.status(), self.recorder.full_backup_due()) {
+        let why = match (
+            self.recorder.status(),
+            self.recorder
+                .auth()
+                .and_then(|auth| catalog.full_backup_due(auth)),
+        ) {
             (RecorderStatus::Blocked(why) | RecorderStatus::Stopped(Some(why)), _) => why,
-            (_, Some((_, reason))) => {
+            (_, Some(due)) => {
+                let (_, reason) = describe_due(due);
                 format!("it waits for a full backup, because {reason}")
             }
             _ => "it waits for the watch or the store".to_owned(),

@@ -103,27 +103,9 @@ impl Recorder {
         };
     }
 
-    /// Why the recording needs a full backup: a code and a clause.
-    pub(crate) fn full_backup_due(&self) -> Option<(&'static str, &'static str)> {
-        let auth = self.state().auth?;
-        Some(match self.repository.catalog().full_backup_due(auth)? {
-            Due::Uncovered => {
-                ("uncovered", "no full backup leads to the current changes")
-            }
-            Due::AuthChanged => (
-                "auth_changed",
-                "users or roles have changed, which a watch does not show",
-            ),
-            Due::Old => ("old", "the newest one is a day old"),
-            Due::KeyChanged => (
-                "key_changed",
-                "the newest one may have another encryption key",
-            ),
-            Due::Forked => (
-                "forked",
-                "another installation has restored from this store",
-            ),
-        })
+    /// The cluster's users and roles, while a watch runs.
+    pub(crate) fn auth(&self) -> Option<Auth> {
+        self.state().auth
     }
 
     /// Waits until every write that has been acknowledged is in the store, or that time is up.
@@ -170,6 +152,26 @@ impl Recorder {
     pub(crate) fn announce_gap(&self, why: &str) {
         warn!(why, "the continuous backup has a gap");
         self.context.announce(What::BackupGap, why);
+    }
+}
+
+/// Why the recording needs a full backup: a code and a clause.
+pub(crate) fn describe_due(due: Due) -> (&'static str, &'static str) {
+    match due {
+        Due::Uncovered => ("uncovered", "no full backup leads to the current changes"),
+        Due::AuthChanged => (
+            "auth_changed",
+            "users or roles have changed, which a watch does not show",
+        ),
+        Due::Old => ("old", "the newest one is a day old"),
+        Due::KeyChanged => (
+            "key_changed",
+            "the newest one may have another encryption key",
+        ),
+        Due::Forked => (
+            "forked",
+            "another installation has restored from this store",
+        ),
     }
 }
 

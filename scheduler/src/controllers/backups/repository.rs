@@ -1,6 +1,7 @@
 //! Access to the stores, and what is known about them.
 
 mod archives;
+mod deletion;
 mod forwarding;
 mod sandbox;
 mod segments;
@@ -21,13 +22,14 @@ use etcd_backup::store::{Half, Listed, SILENT_FOR};
 use etcd_backup::{BackupError, Known, Manifest, Store, catalog, manifest, order};
 use etcd_config::BackupOptions;
 use etcd_launch::write_private;
-use etcd_planner::programs::EtcdVersion;
+
 use etcd_planner::record::{RestoreSource, RestoreStage};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::config::{Config, OWN_DIRECTORY, own_url};
+use super::pins::Pins;
 use super::settings;
 use super::stores::{Found, Stores};
 use crate::adapters::credential_file::Changes;
@@ -63,6 +65,7 @@ pub(crate) struct Repository {
     /// Held while segments are listed or deleted.
     listing_segments: tokio::sync::Mutex<()>,
     changed: Notify,
+    pins: Mutex<Pins>,
 }
 
 #[derive(Default)]
@@ -97,9 +100,6 @@ pub(crate) struct RepositoryState {
     pub(crate) damaged: BTreeSet<String>,
 }
 
-/// Protects a backup and its timeline's segments from deletion until it is dropped.
-pub(crate) type Hold = Arc<str>;
-
 impl Repository {
     pub(crate) fn new(context: Arc<Context>, options: &BackupOptions) -> Self {
         let directory = &context.scratch.directory;
@@ -118,6 +118,7 @@ impl Repository {
             listing_backups: tokio::sync::Mutex::default(),
             listing_segments: tokio::sync::Mutex::default(),
             changed: Notify::new(),
+            pins: Mutex::default(),
             context,
         }
     }
@@ -202,45 +203,6 @@ impl Repository {
             .map_err(|_| NoBackup::Crashed)
     }
 
-    /// What other options would make unrestorable, as a sentence.
-    pub(crate) async fn change_cost(
-        &self,
-        options: &BackupOptions,
-        version: Option<EtcdVersion>,
-    ) -> Option<String> {
-        let old = self.config();
-        let new = Config::new(options, &self.context.scratch.directory);
-        let mut keys = None;
-        if new.credentials != old.credentials
-            && let Ok(settings) =
-                settings::read(self.context.secrets(), new.credentials.as_deref()).await
-        {
-            keys = Store::open(&new.url, settings, &self.context.service)
-                .ok()
-                .map(|store| store.key_ids());
-        }
-        let catalog = self.catalog();
-        let changed = catalog.with(|listing, service, policy| {
-            if new.url != old.url {
-                listing.change_store(&old.url, &new.url);
-            }
-            if let Some(keys) = keys {
-                service.keys = keys;
-            }
-            if let Some(version) = version {
-                service.etcd_version = version.to_string();
-            }
-            *policy = new.policy();
-        });
-        let cost = self
-            .query(move |catalog| catalog.change_cost(&changed))
-            .await
-            .ok()??;
-        Some(format!(
-            "With these options, the following will no longer be restorable: {cost}"
-        ))
-    }
-
     /// Appends a new cluster to the history. The planner knows its origin only while it is being restored.
     pub(crate) fn record_timeline(&self) {
         let id = self.context.cluster_id();
@@ -265,31 +227,6 @@ impl Repository {
 
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
-    }
-
-    pub(crate) fn hold(&self, id: &str) -> Hold {
-        let hold = Hold::from(backup_id::split(id).0);
-        let holds = &mut self.state().holds;
-        holds.retain(|hold| hold.strong_count() > 0);
-        holds.push(Arc::downgrade(&hold));
-        hold
-    }
-
-    /// Whether a restore needs the backup.
-    pub(crate) fn is_held(&self, id: &str) -> bool {
-        if self
-            .state()
-            .holds
-            .iter()
-            .any(|hold| hold.upgrade().as_deref() == Some(id))
-        {
-            return true;
-        }
-        self.context.published.borrow().record.restore.as_ref().is_some_and(|restore| {
-            // While it is being checked, `latest` may stand for any.
-            restore.stage == RestoreStage::Preparing
-                || matches!(restore.source(), Some(RestoreSource::Backup { id: source, .. }) if source.starts_with(id))
-        })
     }
 
     pub(crate) fn cache_directory(&self) -> PathBuf {
@@ -601,17 +538,6 @@ impl Repository {
         manifests.push(manifest);
         state.set_backups(manifests, self.context.clock.now().0);
         state.listing.error = None;
-    }
-
-    pub(crate) async fn delete(
-        &self,
-        store: &Store,
-        manifest: &Manifest,
-    ) -> Result<(), NoBackup> {
-        store.delete(manifest).await?;
-        self.state().listing.remove(&manifest.id);
-        self.notify();
-        Ok(())
     }
 
     pub(crate) fn take_halves(&self) -> Vec<Half> {

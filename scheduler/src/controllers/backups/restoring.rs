@@ -97,6 +97,7 @@ impl RestoreChecker {
         if must_save && !without_saving {
             self.check_can_save().await?;
         }
+        self.repository.pin_restore_source(&manifest.id);
         let chosen = What::RestoreBegins {
             id: manifest.id.clone(),
         };

@@ -1,18 +1,18 @@
-//! Deletes what the catalog calls expired, and what an operator names.
+//! Deletes what has expired and what an operator names, as far as the decision permits it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use etcd_api::What;
 use etcd_api::backups::Backup;
 use etcd_backup::catalog::Warning;
-use etcd_backup::{Keep, Manifest, Store};
+use etcd_backup::{Keep, Store};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use super::decision::{BackupPermit, Decision, DeleteRequest, InUse, Requests};
 use super::repository::Repository;
-use super::restore_sources::RestoreSources;
 use super::verification::Verifier;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind};
@@ -25,7 +25,6 @@ pub(crate) struct Retention {
     /// Since when each archive has been without a manifest. Held during a run.
     halves_seen: tokio::sync::Mutex<BTreeMap<String, u64>>,
     warning: watch::Sender<Option<Warning>>,
-    restore_sources: Mutex<RestoreSources>,
 }
 
 impl Retention {
@@ -35,14 +34,22 @@ impl Retention {
             verifier,
             halves_seen: tokio::sync::Mutex::default(),
             warning: watch::Sender::default(),
-            restore_sources: Mutex::default(),
         }
     }
 
-    pub(crate) fn restore_sources(&self) -> MutexGuard<'_, RestoreSources> {
-        self.restore_sources
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn in_use(&self) -> InUse {
+        InUse {
+            verified: self.verifier.being_verified(),
+            ..self.repository.in_use()
+        }
+    }
+
+    fn decide(&self, request: DeleteRequest) -> Decision {
+        self.repository.decide(Requests {
+            delete: Some(request),
+            in_use: self.in_use(),
+            ..Requests::default()
+        })
     }
 
     /// What the store refused in the last run.
@@ -85,26 +92,23 @@ impl Retention {
         let store = &self.repository.store().await?;
         job.wait_for(self.repository.look()).await?;
         self.repository.know_segments().await?;
-        let catalog = self
-            .repository
-            .catalog()
-            .with(|_, _, policy| policy.keep = keep);
+        let catalog = self.repository.catalog();
+        let decision = self.decide(DeleteRequest::Expired(keep));
         if self.repository.config().url != config.url {
             return Ok(Vec::new());
         }
         let reason = &format!("the retention keeps {}", config.kept);
-        let now_ms = self.repository.context.clock.now().0;
-        let expired: Vec<_> = catalog
-            .expired_backups()
-            .into_iter()
-            .filter(|entry| !self.restore_sources().keeps(&entry.id, now_ms))
-            .map(|entry| entry.manifest.clone())
-            .collect();
-        let deletions = stream::iter(expired).map(|backup| async move {
-            self.delete_backup(store, &backup, reason)
-                .await
-                .inspect(|()| job.progress())
-        });
+        let deletions =
+            stream::iter(decision.backups_to_delete).map(|permit| async move {
+                let in_use = self.in_use();
+                let permit = permit.revalidate(&self.repository.pins(), &in_use);
+                // A backup that is needed by now expires in a later run.
+                if let Some(permit) = permit {
+                    self.delete_backup(store, permit, reason).await?;
+                }
+                job.progress();
+                Ok(())
+            });
         let mut results: Vec<_> = deletions
             .buffer_unordered(store.concurrency(DELETED_AT_ONCE))
             .collect()
@@ -126,25 +130,14 @@ impl Retention {
                 Err(error) => results.push(Err(error.into())),
             }
         }
-        for (timeline, until) in catalog.expired_segments() {
-            let kept_after = self
-                .restore_sources()
-                .keeps_segments_after(&catalog, timeline, now_ms);
-            let until = kept_after.map_or(until, |revision| revision.min(until));
-            if !catalog.are_segments_held(timeline, |id| self.repository.is_held(id)) {
-                results.push(
-                    self.repository
-                        .delete_segments(&config.url, timeline, until, job)
-                        .await,
-                );
-            }
+        for permit in decision.segments_to_delete {
+            results.push(
+                self.repository
+                    .delete_segments(&config.url, permit, job)
+                    .await,
+            );
         }
-        // Backups that are in use expire in a later run.
-        Ok(results
-            .into_iter()
-            .filter_map(Result::err)
-            .filter(|error| !matches!(error, NoBackup::Restored(_)))
-            .collect())
+        Ok(results.into_iter().filter_map(Result::err).collect())
     }
 
     pub(crate) async fn delete(&self, id: &str) -> Result<Backup, NoBackup> {
@@ -155,7 +148,12 @@ impl Retention {
             .catalog()
             .deletion_cost(&manifest.id)
             .map(|cost| cost.to_string());
-        self.delete_backup(&store, &manifest, "`backup delete` was run")
+        let mut decision =
+            self.decide(DeleteRequest::ByOperator(Box::new(manifest.clone())));
+        let Some(permit) = decision.backups_to_delete.pop() else {
+            return Err(NoBackup::Restored(manifest.id));
+        };
+        self.delete_backup(&store, permit, "`backup delete` was run")
             .await?;
         Ok(Backup {
             deletion_cost,
@@ -166,17 +164,13 @@ impl Retention {
     async fn delete_backup(
         &self,
         store: &Store,
-        backup: &Manifest,
+        permit: BackupPermit,
         reason: &str,
     ) -> Result<(), NoBackup> {
-        if self.repository.is_held(&backup.id)
-            || self.verifier.being_verified().as_ref() == Some(&backup.id)
-        {
-            return Err(NoBackup::Restored(backup.id.clone()));
-        }
-        info!(id = backup.id, reason, "deleting a backup");
-        self.repository.delete(store, backup).await?;
-        self.report(&backup.id, reason);
+        let id = permit.manifest().id.clone();
+        info!(id, reason, "deleting a backup");
+        self.repository.delete_backup(store, permit).await?;
+        self.report(&id, reason);
         Ok(())
     }
 

@@ -1,16 +1,19 @@
-//! Takes backups when they are due, and again when they have failed.
+//! Starts the backups and verifications that the decision calls due, and keeps the listing current that it reads.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_api::What;
-use etcd_backoff::Backoff;
 use etcd_backup::catalog::Catalog;
-use tokio::time::{Instant, sleep, timeout};
+use etcd_backup::timeline::Due;
+use etcd_config::Schedule;
+use tokio::time::timeout;
 use tracing::warn;
 
+use super::attempts::AttemptCounter;
+use super::decision::{Requests, Take, TakeRequests};
 use super::full::FullBackups;
-use super::recorder::Recorder;
+use super::recorder::{Recorder, describe_due};
 use super::repository::Repository;
 use super::snapshots::Snapshots;
 use super::verification::Verifier;
@@ -22,19 +25,13 @@ use crate::controllers::jobs::{Job, JobKind};
 /// Each look at a store on the network is some requests.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
 const LOOK_AT_DISK_EVERY: Duration = Duration::from_secs(50);
-/// While a store does not answer or no backup can be taken.
-const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
+/// How often the store is opened, and listed if that is due.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Each full backup reads all data of a member.
-const SCHEDULE_BACKOFF: Backoff = Backoff::from_secs(60, 3600);
-const CONTINUOUS_BACKOFF: Backoff = Backoff::from_secs(10, 600);
+const DECISION_INTERVAL: Duration = Duration::from_secs(1);
 
-const CONTINUOUS_TICK: Duration = Duration::from_secs(1);
-
-pub(crate) fn next_scheduled_ms(
-    repository: &Repository,
-    catalog: &Catalog,
-) -> Option<u64> {
+/// `backup.schedule`, once the cluster has formed.
+fn schedule_in_effect(repository: &Repository) -> Option<Schedule> {
     let is_formed = repository
         .context
         .published
@@ -42,37 +39,15 @@ pub(crate) fn next_scheduled_ms(
         .record
         .cluster
         .is_formed();
-    let schedule = repository.config().schedule.clone().filter(|_| is_formed)?;
+    repository.config().schedule.clone().filter(|_| is_formed)
+}
+
+pub(crate) fn next_scheduled_ms(
+    repository: &Repository,
+    catalog: &Catalog,
+) -> Option<u64> {
+    let schedule = schedule_in_effect(repository)?;
     catalog.next_scheduled_ms(|after_ms| schedule.next_after(after_ms))
-}
-
-/// What is known when the schedule looks at the clock.
-#[derive(Clone, Copy, Debug)]
-struct Moment {
-    now_ms: u64,
-    /// `None` without a schedule or a cluster, and until the store was read.
-    due_ms: Option<u64>,
-    /// How many scheduled backups have failed in a row.
-    failures: u32,
-    /// How long ago the last one ended.
-    since_last: Option<Duration>,
-    /// A restore is about to replace the data, and saves it by itself.
-    prepares_restore: bool,
-}
-
-impl Moment {
-    /// How long nothing has to be done. No time at all means that a backup is taken now.
-    fn pause(self) -> Duration {
-        let Some(due_ms) = self.due_ms.filter(|_| !self.prepares_restore) else {
-            return TRY_AGAIN_AFTER;
-        };
-        let after_failures = SCHEDULE_BACKOFF.delay(self.failures);
-        let since_last = self.since_last.unwrap_or(after_failures);
-        let until_due = Duration::from_millis(due_ms.saturating_sub(self.now_ms));
-        until_due
-            .max(after_failures.saturating_sub(since_last))
-            .min(TRY_AGAIN_AFTER)
-    }
 }
 
 pub(crate) struct BackupSchedule {
@@ -87,9 +62,12 @@ pub(crate) struct BackupSchedule {
 
 #[derive(Default)]
 struct State {
-    /// How many scheduled backups have failed in a row.
-    failures: u32,
-    last_ended: Option<Instant>,
+    /// Until the retention after it has ended, so that runs do not pile up behind a slow store.
+    is_scheduled_running: bool,
+    scheduled_failures: AttemptCounter,
+    continuous_attempts: AttemptCounter,
+    /// The cluster that `continuous_attempts` counts for.
+    cluster_id: String,
 }
 
 impl BackupSchedule {
@@ -115,63 +93,114 @@ impl BackupSchedule {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes backups when they are due, for as long as the scheduler runs.
-    pub(crate) async fn keep_schedule(&self) {
+    /// Starts what is due, for as long as the scheduler runs.
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut config = self.repository.watch_config();
         loop {
             self.context.fence.wait().await;
-            let pause = Box::pin(caught(async { Ok(self.take_if_due().await) })).await;
+            let pause = self.start_due();
+            if timeout(pause, config.changed()).await.is_ok() {
+                self.state().scheduled_failures = AttemptCounter::default();
+            }
+        }
+    }
+
+    /// Returns the time until the next decision.
+    fn start_due(self: &Arc<Self>) -> Duration {
+        let decision = self.repository.decide(Requests {
+            take: self.take_requests(),
+            verify: self.verifier.requests(),
+            ..Requests::default()
+        });
+        // A start fails if an operator's request was quicker. The next decision knows of that.
+        match decision.take {
+            Some(Take::Scheduled) => self.start_scheduled(),
+            Some(Take::ForContinuous(due)) => self.start_for_continuous(due),
+            None => {}
+        }
+        if let Some(manifest) = &decision.verify {
+            let _ = self.verifier.verify(manifest);
+        }
+        if decision.is_continuous_settled {
+            self.state().continuous_attempts = AttemptCounter::default();
+        }
+        decision
+            .next_scheduled_in
+            .unwrap_or(DECISION_INTERVAL)
+            .min(DECISION_INTERVAL)
+    }
+
+    /// `None` while a backup is in progress, or a restore is about to replace the data and saves it by itself.
+    fn take_requests(&self) -> Option<TakeRequests> {
+        if self.full.is_running() || self.context.prepares_restore() {
+            return None;
+        }
+        let has_source = can_be_taken(&self.context.published.borrow(), Donors::Healthy);
+        let cluster_id = self.context.cluster_id();
+        let mut state = self.state();
+        if state.cluster_id != cluster_id {
+            state.cluster_id = cluster_id;
+            state.continuous_attempts = AttemptCounter::default();
+        }
+        Some(TakeRequests {
+            schedule: schedule_in_effect(&self.repository)
+                .filter(|_| !state.is_scheduled_running),
+            scheduled_failures: state.scheduled_failures.attempts(),
+            continuous: self.recorder.auth().filter(|_| has_source),
+            continuous_attempts: state.continuous_attempts.attempts(),
+        })
+    }
+
+    fn start_scheduled(self: &Arc<Self>) {
+        let Ok(backup) = self.full.enter("the schedule") else {
+            return;
+        };
+        self.state().is_scheduled_running = true;
+        let schedule = Arc::clone(self);
+        self.context.jobs.spawn(async move {
+            let result =
+                caught(schedule.full.take_and_verify(&backup, &Job::default())).await;
+            let mut state = schedule.state();
+            state.is_scheduled_running = false;
+            match result {
+                Ok(()) => state.scheduled_failures = AttemptCounter::default(),
+                Err(_) => state.scheduled_failures.add(),
+            }
+        });
+    }
+
+    fn start_for_continuous(&self, due: Due) {
+        if self
+            .full
+            .start("the continuous backup", Job::default())
+            .is_ok()
+        {
+            let (code, reason) = describe_due(due);
+            self.context.announce(
+                What::BackupDue {
+                    code: code.to_owned(),
+                },
+                reason,
+            );
+            self.state().continuous_attempts.add();
+        }
+    }
+
+    /// Notices changed keys, an unmounted disk and lost files, for as long as the scheduler runs.
+    pub(crate) async fn keep_listed(self: Arc<Self>) {
+        let mut config = self.repository.watch_config();
+        loop {
+            self.context.fence.wait().await;
+            if let Err(error) = self.refresh().await {
+                warn!(%error, "cannot list the backups");
+            }
             self.snapshots.expire_derived().await;
-            if timeout(pause.unwrap_or(TRY_AGAIN_AFTER), config.changed())
-                .await
-                .is_ok()
-            {
-                self.state().failures = 0;
-            }
+            let _ = timeout(REFRESH_INTERVAL, config.changed()).await;
         }
     }
 
-    /// Takes the full backups that the recorder needs. Runs as long as the event loop.
-    pub(crate) async fn keep_continuous(&self) {
-        let (mut in_a_row, mut next_at, mut cluster_id) =
-            (0, Instant::now(), self.context.cluster_id());
-        while !self.context.results.is_closed() {
-            sleep(CONTINUOUS_TICK).await;
-            if cluster_id != self.context.cluster_id() {
-                (in_a_row, next_at, cluster_id) =
-                    (0, Instant::now(), self.context.cluster_id());
-            }
-            if Instant::now() < next_at {
-                continue;
-            }
-            let Some((code, reason)) = self.recorder.full_backup_due() else {
-                in_a_row = 0;
-                continue;
-            };
-            let has_source =
-                can_be_taken(&self.context.published.borrow(), Donors::Healthy);
-            if has_source
-                && !self.context.prepares_restore()
-                && self
-                    .full
-                    .start("the continuous backup", Job::default())
-                    .is_ok()
-            {
-                self.context.announce(
-                    What::BackupDue {
-                        code: code.to_owned(),
-                    },
-                    reason,
-                );
-                in_a_row += 1;
-                next_at = Instant::now() + CONTINUOUS_BACKOFF.delay(in_a_row);
-            }
-        }
-    }
-
-    /// Notices changed keys, an unmounted disk and lost files.
     async fn refresh(&self) -> Result<(), NoBackup> {
-        let repository = &self.repository;
+        let (repository, jobs) = (&self.repository, &self.context.jobs);
         let interval = if repository.config().url.starts_with("file:") {
             LOOK_AT_DISK_EVERY
         } else {
@@ -179,105 +208,44 @@ impl BackupSchedule {
         };
         let age = repository.listing_age();
         let opens = async {
-            self.context
-                .jobs
-                .run(JobKind::Listing, &Job::default(), |_| repository.store())
-                .await
-                .flatten()
-                .is_ok()
+            let opened = jobs
+                .run(JobKind::Listing, &Job::default(), |_| {
+                    caught(repository.store())
+                })
+                .await;
+            opened.flatten().is_ok()
         };
         if age.is_none_or(|age| age >= interval) || !opens.await {
             repository.look().await?;
             repository.forward_earlier_stores().await;
         }
+        // The previous scheduler may not have got to its verification.
         if age.is_none()
             && let Some(newest) = repository.catalog().newest_backup()
         {
-            self.verifier.resume_verification(newest);
+            self.verifier.add_new_backup(newest);
         }
-        self.context
-            .jobs
-            .run(JobKind::Listing, &Job::default(), |_| {
-                repository.know_segments()
-            })
-            .await?
-    }
-
-    fn moment(&self) -> Moment {
-        let State {
-            failures,
-            last_ended,
-        } = *self.state();
-        Moment {
-            now_ms: self.context.clock.now().0,
-            due_ms: next_scheduled_ms(&self.repository, &self.repository.catalog()),
-            failures,
-            since_last: last_ended.map(|ended| ended.elapsed()),
-            prepares_restore: self.context.prepares_restore(),
-        }
-    }
-
-    /// How long nothing has to be done.
-    pub(crate) async fn take_if_due(&self) -> Duration {
-        if let Err(error) = self.refresh().await {
-            warn!(%error, "cannot list the backups");
-        }
-        let pause = self.moment().pause();
-        if !pause.is_zero() {
-            return pause;
-        }
-        let Ok(begun) = self.full.enter("the schedule") else {
-            return TRY_AGAIN_AFTER;
-        };
-        let has_failed = self
-            .full
-            .take_and_verify(&begun, &Job::default())
-            .await
-            .is_err();
-        let mut state = self.state();
-        state.failures = if has_failed { state.failures + 1 } else { 0 };
-        state.last_ended = Some(Instant::now());
-        drop(state);
-        self.moment().pause()
+        jobs.run(JobKind::Listing, &Job::default(), |_| {
+            repository.know_segments()
+        })
+        .await?
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn when_a_backup_is_taken() {
-        const NOW: u64 = 1_000_000;
-        #[track_caller]
-        fn check(due: Option<u64>, failures: u32, since_last: Option<u64>, pause: u64) {
-            let moment = Moment {
-                now_ms: NOW * 1000,
-                due_ms: due.map(|due| due * 1000),
-                failures,
-                since_last: since_last.map(Duration::from_secs),
-                prepares_restore: false,
-            };
-            assert_eq!(moment.pause(), Duration::from_secs(pause));
-            let restoring = Moment {
-                prepares_restore: true,
-                ..moment
-            };
-            assert_eq!(restoring.pause(), TRY_AGAIN_AFTER);
+impl BackupSchedule {
+    /// One round of both loops. Returns when a scheduled backup has ended, with the time until the next decision.
+    pub(crate) async fn take_if_due(self: &Arc<Self>) -> Duration {
+        let _ = self.refresh().await;
+        let pause = self.start_due();
+        let started = std::time::Instant::now();
+        while self.state().is_scheduled_running {
+            assert!(
+                started.elapsed() < REFRESH_INTERVAL,
+                "the backup does not end"
+            );
+            tokio::task::yield_now().await;
         }
-        // Without a schedule, and before the store was read.
-        check(None, 0, None, 60);
-        check(Some(NOW), 0, None, 0);
-        // It was missed.
-        check(Some(NOW - 9999), 0, None, 0);
-        check(Some(NOW + 5), 0, None, 5);
-        check(Some(NOW + 9999), 0, Some(1), 60);
-        // Again after a minute, after two, and at last each hour.
-        check(Some(NOW - 1), 1, Some(10), 50);
-        check(Some(NOW - 61), 1, Some(60), 0);
-        check(Some(NOW - 61), 2, Some(61), 59);
-        check(Some(NOW - 9999), 2, Some(120), 0);
-        check(Some(NOW - 9999), 1000, Some(3590), 10);
-        check(Some(NOW - 9999), 1000, Some(3600), 0);
+        pause
     }
 }

@@ -177,6 +177,7 @@ impl Snapshots {
             built.push((manifest.clone(), Instant::now()));
             (built.len() > CACHED).then(|| built.remove(0).0)
         };
+        #[expect(clippy::disallowed_methods, reason = "a cached snapshot is no backup")]
         if let Some(oldest) = evicted {
             runtime.block_on(store.delete(&oldest))?;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_api::backup_id::{LATEST, Point};
 use etcd_api::backups::{Backup, VerifiedMoment};
-use etcd_backoff::Backoff;
+
 use etcd_backup::Manifest;
 use etcd_backup::catalog::View;
 use etcd_keys::Wanted;
@@ -19,11 +19,13 @@ use etcd_planner::observed::Verification;
 use etcd_planner::offer::{Megabytes, TaskId};
 use mesos_v1::v1;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::time::timeout;
+
 use tracing::info;
 use uuid::Uuid;
 
+use super::attempts::AttemptCounter;
+use super::decision::{Requests, VerifyRequests};
 use super::recorder::Recorder;
 use super::repository::Repository;
 use super::snapshots::Snapshots;
@@ -38,9 +40,6 @@ use crate::controllers::keyspace::{Doing, KeyReader, aside};
 const BEGUN_WITHIN: Duration = Duration::from_secs(600);
 /// An agent downloads the archive, and etcd reads all of it.
 const ENDED_WITHIN: Duration = Duration::from_secs(3600);
-
-/// After a verification without a result. Each attempt downloads the whole backup.
-const RETRY: Backoff = Backoff::from_secs(30, 3600);
 
 /// What the task found out, or why nothing is known.
 type Found = Result<Verified, String>;
@@ -73,15 +72,9 @@ pub(crate) struct Verifier {
 struct State {
     verification: Option<Running>,
     comparison: Option<(String, VerifiedMoment)>,
-    /// Only one, or a broken agent would have every kept backup downloaded once an hour.
-    retry: Option<Retry>,
-}
-
-/// The backup whose verification was the last to end without a result.
-struct Retry {
-    backup: String,
-    failures: u32,
-    _timer: AbortOnDropHandle<()>,
+    /// See [`VerifyRequests`].
+    new_backup: Option<String>,
+    retry: Option<(String, AttemptCounter)>,
 }
 
 impl Verifier {
@@ -126,13 +119,12 @@ impl Verifier {
     /// Verifies this backup in the background.
     pub(crate) fn verify(self: &Arc<Self>, manifest: &Manifest) -> Result<(), NoBackup> {
         let (asked, told) = self.enter_verification(manifest)?;
-        let retry = self
-            .state()
-            .retry
-            .take_if(|retry| retry.backup == manifest.id);
-        let failures = retry.map_or(0, |retry| retry.failures);
+        self.state().new_backup.take_if(|id| *id == manifest.id);
+        let retry = self.state().retry.take_if(|(id, _)| *id == manifest.id);
+        let mut failures = retry.map(|(_, failures)| failures).unwrap_or_default();
+        let is_first_attempt = failures.attempts().count == 0;
         let (this, manifest) = (Arc::clone(self), manifest.clone());
-        let started_ms = self.context.clock.now().0;
+
         self.context.jobs.spawn(async move {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let (this, manifest) = (&this, &manifest);
@@ -140,7 +132,7 @@ impl Verifier {
                 caught(async move {
                     let outcome = this.follow(manifest.clone(), asked, told, &job).await;
                     // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
-                    if outcome.is_ok() || failures == 0 {
+                    if outcome.is_ok() || is_first_attempt {
                         this.repository.reread_damaged_segments().await;
                         this.verify_moment(manifest, job).await;
                     }
@@ -156,7 +148,8 @@ impl Verifier {
                 .flatten();
             if let Err(why) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
                 this.repository.note_unverified(&id, &why);
-                this.retry_later(id, failures + 1);
+                failures.add();
+                this.state().retry = Some((id, failures));
             }
             this.repository.notify();
             this.context.persist().await;
@@ -170,43 +163,46 @@ impl Verifier {
                 .send(Event::VerificationEnded(task_id))
                 .await;
             // A backup that was taken meanwhile has had to wait for its own.
-            if let Some(newest) = this.repository.catalog().newest_backup()
-                && newest.id != manifest.id
-                && newest.ended_at_ms >= started_ms
-            {
-                this.resume_verification(newest);
-            }
+            this.start_due();
         });
         Ok(())
     }
 
-    fn retry_later(self: &Arc<Self>, backup: String, failures: u32) {
-        let (verifier, id) = (Arc::clone(self), backup.clone());
-        let timer = tokio::spawn(async move {
-            loop {
-                sleep(RETRY.delay(failures)).await;
-                let catalog = verifier.repository.catalog();
-                // It cannot begin while another backup is being verified.
-                if catalog
-                    .get(&id)
-                    .is_none_or(|entry| verifier.verify(&entry.manifest).is_ok())
-                {
-                    return;
-                }
-            }
-        });
-        self.state().retry = Some(Retry {
-            backup,
-            failures,
-            _timer: AbortOnDropHandle::new(timer),
-        });
+    /// Has a new backup verified as soon as no other one is, if `backup.verify` is on.
+    pub(crate) fn add_new_backup(self: &Arc<Self>, manifest: &Manifest) {
+        if self.repository.config().verifies {
+            self.state().new_backup = Some(manifest.id.clone());
+            self.start_due();
+        }
     }
 
-    /// Verifies a backup that a scheduler before this one did not get to.
-    pub(crate) fn resume_verification(self: &Arc<Self>, manifest: &Manifest) {
-        if manifest.verified.is_none() && self.repository.config().verifies {
-            let begun = self.verify(manifest);
-            begun.unwrap_or_else(|why| info!(%why, "the backup is not verified"));
+    /// `None` while a verification runs.
+    pub(crate) fn requests(&self) -> Option<VerifyRequests> {
+        let state = self.state();
+        if state.verification.is_some() {
+            return None;
+        }
+        Some(VerifyRequests {
+            new_backup: state
+                .new_backup
+                .clone()
+                .filter(|_| self.repository.config().verifies),
+            retry: state
+                .retry
+                .as_ref()
+                .map(|(id, failures)| (id.clone(), failures.attempts())),
+        })
+    }
+
+    fn start_due(self: &Arc<Self>) {
+        let requests = Requests {
+            verify: self.requests(),
+            ..Requests::default()
+        };
+        if let Some(manifest) = self.repository.decide(requests).verify
+            && let Err(why) = self.verify(&manifest)
+        {
+            info!(id = manifest.id, %why, "the backup is not verified yet");
         }
     }
 

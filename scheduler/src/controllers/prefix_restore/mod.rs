@@ -18,7 +18,7 @@ use crate::adapters::members::snapshots::{self, Donors, can_be_taken};
 use crate::adapters::store::Store;
 use crate::controllers::backups::full::FullBackups;
 use crate::controllers::backups::repository::Repository;
-use crate::controllers::backups::retention::Retention;
+
 use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
@@ -55,7 +55,7 @@ pub(crate) struct PrefixRestore {
     keys: Arc<KeyReader>,
     snapshots: Arc<Snapshots>,
     full: Arc<FullBackups>,
-    retention: Arc<Retention>,
+
     /// The newest one.
     restore: watch::Sender<Option<PartialRestore>>,
     is_stopped: watch::Sender<bool>,
@@ -70,7 +70,6 @@ impl PrefixRestore {
         keys: Arc<KeyReader>,
         snapshots: Arc<Snapshots>,
         full: Arc<FullBackups>,
-        retention: Arc<Retention>,
     ) -> Self {
         PrefixRestore {
             context: Arc::clone(&repository.context),
@@ -78,7 +77,6 @@ impl PrefixRestore {
             keys,
             snapshots,
             full,
-            retention,
             restore: watch::Sender::default(),
             is_stopped: watch::Sender::default(),
             doing: Doing::default(),
@@ -218,8 +216,7 @@ impl PrefixRestore {
         self.doing.set("");
         self.is_stopped.send_replace(false);
         let hold = self.repository.hold(&restore.order.backup);
-        // A run of the retention that starts now may reach this backup after the hold has ended.
-        self.keep_source(&restore.order);
+        self.repository.pin_restore_source(&restore.order.backup);
         let request = self.context.operator_request(restore.begun_at_ms);
         self.restore.send_replace(Some(restore));
         let (this, store) = (Arc::clone(self), Arc::clone(store));
@@ -243,7 +240,7 @@ impl PrefixRestore {
                 ..before
             };
             // Saved before the end is: until then, the next scheduler resumes the restore and holds its source.
-            this.keep_source(&ended.order);
+            this.repository.pin_restore_source(&ended.order.backup);
             this.context.persist().await;
             drop(hold);
             let has_restored_all = ended.state == PartialState::Complete
@@ -262,11 +259,6 @@ impl PrefixRestore {
                 let _ = this.full.take_unrequested(&backup).await;
             }
         });
-    }
-
-    fn keep_source(&self, order: &PrefixOrder) {
-        let now_ms = self.context.clock.now().0;
-        self.retention.restore_sources().add(&order.backup, now_ms);
     }
 
     async fn try_until_written(
@@ -405,13 +397,16 @@ mod tests {
         assert!(matches!(begin("2").await, Err(NoKeys::Busy)));
 
         next.resume_partial_restore(&store).await;
-        assert!(next.repository.is_held("1") && !next.repository.is_held("2"));
+        assert!(
+            next.repository.in_use().is_restored("1")
+                && !next.repository.in_use().is_restored("2")
+        );
         let warning = next.partial_restore_warning().unwrap();
         assert!(warning.contains("1 is in progress") && !warning.contains("secret"));
 
         let stopped = next.stop_partial_restore(&store, by.clone()).await.unwrap();
         assert_eq!(stopped.state, PartialState::Stopped);
-        assert!(!next.repository.is_held("1"));
+        assert!(!next.repository.in_use().is_restored("1"));
         let last = scheduler();
         last.resume_partial_restore(&store).await;
         assert_eq!(last.partial_restore().unwrap(), stopped);

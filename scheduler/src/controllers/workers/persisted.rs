@@ -13,12 +13,14 @@ use tokio::time::timeout;
 
 use super::Backups;
 use crate::adapters::store::{Entry, Store, StoreError};
+use crate::controllers::backups::pins::Pins;
 use crate::controllers::backups::recorder::Progress;
 use crate::controllers::backups::repository::{RepositoryState, SandboxBackup};
-use crate::controllers::backups::restore_sources::RestoreSources;
 use crate::controllers::context::Context;
 
 const KEY: &str = "backup-state";
+/// An entry of its own, which 1.5.0 leaves as it is after a rollback.
+const PINS_KEY: &str = "backup-pins";
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -44,8 +46,6 @@ pub(crate) struct Persisted {
     history: Vec<TimelineInfo>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_migration_incomplete: bool,
-    #[serde(skip_serializing_if = "RestoreSources::is_empty")]
-    restore_sources: RestoreSources,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -57,6 +57,11 @@ struct Continuous {
     progress: Progress,
 }
 
+pub(super) struct Entries {
+    state: Entry<Persisted>,
+    pins: Entry<Pins>,
+}
+
 impl Backups {
     /// Continues from the previous scheduler, and writes only while this one holds the lock.
     pub(crate) fn open(
@@ -65,13 +70,16 @@ impl Backups {
         store: &Arc<Store>,
     ) -> Result<Self, StoreError> {
         let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
+        let (pins_entry, pins) = Entry::<Pins>::open(store, PINS_KEY)?;
         context.fence = store.fence();
         context.findings.send_modify(|findings| {
             findings.is_migration_incomplete = saved.is_migration_incomplete
         });
         let backups = Backups {
-            persisted: Some(entry),
-
+            persisted: Some(Entries {
+                state: entry,
+                pins: pins_entry,
+            }),
             ..Backups::with_context(options, context)
         };
         if saved.store != backups.repository.config().url {
@@ -84,7 +92,6 @@ impl Backups {
             not_verified,
             history,
             continuous,
-            restore_sources,
             ..
         } = saved;
         backups.repository.resume(RepositoryState {
@@ -94,7 +101,7 @@ impl Backups {
             not_verified,
             damaged: continuous.damaged,
         });
-        *backups.retention.restore_sources() = restore_sources;
+        *backups.repository.pins() = pins;
         backups.recorder.reset(continuous.progress);
         backups.verifier.set_comparison(continuous.verified);
         if let Some(attempt) = attempt {
@@ -115,8 +122,11 @@ impl Backups {
     }
 
     pub(crate) async fn persist(&self) {
-        if let Some(entry) = &self.persisted {
-            entry.save(|| self.to_persisted()).await;
+        if let Some(entries) = &self.persisted {
+            tokio::join!(
+                entries.state.save(|| self.to_persisted()),
+                entries.pins.save(|| self.repository.pins().clone())
+            );
         }
     }
 
@@ -138,7 +148,7 @@ impl Backups {
                 .findings
                 .borrow()
                 .is_migration_incomplete,
-            restore_sources: self.retention.restore_sources().clone(),
+
             attempt: self.full.export(),
             store: self.repository.config().url.clone(),
             continuous: Continuous {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use etcd_admin::pages::{Contents, Pages};
 use etcd_admin::snapshot::SnapshotSum;
 use etcd_api::What;
-use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified};
+use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified, PinReason};
 use etcd_backup::catalog::{BackupKind, Catalog};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store, manifest};
@@ -181,6 +181,8 @@ impl Repository {
             }
             // A listing that began earlier brings the doubt back. One that fails is reported by itself.
             let _ = self.listed().await;
+            self.pins()
+                .remove(|pin| pin.reason == PinReason::BeforeKeyLoss);
         }
         Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
     }

@@ -10,18 +10,15 @@ use etcd_backup::store::{PackedSegment, Segment};
 use etcd_backup::timeline::Head;
 use etcd_backup::{BackupError, Store};
 use etcd_keys::changes::Batch;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt};
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::Repository;
 use crate::controllers::errors::{NoBackup, caught};
-use crate::controllers::jobs::Job;
 
 /// Only this scheduler writes its segments, so a listing finds little that it does not know.
 const LIST_EVERY: Duration = Duration::from_secs(600);
-
-const DELETED_AT_ONCE: usize = 8;
 
 /// What a listing of the current store does not show.
 #[derive(Default)]
@@ -97,7 +94,7 @@ impl super::State {
 
 impl Repository {
     /// Changes the state, unless `backup.store` is no longer this URL.
-    fn note_for(&self, url: &str, change: impl FnOnce(&mut super::State)) {
+    pub(super) fn note_for(&self, url: &str, change: impl FnOnce(&mut super::State)) {
         let mut state = self.state();
         if self.config().url == url {
             change(&mut state);
@@ -228,40 +225,5 @@ impl Repository {
             .next()
             .await;
         read.map_or(Err(NoBackup::Crashed), |(_, batch)| batch)
-    }
-
-    /// Deletes the segments of a timeline that end at or before a revision.
-    pub(crate) async fn delete_segments(
-        &self,
-        url: &str,
-        timeline: &TimelineId,
-        until: i64,
-        job: &Job,
-    ) -> Result<(), NoBackup> {
-        let store = &self.store().await?;
-        let _alone = self.listing_segments.lock().await;
-        let mut expired = Vec::new();
-        self.note_for(url, |state| {
-            expired.extend(
-                state
-                    .listing
-                    .segments
-                    .get(timeline)
-                    .into_iter()
-                    .flatten()
-                    .filter(|segment| segment.last <= until),
-            );
-            state.listing.remove_segments(timeline, until);
-        });
-        let deletions = stream::iter(expired).map(|segment| async move {
-            store
-                .delete_segment(timeline, &segment)
-                .await
-                .inspect(|()| job.progress())
-        });
-        Ok(deletions
-            .buffer_unordered(store.concurrency(DELETED_AT_ONCE))
-            .try_collect()
-            .await?)
     }
 }

@@ -108,18 +108,17 @@ fn format_1_is_read_whole() {
 }
 
 #[test]
-fn restore_sources_of_format_1_are_read() {
+fn pins_of_format_1_are_read_whole() {
     let site = Site::new();
-    let sample = r#"{"format": 1, "value": {
-        "restore_sources": {"20261229-070000": {"backup_ms": 9, "segments_ms": 0}}}}"#;
-    site.state.put_sample(KEY, sample);
-    let backups = site.scheduler("a");
-    assert!(
-        backups
-            .retention
-            .restore_sources()
-            .keeps("20261229-070000", 8)
-    );
+    let sample = r#"{"format": 1, "value": [
+        {"backup": "20261229-070000", "reason": "restore_source", "ends_at_ms": 9, "revision": 7},
+        {"backup": "20261229-080000", "reason": "before_upgrade", "ends_at_ms": 9,
+            "etcd_version": "3.5.36", "target_id": "t1"},
+        {"backup": "20261229-090000", "reason": "before_key_loss"}]}"#;
+    site.state.put_sample(PINS_KEY, sample);
+    let pins = site.scheduler("a").repository.pins().clone();
+    let sample: serde_json::Value = serde_json::from_str(sample).unwrap();
+    assert_eq!(serde_json::to_value(pins).unwrap(), sample["value"]);
 }
 
 #[tokio::test]

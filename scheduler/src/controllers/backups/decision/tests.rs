@@ -1,0 +1,290 @@
+use etcd_api::backups::PinReason;
+use etcd_backup::Doubt;
+use etcd_backup::catalog::{Cluster, Origin, Policy, Service};
+use etcd_planner::Timestamp;
+use etcd_planner::record::TargetId;
+
+use super::*;
+
+const HOUR_MS: u64 = 3600 * 1000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+const KEEP_ONE: Keep = Keep {
+    last: 1,
+    hourly: 0,
+    daily: 0,
+    weekly: 0,
+    monthly: 0,
+};
+
+/// A backup of the hour `revision / 10`.
+fn backup(id: &str, revision: i64) -> Manifest {
+    Manifest {
+        id: id.to_owned(),
+        cluster_id: "c1".to_owned(),
+        revision,
+        begun_at_ms: revision.unsigned_abs() / 10 * HOUR_MS,
+        etcd_version: "3.5.36".to_owned(),
+        ..Manifest::default()
+    }
+}
+
+/// With segments of five revisions, from 11 to 30, that the window no longer needs once there is a backup of revision 30.
+fn catalog(backups: &[Manifest], now_ms: u64) -> Catalog {
+    let segments = [11, 16, 21, 26].map(|first| Segment {
+        first,
+        last: first + 4,
+        ..Segment::default()
+    });
+    let listing = Listing {
+        backups: Arc::new(backups.iter().cloned().map(Into::into).collect()),
+        segments: Arc::new([(TimelineId::new("c1"), segments.into())].into()),
+        has_backups_listed: true,
+        has_segments_listed: true,
+        ..Listing::default()
+    };
+    let service = Service {
+        cluster: Some(Cluster {
+            id: TimelineId::new("c1"),
+            started_ms: 0,
+            origin: Origin::Empty,
+        }),
+        is_serving: true,
+        ..Service::default()
+    };
+    Catalog::new(listing, service, Policy::default(), now_ms)
+}
+
+fn retention() -> Requests {
+    Requests {
+        delete: Some(DeleteRequest::Expired(KEEP_ONE)),
+        ..Requests::default()
+    }
+}
+
+/// The IDs of the backups, and the first revisions of the segments.
+fn deleted(decision: &Decision) -> String {
+    let backups = decision
+        .backups_to_delete
+        .iter()
+        .map(|permit| permit.manifest.id.clone());
+    let segments = decision
+        .segments_to_delete
+        .iter()
+        .flat_map(|permit| &permit.segments);
+    let names: Vec<String> = backups
+        .chain(segments.map(|segment| segment.first.to_string()))
+        .collect();
+    names.join(" ")
+}
+
+fn three_backups() -> [Manifest; 3] {
+    [backup("a", 10), backup("b", 20), backup("c", 30)]
+}
+
+#[test]
+fn a_restores_source_stays_for_a_day_with_the_segments_that_it_needs() {
+    let pinned_at = 4 * HOUR_MS;
+    for (source, age_ms, expected) in [
+        ("a", DAY_MS - 1, "b 11 16 21 26"),
+        ("a_r16", DAY_MS - 1, "b 21 26"),
+        ("b_r21", DAY_MS - 1, "a 11 16 26"),
+        ("a_r16", DAY_MS, "a b 11 16 21 26"),
+    ] {
+        let mut pins = Pins::default();
+        pins.add_restore_source(source, pinned_at);
+        let decision = decide(
+            &catalog(&three_backups(), pinned_at + age_ms),
+            &retention(),
+            &pins,
+        );
+        assert_eq!(deleted(&decision), expected, "{source} after {age_ms} ms");
+    }
+}
+
+#[test]
+fn the_backup_before_each_upgrade_stays_for_two_weeks() {
+    let upgrade = |id: &str, target: &str| Requests {
+        upgrade: Some(SnapshotTaken {
+            target: TargetId(target.to_owned()),
+            path: format!("s3://bucket/etcd/c1/{id}/etcd_snapshot.tar.gz"),
+            revision: 0,
+            bytes: 0,
+            at: Timestamp::default(),
+        }),
+        ..retention()
+    };
+    let today = catalog(&three_backups(), DAY_MS);
+    let first = decide(&today, &upgrade("a", "t1"), &Pins::default()).pins;
+    assert_eq!(
+        first.listed(&today)[0].etcd_version.as_deref(),
+        Some("3.5.36")
+    );
+    for (target, now_ms, expected) in [
+        ("t2", DAY_MS, ""),
+        // The same update has repeated its backup.
+        ("t1", DAY_MS, "a "),
+        ("t2", 14 * DAY_MS + HOUR_MS, "a "),
+        ("t2", 14 * DAY_MS + 2 * HOUR_MS, "a b "),
+    ] {
+        let decision = decide(
+            &catalog(&three_backups(), now_ms),
+            &upgrade("b", target),
+            &first,
+        );
+        assert_eq!(
+            deleted(&decision),
+            format!("{expected}11 16 21 26"),
+            "{target} at {now_ms}"
+        );
+    }
+}
+
+#[test]
+fn the_point_before_a_key_loss_stays_until_a_day_after_the_warning() {
+    let doubted = Manifest {
+        doubt: Some(Doubt {
+            better: "a".to_owned(),
+            why: String::new(),
+            begins_anew: false,
+        }),
+        intact_revision: Some(18),
+        ..backup("b", 30)
+    };
+    let mut backups = vec![backup("a", 10), doubted];
+    let warned = decide(
+        &catalog(&backups, 100 * DAY_MS),
+        &retention(),
+        &Pins::default(),
+    );
+    assert_eq!(deleted(&warned), "21 26");
+
+    // A scheduler that has not listed the store yet ends no pin.
+    let unlisted = catalog(&[], 200 * DAY_MS)
+        .with(|listing, _, _| listing.has_backups_listed = false);
+    assert_eq!(
+        decide(&unlisted, &retention(), &warned.pins).pins,
+        warned.pins
+    );
+
+    backups.push(backup("c", 40));
+    let recovered = catalog(&backups, 200 * DAY_MS);
+    let ended = decide(&recovered, &retention(), &warned.pins);
+    assert_eq!(deleted(&ended), "21 26");
+    assert_eq!(
+        ended.pins.listed(&recovered)[0].reason,
+        PinReason::BeforeKeyLoss
+    );
+    let later = decide(&catalog(&backups, 201 * DAY_MS), &retention(), &ended.pins);
+    assert_eq!(deleted(&later), "a 11 16 21 26");
+}
+
+#[test]
+fn an_operator_can_delete_a_pinned_backup_but_none_that_is_being_read() {
+    let catalog = catalog(&three_backups(), DAY_MS);
+    let mut pins = Pins::default();
+    pins.add_restore_source("a", DAY_MS);
+    let restored = InUse {
+        restored: ["a".to_owned()].into(),
+        ..InUse::default()
+    };
+    let verified = InUse {
+        verified: Some("a".to_owned()),
+        ..InUse::default()
+    };
+    for (in_use, expected) in [(InUse::default(), "a"), (restored, ""), (verified, "")] {
+        let requests = Requests {
+            delete: Some(DeleteRequest::ByOperator(Box::new(backup("a", 10)))),
+            in_use,
+            ..Requests::default()
+        };
+        assert_eq!(deleted(&decide(&catalog, &requests, &pins)), expected);
+    }
+}
+
+#[test]
+fn a_pin_that_is_added_during_retention_revokes_its_permits() {
+    let catalog = catalog(&three_backups(), DAY_MS);
+    let mut decision = decide(&catalog, &retention(), &Pins::default());
+    let (mut pins, in_use) = (Pins::default(), InUse::default());
+    pins.add_restore_source("a_r30", DAY_MS);
+    assert!(
+        decision
+            .backups_to_delete
+            .remove(0)
+            .revalidate(&pins, &in_use)
+            .is_none()
+    );
+    assert!(
+        decision
+            .segments_to_delete
+            .remove(0)
+            .revalidate(&catalog, &pins, &in_use)
+            .is_none()
+    );
+}
+
+#[test]
+fn a_scheduled_backup_is_taken_when_it_is_due_and_its_backoff_has_passed() {
+    // The last one was at 3 o'clock. The delay is `None` if one is taken now.
+    for (seconds_after_due, failures, since_last, delay) in [
+        (-5, 0, 0, Some(5)),
+        (0, 0, 0, None),
+        (9999, 0, 0, None),
+        (1, 1, 10, Some(50)),
+        (61, 1, 60, None),
+        (61, 2, 61, Some(59)),
+        (9999, 2, 120, None),
+        (9999, 1000, 3590, Some(10)),
+        (9999, 1000, 3600, None),
+    ] {
+        let requests = Requests {
+            take: Some(TakeRequests {
+                schedule: Schedule::new("3600").ok(),
+                scheduled_failures: Attempts {
+                    count: failures,
+                    since_last: Duration::from_secs(since_last),
+                },
+                ..TakeRequests::default()
+            }),
+            ..Requests::default()
+        };
+        let now_ms = (4 * HOUR_MS).saturating_add_signed(seconds_after_due * 1000);
+        let decision = decide(
+            &catalog(&three_backups(), now_ms),
+            &requests,
+            &Pins::default(),
+        );
+        assert_eq!(decision.next_scheduled_in, delay.map(Duration::from_secs));
+        assert_eq!(decision.take, delay.is_none().then_some(Take::Scheduled));
+    }
+}
+
+#[test]
+fn a_new_backup_is_verified_before_a_retry() {
+    for (new_backup, failed_seconds_ago, expected) in [
+        (Some("c"), 30, Some("c")),
+        (Some("deleted"), 30, Some("a")),
+        (None, 29, None),
+    ] {
+        let failures = Attempts {
+            count: 1,
+            since_last: Duration::from_secs(failed_seconds_ago),
+        };
+        let requests = Requests {
+            verify: Some(VerifyRequests {
+                new_backup: new_backup.map(str::to_owned),
+                retry: Some(("a".to_owned(), failures)),
+            }),
+            ..Requests::default()
+        };
+        let decision = decide(
+            &catalog(&three_backups(), DAY_MS),
+            &requests,
+            &Pins::default(),
+        );
+        assert_eq!(
+            decision.verify.map(|manifest| manifest.id).as_deref(),
+            expected
+        );
+    }
+}

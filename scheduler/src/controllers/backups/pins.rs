@@ -1,0 +1,152 @@
+//! Pins: backups that retention keeps although `backup.keep_*` would not, each for a reason and until an end.
+//!
+//! The counts of the retention know nothing of what an operator is doing. A safety backup, or one that the schedule takes
+//! in the middle of a repair, would displace the very backup that the repair needs. Pins are persisted, so they outlast
+//! the scheduler. They never stop `backup delete`, so they cannot keep a store full.
+
+use etcd_api::backup_id::{self, Point};
+use etcd_api::backups::{BackupPin, PinReason};
+use etcd_backup::catalog::{Catalog, Entry, TimelineId};
+use etcd_backup::store::Segment;
+use etcd_planner::record::SnapshotTaken;
+use serde::{Deserialize, Serialize};
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+/// An operator who has restored one prefix may need the next one from the same backup.
+const AFTER_RESTORE_MS: u64 = DAY_MS;
+/// A backup with half of the keys ends the warning, while the other half may still be missing.
+const AFTER_KEY_LOSS_MS: u64 = DAY_MS;
+/// An older etcd cannot read the backups of a newer one, and the faults of a new version may take days to show.
+const AFTER_UPGRADE_MS: u64 = 14 * DAY_MS;
+
+/// The value of the store entry `backup-pins`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Pins(Vec<BackupPin>);
+
+impl Pins {
+    /// Pins a backup or recovery point for a day from now.
+    pub(crate) fn add_restore_source(&mut self, id: &str, now_ms: u64) {
+        let Some((backup, point, _)) = backup_id::parse(id) else {
+            return;
+        };
+        let mut pin = BackupPin::new(
+            backup,
+            PinReason::RestoreSource,
+            Some(now_ms + AFTER_RESTORE_MS),
+        );
+        // Restores name a time by its revision before they begin.
+        if let Some(Point::Revision(revision)) = point {
+            pin.revision = Some(revision);
+        }
+        self.replace(pin);
+    }
+
+    pub(crate) fn remove(&mut self, is_meant: impl Fn(&BackupPin) -> bool) {
+        self.0.retain(|pin| !is_meant(pin));
+    }
+
+    fn replace(&mut self, new: BackupPin) {
+        let existing = self.0.iter_mut().find(|pin| {
+            (&pin.backup, pin.reason, pin.revision)
+                == (&new.backup, new.reason, new.revision)
+        });
+        match existing {
+            Some(pin) => *pin = new,
+            None => self.0.push(new),
+        }
+    }
+
+    /// The pins at the catalog's time, with those that follow from the catalog and from the last upgrade.
+    ///
+    /// A pin stays although the catalog lacks its backup, since that may be a store that cannot be listed now.
+    pub(super) fn updated(
+        &self,
+        catalog: &Catalog,
+        upgrade: Option<&SnapshotTaken>,
+    ) -> Pins {
+        let mut pins = self.clone();
+        if let Some(snapshot) = upgrade {
+            pins.follow_upgrade(catalog, snapshot);
+        }
+        if catalog.listing().has_backups_listed {
+            pins.follow_key_loss(catalog);
+        }
+        pins.remove(|pin| {
+            pin.ends_at_ms
+                .is_some_and(|ends_at_ms| ends_at_ms <= catalog.now_ms())
+        });
+        pins
+    }
+
+    fn follow_upgrade(&mut self, catalog: &Catalog, snapshot: &SnapshotTaken) {
+        let Some(Entry { manifest, .. }) = backup_of(catalog, snapshot) else {
+            return;
+        };
+        let ends_at_ms = manifest.begun_at_ms + AFTER_UPGRADE_MS;
+        let mut pin =
+            BackupPin::new(&manifest.id, PinReason::BeforeUpgrade, Some(ends_at_ms));
+        pin.etcd_version = Some(manifest.etcd_version.clone());
+        pin.target_id = Some(snapshot.target.0.clone());
+        // An update that has to wait repeats its backup, and only the last one precedes the change.
+        self.remove(|earlier| {
+            earlier.target_id == pin.target_id && earlier.backup != pin.backup
+        });
+        self.replace(pin);
+    }
+
+    fn follow_key_loss(&mut self, catalog: &Catalog) {
+        for pin in &mut self.0 {
+            pin.ends_at_ms
+                .get_or_insert(catalog.now_ms() + AFTER_KEY_LOSS_MS);
+        }
+        for point in catalog.points_before_loss() {
+            let mut pin = BackupPin::new(&point.base.id, PinReason::BeforeKeyLoss, None);
+            if !point.segments.is_empty() {
+                pin.revision = Some(point.revision);
+            }
+            self.replace(pin);
+        }
+    }
+
+    pub(super) fn has_backup(&self, id: &str) -> bool {
+        self.0.iter().any(|pin| pin.backup == id)
+    }
+
+    /// Removes the segments that pinned recovery points need. Later ones are not pinned, so that a warning which nobody
+    /// answers does not let the store grow.
+    pub(super) fn spare_segments(
+        &self,
+        catalog: &Catalog,
+        timeline: &TimelineId,
+        segments: &mut Vec<Segment>,
+    ) {
+        for pin in &self.0 {
+            if let Some(revision) = pin.revision
+                && let Some(base) = catalog.get(&pin.backup)
+                && base.timeline.as_ref() == Some(timeline)
+            {
+                segments.retain(|segment| {
+                    segment.last <= base.manifest.revision || segment.first > revision
+                });
+            }
+        }
+    }
+
+    /// The pins whose backups the catalog has.
+    pub(crate) fn listed(&self, catalog: &Catalog) -> Vec<BackupPin> {
+        let listed = self
+            .0
+            .iter()
+            .filter(|pin| catalog.get(&pin.backup).is_some());
+        listed.cloned().collect()
+    }
+}
+
+/// The backup that the planner has recorded before an upgrade. The record has only the location of its archive.
+pub(crate) fn backup_of<'a>(
+    catalog: &'a Catalog,
+    snapshot: &SnapshotTaken,
+) -> Option<&'a Entry> {
+    let folder = snapshot.path.rsplit('/').nth(1)?;
+    catalog.get(folder)
+}
