@@ -7,14 +7,17 @@ use etcd_config::Options;
 use mesos_v1::Credential;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{StartError, access, doors};
+use super::{StartError, doors, masters};
 use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::mesos::credential::MesosCredentialFile;
 use crate::adapters::retired_secrets::RevokedSecrets;
+use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
 use crate::controllers::certificates::api_tls::Tls;
+use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::options_in_use::Started;
 use crate::controllers::secrets;
 use crate::http::access::Access;
+use crate::http::admin_router::AdminRouter;
 
 #[derive(Clone)]
 pub(super) struct Credentials {
@@ -29,10 +32,7 @@ impl Credentials {
         let options = &started.options;
         let open = |file| MesosCredentialFile::open(file, options.service.principal());
         let revoked = RevokedSecrets::default();
-        super::masters::set_client_certificate(
-            &mesos_v1::TlsSettings::default(),
-            options,
-        )?;
+        masters::set_client_certificate(&mesos_v1::TlsSettings::default(), options)?;
         Ok(Credentials {
             access: Arc::new(access(options, &started.marathon, &revoked)?),
             tls: doors::tls(options)?.map(Arc::new),
@@ -82,4 +82,50 @@ pub(super) fn reload_on_hangup() {
         }
         Err(error) => tracing::warn!(%error, "cannot handle SIGHUP"),
     }
+}
+
+/// The account that asks DC/OS for certificates and secrets.
+pub(super) fn service_account(
+    options: &Options,
+    marathon: &Marathon,
+) -> Result<Option<ServiceAccount>, StartError> {
+    let Some(secret) = &marathon.service_account else {
+        return Ok(None);
+    };
+    let authorities = masters::authorities(options)?;
+    match ServiceAccount::new(secret, authorities.as_deref()) {
+        // A service that never started for lack of its secret must still be removable.
+        Err(error) if marathon.removes_service => {
+            tracing::warn!(%error, "uninstalling without the service account");
+            Ok(None)
+        }
+        account => Ok(Some(account?)),
+    }
+}
+
+/// Who may use the API. The options were checked: it is open to other hosts only if an operator
+/// says so.
+fn access(
+    options: &Options,
+    marathon: &Marathon,
+    revoked: &RevokedSecrets,
+) -> Result<Access, StartError> {
+    let scheduler = &options.scheduler;
+    if let Some(path) = &scheduler.token_file {
+        return Ok(Access::from_file_except(path, revoked.clone())?);
+    }
+    if let (Some(url), false) = (&scheduler.dcos_url, scheduler.insecure_api) {
+        let authorities = masters::authorities(options)?;
+        let (service, removes) =
+            (options.service.name.as_str(), marathon.removes_service);
+        let asked = AdminRouter::new(url, service, authorities.as_deref(), removes);
+        return Ok(Access::Dcos(
+            asked.map_err(ServiceAccountError::Certificates)?,
+        ));
+    }
+    Ok(match scheduler.client_ca {
+        // Only clients with certificates.
+        Some(_) => Access::Tokens(Vec::new()),
+        None => Access::Open,
+    })
 }

@@ -2,6 +2,7 @@
 
 mod app_only;
 pub mod command_line;
+mod components;
 mod credentials;
 mod doors;
 mod error;
@@ -19,49 +20,32 @@ mod uninstall_options;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_config::{Options, Signer};
-use etcd_planner::observed::NewestBackup;
-use etcd_planner::programs::Programs;
-use etcd_planner::{Event, Model};
+use etcd_config::Options;
+use etcd_planner::Event;
 use tokio::sync::{mpsc, watch};
 
-use crate::adapters::artifacts::Artifacts;
-use crate::adapters::members::breaker::Breaker;
-use crate::adapters::members::client::Client;
 use crate::adapters::members::hashing;
 use crate::adapters::members::probing;
-use crate::adapters::members::reading::Readers;
-use crate::adapters::members::tls::MemberTls;
 use crate::adapters::members::users;
 use crate::adapters::mesos::framework;
-use crate::adapters::retired_secrets::RevokedSecrets;
-use crate::adapters::secrets::{self, SecretReader};
-use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
+use crate::adapters::secrets::{self};
 use crate::adapters::store::Store;
 use crate::api::state_copies::StateOwners;
-use crate::controllers::certificates::{self, Certificates};
-use crate::controllers::options::brought;
-use crate::controllers::options::etcd_choice::Served;
+use crate::controllers::certificates::{self};
 use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::{self, Beginning, Started};
+use crate::controllers::options::options_in_use::{Beginning, Started};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
-use crate::controllers::workers::{Backups, Context};
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, RESULTS_AT_MOST, Wiring};
 use crate::http::ApiState;
-use crate::http::access::Access;
-use crate::http::admin_router::AdminRouter;
 use crate::start::credentials::Credentials;
 use crate::start::doors::Doors;
 use crate::start::subscribing::subscribe;
-use crate::state::clock;
-use crate::state::commands::{Order, QUEUE_LENGTH, SaveOrder};
+use crate::state::commands::QUEUE_LENGTH;
 use crate::state::observer::Observer;
-use crate::state::published::Published;
 use crate::told::events::Journal;
-use crate::told::metrics::Metrics;
-use crate::told::past::{Keeper, Past};
+use crate::told::past::Keeper;
 use crate::told::statsd;
 
 pub use crate::adapters::start_files::note_start_files;
@@ -143,7 +127,7 @@ async fn run_active(
     let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
     let (volume_orders, orders_to_save) = mpsc::channel(QUEUE_LENGTH);
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
-    let prepared = prepare(
+    let prepared = components::prepare(
         started,
         &credentials,
         store,
@@ -255,99 +239,6 @@ async fn run_active(
     Ok(())
 }
 
-/// Puts together what the API needs and what the event loop begins with. The loop sends its
-/// pictures to the API.
-async fn prepare(
-    started: Started,
-    credentials: &Credentials,
-    store: Arc<Store>,
-    commands: mpsc::Sender<Order>,
-    volume_orders: mpsc::Sender<SaveOrder>,
-    results: &mpsc::Sender<Event>,
-    observer: Observer,
-) -> Result<(ApiState, watch::Sender<Arc<Published>>, Beginning), StartError> {
-    let marathon = &started.marathon;
-    let past = Past::read(&store);
-    let effective = options_in_use::effective(&store, &started)?.0.options;
-    let artifacts = Arc::new(artifacts(&effective)?);
-    let served = Served::with(&effective, &artifacts).await;
-    let target_before = store.load()?.map(|it| it.record.target);
-    let secrets = SecretReader::new(
-        service_account(&started.options, marathon)?,
-        credentials.revoked.clone(),
-    );
-    let mut beginning = begin(&started, &store, &artifacts, &secrets, served).await?;
-    let options = &beginning.options;
-    let certificates =
-        certificates(&store, options, marathon, &secrets, &mut beginning.model)?;
-    let now = clock::now();
-    let first = Published::of(
-        &beginning.model,
-        Default::default(),
-        None,
-        clock::monotonic(),
-    )
-    .expiring(&beginning.model, clock::monotonic_time());
-    let (pictures, published) = watch::channel(Arc::new(first));
-    let past = past.await.unwrap_or_default();
-    let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
-    if let Some(before) = target_before {
-        events.note_options(
-            &store.changes(&before, &beginning.model.target_id)?,
-            None,
-            now,
-        );
-    }
-    let metrics = Arc::new(Metrics::default());
-    let tls = MemberTls::new(certificates::client_files(options));
-    let breaker = Breaker::open(
-        &store,
-        published.clone(),
-        tls.clone(),
-        clock::Clock::system(),
-    )?;
-    let readers = Readers::new(
-        Client::new(published.clone(), observer, store.fence(), breaker)
-            .with_credentials(tls, secrets),
-    );
-    let mut context = Context::new(
-        options,
-        published.clone(),
-        readers.clone(),
-        results.clone(),
-        Arc::clone(&events),
-        Arc::clone(&metrics),
-    );
-    context.volume_orders = volume_orders;
-    context.mesos_credential.clone_from(&credentials.mesos);
-    context.sandbox = marathon.sandbox_with_state(options);
-    let backups = Backups::open(options, context, &store)?;
-    let api = ApiState {
-        published,
-        commands,
-        events,
-        offer_history: Arc::default(),
-        history,
-        metrics,
-        store,
-        artifacts,
-        master: Arc::default(),
-        agent_list: Default::default(),
-        access: Arc::clone(&credentials.access),
-        options: Arc::new(options.clone()),
-        backups: Arc::new(backups),
-        snapshots: Arc::default(),
-        readers,
-        certificates,
-        tls: None,
-        started: Arc::new(started),
-    };
-    if let Some(target) = api.store.target(&beginning.model.target_id)? {
-        api.note_unknown_options(&target);
-    }
-    Ok((api, pictures, beginning))
-}
-
 fn keeper(api: &ApiState) -> Keeper {
     Keeper {
         store: Arc::clone(&api.store),
@@ -393,55 +284,6 @@ async fn refuse_unroutable_name(
     Err(secrets::Unusable::new("service.name", &options.service.name, why).into())
 }
 
-/// Decides what the scheduler begins with: options, programs, and the stored record.
-async fn begin(
-    started: &Started,
-    store: &Store,
-    artifacts: &Artifacts,
-    secrets: &SecretReader,
-    mut served: Served,
-) -> Result<Beginning, StartError> {
-    let (options, marathon) = (&started.options, &started.marathon);
-
-    let last = store.start_options()?;
-    if last.as_ref() != Some(&started.given.to_json()) {
-        served.unusable = brought::validate(options, secrets).await;
-    }
-    if last.is_none() {
-        served.unusable.extend(brought::judge_api(options));
-    }
-    let mut beginning = options_in_use::begin(store, started, &served)?;
-    look_for_programs(artifacts, &mut beginning.model);
-    beginning.model.observed.newest_backup = NewestBackup::Pending;
-    teardown::replace_framework(store, &mut beginning)?;
-    if marathon.removes_service {
-        remove_service(&mut beginning.model);
-    }
-    Ok(beginning)
-}
-
-/// The certificate authorities, open if members need them.
-fn certificates(
-    store: &Arc<Store>,
-    options: &Options,
-    marathon: &Marathon,
-    secrets: &SecretReader,
-    model: &mut Model,
-) -> Result<Arc<Certificates>, StartError> {
-    let account = service_account(options, marathon)?;
-    let account = account.filter(|_| options.signer() == Signer::Dcos);
-    let certificates =
-        Certificates::with_secrets(Arc::clone(store), options, account, secrets.clone());
-    if certificates::are_needed(&model.target, &model.record)
-        && let Err(error) = certificates.open(&model.record.authority)
-    {
-        // Members run on. It is tried again, and `status` says so.
-        tracing::warn!(%error, "cannot use the CAs yet");
-        model.observed.cannot_sign = Some(error.to_string());
-    }
-    Ok(Arc::new(certificates))
-}
-
 /// Asks members, for as long as the event loop runs.
 fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
     let published = &api.published;
@@ -469,84 +311,4 @@ fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
         published.clone(),
         results.clone(),
     ));
-}
-
-/// Asks for the removal of the service, as DC/OS does by restarting its scheduler. Without a
-/// framework there is nothing to remove.
-fn remove_service(model: &mut Model) {
-    let asked = Event::UninstallAsked {
-        by: "DC/OS".to_owned(),
-        skip_lost_agents: false,
-    };
-    model.apply(asked, clock::monotonic());
-    if model.record.framework_id.is_none() {
-        model.apply(Event::FrameworkRemoved, clock::monotonic());
-    }
-}
-
-/// The account that asks DC/OS for certificates and secrets.
-fn service_account(
-    options: &Options,
-    marathon: &Marathon,
-) -> Result<Option<ServiceAccount>, StartError> {
-    let Some(secret) = &marathon.service_account else {
-        return Ok(None);
-    };
-    let authorities = masters::authorities(options)?;
-    match ServiceAccount::new(secret, authorities.as_deref()) {
-        // A service that never started for lack of its secret must still be removable.
-        Err(error) if marathon.removes_service => {
-            tracing::warn!(%error, "uninstalling without the service account");
-            Ok(None)
-        }
-        account => Ok(Some(account?)),
-    }
-}
-
-fn artifacts(options: &Options) -> Result<Artifacts, StartError> {
-    let (executor, etcd) = sources(options)?;
-    let state = &options.scheduler.state_dir;
-    Ok(Artifacts::open(&executor, &etcd, state)?)
-}
-
-/// Tells the planner which programs are missing, and removes unused copies.
-fn look_for_programs(artifacts: &Artifacts, model: &mut Model) {
-    artifacts.forget_all_but(model.programs());
-    let needed: Vec<Programs> = model.programs().cloned().collect();
-    for programs in needed {
-        if let Err(why) = artifacts.look_for(&programs)
-            && model.observed.why_not_at_hand(&programs).is_none()
-        {
-            tracing::error!(%why, "members cannot be launched again: a binary is missing");
-            let missing = (programs, why.to_string());
-            model.observed.not_at_hand.push(missing);
-        }
-    }
-}
-
-/// Who may use the API. The options were checked: it is open to other hosts only if an operator
-/// says so.
-fn access(
-    options: &Options,
-    marathon: &Marathon,
-    revoked: &RevokedSecrets,
-) -> Result<Access, StartError> {
-    let scheduler = &options.scheduler;
-    if let Some(path) = &scheduler.token_file {
-        return Ok(Access::from_file_except(path, revoked.clone())?);
-    }
-    if let (Some(url), false) = (&scheduler.dcos_url, scheduler.insecure_api) {
-        let authorities = masters::authorities(options)?;
-        let (service, removes) =
-            (options.service.name.as_str(), marathon.removes_service);
-        let asked = AdminRouter::new(url, service, authorities.as_deref(), removes);
-        return Ok(Access::Dcos(
-            asked.map_err(ServiceAccountError::Certificates)?,
-        ));
-    }
-    Ok(match scheduler.client_ca {
-        // Only clients with certificates.
-        Some(_) => Access::Tokens(Vec::new()),
-        None => Access::Open,
-    })
 }

@@ -18,7 +18,8 @@ use crate::controllers::options::marathon::Marathon;
 use crate::cycle::effects::{self, MesosJob};
 use crate::cycle::event_loop::is_removed;
 use crate::http::ApiState;
-use crate::start::{StartError, masters, service_account};
+use crate::start::credentials::service_account;
+use crate::start::{StartError, masters};
 
 /// Subscribes, and sends the jobs to the master. Without a record, the master is asked first
 /// whether the service runs already.
