@@ -7,7 +7,7 @@ use etcd_admin::TlsFiles;
 use etcd_config::load::{self, LoadErrors, Loaded};
 use etcd_config::{EtcdOptions, Options, Refusal};
 use etcd_planner::{Event, Record};
-use mesos_v1::{OperatorClient, SessionEvent};
+use mesos_v1::{Credential, Masters, OperatorClient, Scheme, SessionEvent};
 use tokio::sync::{mpsc, watch};
 
 use crate::adapters::members::client::Client;
@@ -15,10 +15,10 @@ use crate::adapters::members::hashing::compare_members_with;
 use crate::adapters::members::probing::probe_members_with;
 use crate::adapters::members::tls::{MemberTls, PROCESS_FILES};
 use crate::adapters::members::users::watch_password_with;
-use crate::adapters::mesos::adoption::{Looker, LostState, look_and_subscribe_after};
+use crate::adapters::mesos::adoption::{EVENT_QUEUE, Looker, LostState, NoStart};
 use crate::adapters::mesos::agents::{ListAge, watch_agents};
 use crate::adapters::secrets::{PROCESS_ACCOUNT, SecretReader, Unusable};
-use crate::adapters::service_account::ServiceAccount;
+use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
 use crate::adapters::store::Store;
 use crate::controllers::certificates::{
     Certificates, client_files, validate_given, watch_with,
@@ -26,6 +26,7 @@ use crate::controllers::certificates::{
 use crate::controllers::options::brought;
 use crate::controllers::workers::Backups;
 use crate::start::command_line::CommandLine;
+use crate::start::masters;
 use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
 use crate::told::history::History;
@@ -106,12 +107,36 @@ pub fn look_and_subscribe<E: std::fmt::Display + Send>(
     + Send
     + 'static,
 ) -> mpsc::Receiver<SessionEvent> {
-    look_and_subscribe_after(
-        watch::channel(LostState::NotRestored).1,
-        Client::default(),
-        looker,
-        subscribe,
-    )
+    let lost = watch::channel(LostState::NotRestored).1;
+    let (sender, session) = mpsc::channel(EVENT_QUEUE);
+    tokio::spawn(async move {
+        let record = match looker.record_to_begin_with(lost, &Client::default()).await {
+            Ok(record) => record,
+            Err(NoStart::LoopEnded) => return,
+            Err(NoStart::Refused(error)) => {
+                let _ = sender.send(SessionEvent::Failed { error }).await;
+                return;
+            }
+        };
+        let mut events = match subscribe(&record) {
+            Ok(events) => events,
+            Err(error) => {
+                tracing::error!(%error, "cannot subscribe");
+                return;
+            }
+        };
+        loop {
+            let event = tokio::select! {
+                event = events.recv() => event,
+                () = sender.closed() => return,
+            };
+            let Some(event) = event else { return };
+            if sender.send(event).await.is_err() {
+                return;
+            }
+        }
+    });
+    session
 }
 
 impl CommandLine {
@@ -229,4 +254,34 @@ impl Backups {
             () = self.context.results.closed() => {}
         }
     }
+}
+
+impl ServiceAccount {
+    /// Logs in, and stays so. Waits for DC/OS if it does not answer.
+    ///
+    /// # Errors
+    ///
+    /// When DC/OS refuses the account.
+    #[deprecated(note = "nothing supervises its task; use `start::run`")]
+    pub async fn log_in(self) -> Result<Credential, ServiceAccountError> {
+        let login = self.first_login().await?;
+        tokio::spawn(login.clone().keep_renewed());
+        Ok(login.credential)
+    }
+}
+
+/// The masters that the option `scheduler.masters` means. Those in ZooKeeper are looked for
+/// from now on, while they are used. ZooKeeper does not tell whether they use TLS, so
+/// `scheme` does.
+///
+/// # Errors
+///
+/// When the option has no address that can be understood.
+#[deprecated(note = "nothing supervises its task; use `start::run`")]
+pub fn find(option: &[String], scheme: Scheme) -> Result<Masters, Unusable> {
+    let (masters, discovery) = masters::parse(option, scheme)?;
+    if let Some(discovery) = discovery {
+        tokio::spawn(discovery.run());
+    }
+    Ok(masters)
 }

@@ -19,6 +19,7 @@ use etcd_scheduler::start::plan_update;
 use etcd_scheduler::start::{EXIT_OPTIONS, EXIT_SYSTEM, StartError, UninstallOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 #[cfg(target_env = "musl")]
 #[global_allocator]
@@ -176,7 +177,8 @@ fn run(started: Started, refused_identity: &[&str]) -> Result<(), StartError> {
         })?;
     let ended = runtime.block_on(async {
         let (stop, shutdown) = watch::channel(false);
-        tokio::spawn(async move {
+        let mut signals = JoinSet::new();
+        signals.spawn(async move {
             if let (Ok(mut terminate), Ok(mut interrupt)) = (
                 signal(SignalKind::terminate()),
                 signal(SignalKind::interrupt()),

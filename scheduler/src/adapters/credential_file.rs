@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use etcd_conditions::{Code, Condition, Remedy};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,10 +22,15 @@ static RELOADS: AtomicU64 = AtomicU64::new(0);
 
 static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
-/// The watcher is a thread, so that a mount that hangs blocks no task.
-static WATCHED: LazyLock<Mutex<Vec<Weak<dyn Watched>>>> = LazyLock::new(|| {
-    std::thread::spawn(|| {
-        loop {
+/// Released constructors such as `Access::from_file` create credential files, and cannot be given a watcher.
+static WATCHED: Mutex<Vec<Weak<dyn Watched>>> = Mutex::new(Vec::new());
+
+/// Watches all credential files of the process until it is dropped, and returns if the watcher panics. That is a thread,
+/// so that a mount that hangs blocks no task.
+pub(crate) async fn watch_files() {
+    let (alive, ended) = oneshot::channel::<()>();
+    std::thread::spawn(move || {
+        while !alive.is_closed() {
             std::thread::sleep(WATCH_INTERVAL);
             let files = lock(&WATCHED).clone();
             files
@@ -34,8 +39,8 @@ static WATCHED: LazyLock<Mutex<Vec<Weak<dyn Watched>>>> = LazyLock::new(|| {
                 .for_each(|file| file.refresh());
         }
     });
-    Mutex::default()
-});
+    let _ = ended.await;
+}
 
 trait Watched: Send + Sync {
     fn refresh(&self);

@@ -2,6 +2,8 @@
 //! before it expires.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use etcd_config::load::json_text;
@@ -54,6 +56,35 @@ pub struct ServiceAccount {
     endpoint: String,
     key: EncodingKey,
     client: reqwest::Client,
+}
+
+/// A service account that has logged in.
+#[derive(Clone)]
+pub(crate) struct Login {
+    account: Arc<ServiceAccount>,
+    /// Its clones in the Mesos clients see each new token.
+    pub(crate) credential: Credential,
+    first_expiry: Instant,
+}
+
+impl Login {
+    /// Renews the token before it expires. It never returns.
+    pub(crate) async fn keep_renewed(self) {
+        let mut valid_for = self.first_expiry.saturating_duration_since(Instant::now());
+        loop {
+            tokio::time::sleep((valid_for / 2).min(RENEW_AT_LEAST_EVERY)).await;
+            match self.account.new_token().await {
+                Ok((token, time)) => {
+                    self.credential.renew(token);
+                    valid_for = time;
+                }
+                Err(error) => {
+                    warn!(%error, "the token for Mesos is not renewed");
+                    valid_for = TRY_AGAIN_AFTER * 2;
+                }
+            }
+        }
+    }
 }
 
 /// What a login gives.
@@ -124,33 +155,15 @@ impl ServiceAccount {
         &self.client
     }
 
-    /// Logs in, and stays so. Waits for DC/OS if it does not answer.
-    ///
-    /// # Errors
-    ///
-    /// When DC/OS refuses the account.
-    pub async fn log_in(self) -> Result<Credential, ServiceAccountError> {
-        let (first, valid_for) = self.new_token().await?;
+    /// Logs in. Waits for DC/OS if it does not answer, and fails if it refuses the account.
+    pub(crate) async fn first_login(self) -> Result<Login, ServiceAccountError> {
+        let (token, valid_for) = self.new_token().await?;
         info!(uid = self.uid, "the service account has logged in");
-        let credential = Credential::new(first);
-        tokio::spawn(self.renew(credential.clone(), valid_for));
-        Ok(credential)
-    }
-
-    async fn renew(self, credential: Credential, mut valid_for: Duration) {
-        loop {
-            tokio::time::sleep((valid_for / 2).min(RENEW_AT_LEAST_EVERY)).await;
-            match self.new_token().await {
-                Ok((token, time)) => {
-                    credential.renew(token);
-                    valid_for = time;
-                }
-                Err(error) => {
-                    warn!(%error, "the token for Mesos is not renewed");
-                    valid_for = TRY_AGAIN_AFTER * 2;
-                }
-            }
-        }
+        Ok(Login {
+            account: Arc::new(self),
+            credential: Credential::new(token),
+            first_expiry: Instant::now() + valid_for,
+        })
     }
 
     /// The next value of the header `Authorization`, and how long it is valid.

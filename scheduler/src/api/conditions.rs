@@ -120,6 +120,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         notice(Code::PartialRestore, backups.partial_restore_warning()),
     ];
     let outdated_files = backups.context.findings.borrow().outdated_files.clone();
+    let task_faults = backups.context.task_faults.borrow().clone();
     let role = backups.context.findings.borrow().role.clone();
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
 
@@ -157,6 +158,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
                 .into_iter()
                 .flatten()
                 .chain(outdated_files)
+                .chain(task_faults.into_values())
                 .chain(backups.context.jobs.overdue())
                 .collect(),
         },

@@ -53,6 +53,9 @@ pub(crate) async fn openmetrics(State(state): State<ApiState>) -> Response {
             .filter(|standby| standby.is_ready())
             .count(),
         is_ca_unusable: state.ca_failure().is_some(),
+        async_tasks: tokio::runtime::Handle::current()
+            .metrics()
+            .num_alive_tasks(),
     });
     let published = state.published();
     match state

@@ -1,10 +1,11 @@
 //! What every worker needs of the scheduler.
 
+use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use etcd_api::What;
 use etcd_conditions::Condition;
@@ -35,6 +36,9 @@ use crate::told::metrics::Metrics;
 /// program copies.
 pub(crate) const STAYS_FREE_BYTES: u64 = 128 << 20;
 
+/// The faults of the tasks that the supervisor is restarting, by their names.
+pub(crate) type TaskFaults = BTreeMap<&'static str, Condition>;
+
 /// What controllers publish for `status`. Each field has one writer.
 #[derive(Default)]
 pub(crate) struct Findings {
@@ -62,14 +66,16 @@ pub(crate) struct Context {
     pub(crate) clock: Clock,
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) findings: watch::Sender<Findings>,
+    /// Only the supervisor writes them.
+    pub(crate) task_faults: watch::Sender<TaskFaults>,
     /// In the state directory.
     pub(crate) scratch: Scratch,
     /// The Mesos sandbox that has the state directory, if Marathon runs the scheduler.
     pub(crate) sandbox: Option<Sandbox>,
     /// `scheduler.disk` in bytes.
     disk_limit: Option<u64>,
-    /// Unset without a state store.
-    pub(crate) save_requests: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
+    /// To the task that saves the workers' state. Each of its starts puts a new channel here, which is closed while it does not run.
+    pub(crate) save_requests: watch::Sender<mpsc::Sender<oneshot::Sender<()>>>,
     /// To the event loop. It is closed unless the start has connected it.
     pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
     /// `None` without `scheduler.mesos_credential`.
@@ -98,7 +104,8 @@ impl Context {
             clock: Clock::system(),
             jobs: Arc::default(),
             findings: watch::Sender::default(),
-            save_requests: OnceLock::new(),
+            task_faults: watch::Sender::default(),
+            save_requests: watch::Sender::new(mpsc::channel(1).0),
             volume_orders: mpsc::channel(1).0,
             mesos_credential: None,
             sandbox: None,
@@ -151,9 +158,8 @@ impl Context {
     /// Waits until the workers' state is saved for the next scheduler, or that has timed out.
     pub(crate) async fn persist(&self) {
         let (request, answer) = oneshot::channel();
-        if let Some(requests) = self.save_requests.get()
-            && requests.send(request).await.is_ok()
-        {
+        let requests = self.save_requests.borrow().clone();
+        if requests.send(request).await.is_ok() {
             let _ = answer.await;
         }
     }

@@ -1,8 +1,8 @@
 //! Work that runs beside the event loop and is decided outside the planner.
 
-mod backups;
+pub(crate) mod backups;
 pub mod certificates;
-mod context;
+pub(crate) mod context;
 mod errors;
 pub(crate) mod jobs;
 mod keyspace;

@@ -16,7 +16,7 @@ use etcd_planner::Event;
 use etcd_planner::record::{RestoreSource, SnapshotTaken, TargetId};
 use futures_util::stream::BoxStream;
 use mesos_v1::v1;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::adapters::members::reading::Readers;
 use crate::adapters::store::Store;
@@ -69,6 +69,8 @@ pub struct Backups {
     usage: Arc<UsageMeter>,
     /// Held while the options change.
     reconfiguring: tokio::sync::Mutex<()>,
+    /// The target whose options are in effect.
+    applied_target: watch::Sender<TargetId>,
     persisted: Option<persisted::Entries>,
 }
 
@@ -89,6 +91,7 @@ impl Backups {
     }
 
     fn with_context(options: &Options, context: Context) -> Self {
+        let target = context.published.borrow().target_id.clone();
         let context = Arc::new(context);
         let keys = Arc::new(KeyReader::new(context.clone()));
         let repository = Arc::new(Repository::new(context.clone(), &options.backup));
@@ -141,6 +144,7 @@ impl Backups {
             )),
             usage: Arc::new(UsageMeter::new(keys.clone())),
             reconfiguring: tokio::sync::Mutex::default(),
+            applied_target: watch::Sender::new(target),
             persisted: None,
             context,
             keys,
@@ -185,17 +189,18 @@ impl Backups {
     /// Applies each new target, also one whose request was interrupted after the event loop had taken it.
     pub(crate) async fn follow_options(self: Arc<Self>, store: Arc<Store>) {
         let mut published = self.context.published.clone();
-        let mut applied = published.borrow().target_id.clone();
+        // A target may have come while this task was being restarted.
+        published.mark_changed();
         while published.changed().await.is_ok() {
             self.repository.record_timeline();
             let id = published.borrow().target_id.clone();
             let (store, key) = (Arc::clone(&store), id.clone());
-            if id != applied
+            if id != *self.applied_target.borrow()
                 && let Ok(Ok(Some(options))) =
                     tokio::task::spawn_blocking(move || store.options(&key)).await
             {
                 self.reconfigure(&options).await;
-                applied = id;
+                self.applied_target.send_replace(id);
             }
         }
     }

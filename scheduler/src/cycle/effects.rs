@@ -93,16 +93,21 @@ pub async fn send_to_master(
     results: mpsc::Sender<Event>,
     metrics: Arc<Metrics>,
 ) {
+    let mut senders = Vec::new();
     let lanes = Kind::ALL.map(|_| {
         let (lane, jobs) = mpsc::channel(JOBS_AT_MOST);
         let (handle, results) = (handle.clone(), results.clone());
-        tokio::spawn(send_in_order(handle, jobs, results, Arc::clone(&metrics)));
+        senders.push(send_in_order(handle, jobs, results, Arc::clone(&metrics)));
         lane
     });
-    while let Some(job) = jobs.recv().await {
-        // Fails only when the process is ending.
-        let _ = lanes[Kind::of(&job.call) as usize].send(job).await;
-    }
+    let distribute = async move {
+        while let Some(job) = jobs.recv().await {
+            // Fails only when the process is ending.
+            let _ = lanes[Kind::of(&job.call) as usize].send(job).await;
+        }
+    };
+    // All in this task, so that a panic reaches its supervisor.
+    tokio::join!(distribute, futures_util::future::join_all(senders));
 }
 
 async fn send_in_order(

@@ -33,6 +33,32 @@ pub fn slow_down() {
     }
 }
 
+/// The environment variable that names a directory. Each long-lived task creates a file with its name there when it
+/// starts, and panics when that file is deleted.
+const TASK_FILES: &str = "ETCD_SCHEDULER_TASK_FILES";
+
+/// Runs a task, and lets it panic as [`TASK_FILES`] says.
+pub(crate) async fn panic_on_request<F: Future>(name: &str, task: F) -> F::Output {
+    let Some(directory) = std::env::var_os(TASK_FILES) else {
+        return task.await;
+    };
+    let file = std::path::Path::new(&directory).join(name);
+    if let Err(error) = fs::write(&file, "") {
+        tracing::warn!(%error, "cannot use {TASK_FILES}");
+        return task.await;
+    }
+    let deleted = async {
+        while file.exists() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        output = task => output,
+        () = deleted => panic!("the file of the task {name} in {TASK_FILES} was deleted"),
+    }
+}
+
 /// Where the loop passes failpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {

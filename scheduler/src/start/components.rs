@@ -15,35 +15,63 @@ use crate::adapters::members::reading::Readers;
 use crate::adapters::members::tls::MemberTls;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Store;
+use crate::api::state_copies::StateOwners;
 use crate::controllers::certificates::{self, Certificates};
+use crate::controllers::context::TaskFaults;
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
 use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::options_in_use::{self, Beginning, Started};
+use crate::controllers::secrets::SecretWatcher;
+use crate::controllers::state_copies::StateCopies;
 use crate::controllers::workers::{Backups, Context};
+use crate::cycle::event_loop::RESULTS_AT_MOST;
 use crate::http::ApiState;
 use crate::start::credentials::Credentials;
 use crate::state::clock;
+use crate::state::commands::QUEUE_LENGTH;
 use crate::state::commands::{Order, SaveOrder};
+use crate::state::observer::ObservationReceiver;
 use crate::state::observer::Observer;
 use crate::state::published::Published;
 use crate::told::metrics::Metrics;
+use crate::told::past::Keeper;
 use crate::told::past::Past;
 
 use super::credentials::service_account;
 use super::{StartError, sources, teardown};
 
-/// Puts together what the API needs and what the event loop begins with. The loop sends its
-/// pictures to the API.
-pub(super) async fn prepare(
+/// All parts of an active scheduler. None of them runs yet.
+pub(super) struct Components {
+    /// The adapters and controllers, as the API sees them.
+    pub(super) api: ApiState,
+    pub(super) owners: StateOwners,
+    pub(super) past: Keeper,
+    /// What the event loop begins with.
+    pub(super) beginning: Beginning,
+    pub(super) channels: LoopChannels,
+}
+
+/// The event loop's ends of the channels.
+pub(super) struct LoopChannels {
+    pub(super) commands: mpsc::Receiver<Order>,
+    pub(super) results: mpsc::Receiver<Event>,
+    pub(super) observations: ObservationReceiver,
+    pub(super) save_orders: mpsc::Receiver<SaveOrder>,
+    pub(super) published: watch::Sender<Arc<Published>>,
+}
+
+pub(super) async fn build(
     started: Started,
     credentials: &Credentials,
     store: Arc<Store>,
-    commands: mpsc::Sender<Order>,
-    volume_orders: mpsc::Sender<SaveOrder>,
-    results: &mpsc::Sender<Event>,
-    observer: Observer,
-) -> Result<(ApiState, watch::Sender<Arc<Published>>, Beginning), StartError> {
+    task_faults: watch::Sender<TaskFaults>,
+) -> Result<Components, StartError> {
+    let (commands, command_receiver) = mpsc::channel(QUEUE_LENGTH);
+    let (results, result_receiver) = mpsc::channel(RESULTS_AT_MOST);
+    let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
+    let (volume_orders, save_orders) = mpsc::channel(QUEUE_LENGTH);
+
     let marathon = &started.marathon;
     let past = Past::read(&store);
     let effective = options_in_use::effective(&store, &started)?.0.options;
@@ -66,7 +94,7 @@ pub(super) async fn prepare(
         clock::monotonic(),
     )
     .expiring(&beginning.model, clock::monotonic_time());
-    let (pictures, published) = watch::channel(Arc::new(first));
+    let (publisher, published) = watch::channel(Arc::new(first));
     let past = past.await.unwrap_or_default();
     let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
     if let Some(before) = target_before {
@@ -85,18 +113,24 @@ pub(super) async fn prepare(
         clock::Clock::system(),
     )?;
     let readers = Readers::new(
-        Client::new(published.clone(), observer, store.fence(), breaker)
-            .with_credentials(tls, secrets),
+        Client::new(
+            published.clone(),
+            Observer::EventLoop(observer),
+            store.fence(),
+            breaker,
+        )
+        .with_credentials(tls, secrets),
     );
     let mut context = Context::new(
         options,
         published.clone(),
         readers.clone(),
-        results.clone(),
+        results,
         Arc::clone(&events),
         Arc::clone(&metrics),
     );
     context.volume_orders = volume_orders;
+    context.task_faults = task_faults;
     context.mesos_credential.clone_from(&credentials.mesos);
     context.sandbox = marathon.sandbox_with_state(options);
     let backups = Backups::open(options, context, &store)?;
@@ -117,13 +151,49 @@ pub(super) async fn prepare(
         snapshots: Arc::default(),
         readers,
         certificates,
-        tls: None,
+        tls: credentials.tls.clone(),
         started: Arc::new(started),
     };
     if let Some(target) = api.store.target(&beginning.model.target_id)? {
         api.note_unknown_options(&target);
     }
-    Ok((api, pictures, beginning))
+    Ok(Components {
+        owners: state_owners(&api)?,
+        past: keeper(&api),
+        api,
+        beginning,
+        channels: LoopChannels {
+            commands: command_receiver,
+            results: result_receiver,
+            observations,
+            save_orders,
+            published: publisher,
+        },
+    })
+}
+
+fn state_owners(api: &ApiState) -> Result<StateOwners, StartError> {
+    let secrets =
+        SecretWatcher::open(Arc::clone(&api.backups.context), &api.store, &api.options)?;
+    let copies = StateCopies::open(
+        &api.backups.repository,
+        &api.certificates,
+        &api.store,
+        &api.options,
+    )?;
+    Ok(StateOwners {
+        secrets: Arc::new(secrets),
+        copies: Arc::new(copies),
+    })
+}
+
+fn keeper(api: &ApiState) -> Keeper {
+    Keeper {
+        store: Arc::clone(&api.store),
+        events: Arc::clone(&api.events),
+        history: Arc::clone(&api.history),
+        published: api.published.clone(),
+    }
 }
 
 /// Decides what the scheduler begins with: options, programs, and the stored record.

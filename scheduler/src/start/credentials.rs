@@ -7,6 +7,7 @@ use etcd_config::Options;
 use mesos_v1::Credential;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::supervisor::Supervisor;
 use super::{StartError, doors, masters};
 use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::mesos::credential::MesosCredentialFile;
@@ -28,12 +29,17 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    pub(super) fn open(started: &Started) -> Result<Self, StartError> {
+    /// Also registers the tasks that follow the files.
+    pub(super) fn open(
+        started: &Started,
+        supervisor: &Supervisor,
+    ) -> Result<Self, StartError> {
+        reload_on_hangup(supervisor);
         let options = &started.options;
         let open = |file| MesosCredentialFile::open(file, options.service.principal());
         let revoked = RevokedSecrets::default();
         masters::set_client_certificate(&mesos_v1::TlsSettings::default(), options)?;
-        Ok(Credentials {
+        let credentials = Credentials {
             access: Arc::new(access(options, &started.marathon, &revoked)?),
             tls: doors::tls(options)?.map(Arc::new),
             mesos: options
@@ -43,7 +49,12 @@ impl Credentials {
                 .map(open)
                 .transpose()?,
             revoked,
-        })
+        };
+        supervisor.spawn("credential-files", &(), |()| credential_file::watch_files());
+        if let Some(mesos) = &credentials.mesos {
+            supervisor.spawn("mesos-credential", mesos, MesosCredentialFile::follow);
+        }
+        Ok(credentials)
     }
 
     pub(super) fn mesos_credential(&self) -> Option<Credential> {
@@ -68,20 +79,23 @@ pub(super) fn paths(options: &Options) -> Vec<PathBuf> {
 }
 
 /// From now on, SIGHUP has all credential files read again.
-pub(super) fn reload_on_hangup() {
-    match signal(SignalKind::hangup()) {
-        Ok(mut hangups) => {
-            tokio::spawn(async move {
-                while hangups.recv().await.is_some() {
-                    tracing::info!(
-                        "reloading the credential files; other options need a restart"
-                    );
-                    credential_file::reload();
-                }
-            });
+fn reload_on_hangup(supervisor: &Supervisor) {
+    // The handler is installed here, since the signal would end the process until the task runs.
+    let hangups = match signal(SignalKind::hangup()) {
+        Ok(hangups) => Arc::new(tokio::sync::Mutex::new(hangups)),
+        Err(error) => {
+            tracing::warn!(%error, "cannot handle SIGHUP");
+            return;
         }
-        Err(error) => tracing::warn!(%error, "cannot handle SIGHUP"),
-    }
+    };
+    supervisor.spawn("sighup", &hangups, |hangups| async move {
+        while hangups.lock().await.recv().await.is_some() {
+            tracing::info!(
+                "reloading the credential files; other options need a restart"
+            );
+            credential_file::reload();
+        }
+    });
 }
 
 /// The account that asks DC/OS for certificates and secrets.

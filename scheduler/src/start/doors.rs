@@ -1,13 +1,11 @@
 //! The addresses at which operators reach the API, and agents their programs.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use etcd_config::Options;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use super::{StartError, stopped};
 use crate::api::state_copies::StateOwners;
@@ -64,25 +62,35 @@ impl Doors {
         http::server::serve(self.api, router, self.tls, std::future::pending()).await;
     }
 
-    /// Answers requests until the scheduler is told to stop. Returns the URL for agents, with the key for
-    /// snapshots.
-    pub(super) fn serve(
+    /// The URL for agents, with the key for snapshots.
+    pub(super) fn url_for_agents(&self, api: &ApiState) -> String {
+        api.artifacts.key.add_to(&self.base_url)
+    }
+
+    /// Answers requests until the scheduler is told to stop.
+    pub(super) async fn serve(
         self,
-        api: &ApiState,
+        api: ApiState,
         owners: StateOwners,
         shutdown: watch::Receiver<bool>,
-    ) -> (String, JoinHandle<io::Result<()>>) {
-        if let Some(listener) = self.programs {
-            tokio::spawn(http::serve_programs(listener, api.clone()));
-        }
-        let stop = stopped(shutdown);
+    ) -> Result<(), StartError> {
+        let address = api.options.scheduler.listen;
         let router = http::router(api.clone()).layer(axum::Extension(owners));
-        let server =
-            http::serve_api(self.api, Arc::clone(&api.access), router, self.tls, stop);
-        (
-            api.artifacts.key.add_to(&self.base_url),
-            tokio::spawn(server),
-        )
+        let server = http::serve_api(
+            self.api,
+            Arc::clone(&api.access),
+            router,
+            self.tls,
+            stopped(shutdown),
+        );
+        let served = match self.programs {
+            Some(listener) => tokio::select! {
+                served = server => served,
+                () = http::serve_programs(listener, api) => unreachable!("it serves until it is dropped"),
+            },
+            None => server.await,
+        };
+        served.map_err(|source| StartError::Listen { address, source })
     }
 }
 

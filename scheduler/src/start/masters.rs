@@ -10,10 +10,14 @@ use serde::Deserialize;
 use tracing::{info, warn};
 use zookeeper_client::{Client, Error};
 
+use super::supervisor::Supervisor;
 use crate::adapters::mesos;
 use crate::adapters::mesos::executor_tls::ExecutorTls;
 use crate::adapters::secrets::Unusable;
 use crate::adapters::store::resolve_zookeeper;
+
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::find;
 
 /// Each master registers itself under a name of this kind with a number. The one with the
 /// lowest number leads.
@@ -38,34 +42,63 @@ struct Address {
     port: u16,
 }
 
-/// The masters that the option `scheduler.masters` means. Those in ZooKeeper are looked for
-/// from now on, while they are used. ZooKeeper does not tell whether they use TLS, so
-/// `scheme` does.
-///
-/// # Errors
-///
-/// When the option has no address that can be understood.
-pub fn find(option: &[String], scheme: Scheme) -> Result<Masters, Unusable> {
+/// The masters that `scheduler.masters` lists. For a `zk://` URL there are none yet, and the discovery finds them.
+pub(crate) fn parse(
+    option: &[String],
+    scheme: Scheme,
+) -> Result<(Masters, Option<Discovery>), Unusable> {
     let text = option.join(",");
     let Some(place) = text.strip_prefix("zk://") else {
         let masters = text.parse::<Masters>();
-        return masters.map_err(|why| Unusable::new("scheduler.masters", &text, why));
+        let masters =
+            masters.map_err(|why| Unusable::new("scheduler.masters", &text, why))?;
+        return Ok((masters, None));
     };
     let (servers, path) = place_of(place);
     let found = Masters::default();
-    tokio::spawn(look(servers, path, scheme, found.clone()));
-    Ok(found)
+    Ok((
+        found.clone(),
+        Some(Discovery {
+            servers,
+            path,
+            scheme,
+            found,
+        }),
+    ))
 }
 
-/// As [`find`], with the TLS settings of the options.
-pub(super) fn of_options(options: &Options) -> Result<Masters, Unusable> {
+/// Follows the masters that are registered in ZooKeeper.
+#[derive(Clone)]
+pub(crate) struct Discovery {
+    servers: String,
+    path: String,
+    /// ZooKeeper does not tell whether the masters use TLS.
+    scheme: Scheme,
+    found: Masters,
+}
+
+impl Discovery {
+    /// Runs while the masters are used.
+    pub(crate) async fn run(self) {
+        look(self.servers, self.path, self.scheme, self.found).await;
+    }
+}
+
+/// The masters of the options, with their TLS settings.
+pub(super) fn of_options(
+    options: &Options,
+    supervisor: &Supervisor,
+) -> Result<Masters, Unusable> {
     let scheme = if options.scheduler.mesos_ca.is_some() {
         Scheme::Https
     } else {
         Scheme::Http
     };
-    let masters = find(&options.scheduler.masters, scheme)?;
+    let (masters, discovery) = parse(&options.scheduler.masters, scheme)?;
     set_client_certificate(masters.tls(), options)?;
+    if let Some(discovery) = discovery {
+        supervisor.spawn("master-discovery", &discovery, Discovery::run);
+    }
     Ok(masters)
 }
 

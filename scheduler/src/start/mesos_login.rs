@@ -41,13 +41,14 @@ pub(super) struct MesosLogin {
 impl MesosLogin {
     pub(super) fn new(
         options: &Options,
+        masters: Masters,
         credential: Option<Credential>,
     ) -> Result<Self, StartError> {
         let access = Access {
             credential,
             certificate_authorities: masters::authorities(options)?,
         };
-        let masters = masters::of_options(options)?;
+
         Ok(MesosLogin {
             client: OperatorClient::new(masters.clone(), &access)?,
             masters,

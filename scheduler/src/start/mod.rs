@@ -1,4 +1,10 @@
-//! Putting the parts together, and taking them apart.
+//! The life of a scheduler process.
+//!
+//! 1. [`run`] opens the credentials, and waits for the lock of the state store.
+//! 2. `components` builds the adapters and controllers, and hands each one what it needs.
+//! 3. `tasks` registers the controllers' tasks with the `supervisor`, which restarts them if they fail.
+//! 4. The HTTP server, the Mesos session and the event loop start. The process ends with any of them, or with the lock.
+//! 5. `shutdown` has the order in which all stops.
 
 mod app_only;
 pub mod command_line;
@@ -11,9 +17,12 @@ pub mod logging;
 pub mod masters;
 mod mesos_login;
 pub mod plan_update;
+mod shutdown;
 mod standby;
 mod store;
 mod subscribing;
+pub(crate) mod supervisor;
+pub(crate) mod tasks;
 mod teardown;
 mod uninstall_options;
 
@@ -21,41 +30,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_config::Options;
-use etcd_planner::Event;
-use tokio::sync::{mpsc, watch};
+use mesos_v1::Masters;
+use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::adapters::members::hashing;
-use crate::adapters::members::probing;
-use crate::adapters::members::users;
+use self::components::Components;
+use self::credentials::Credentials;
+use self::doors::Doors;
+use self::subscribing::Subscriber;
+use self::supervisor::{Supervisor, run_essential};
 use crate::adapters::mesos::framework;
-use crate::adapters::secrets::{self};
+use crate::adapters::secrets;
 use crate::adapters::store::Store;
-use crate::api::state_copies::StateOwners;
-use crate::controllers::certificates::{self};
 use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::options_in_use::{Beginning, Started};
-use crate::controllers::secrets::SecretWatcher;
-use crate::controllers::state_copies::StateCopies;
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
-use crate::cycle::event_loop::{EventLoop, RESULTS_AT_MOST, Wiring};
-use crate::http::ApiState;
-use crate::start::credentials::Credentials;
-use crate::start::doors::Doors;
-use crate::start::subscribing::subscribe;
-use crate::state::commands::QUEUE_LENGTH;
-use crate::state::observer::Observer;
+use crate::cycle::event_loop::{EventLoop, Wiring};
 use crate::told::events::Journal;
-use crate::told::past::Keeper;
-use crate::told::statsd;
 
 pub use crate::adapters::start_files::note_start_files;
 pub use crate::controllers::options::binaries::sources;
 pub use error::{EXIT_MESOS, EXIT_OPTIONS, EXIT_STORE, EXIT_SYSTEM, StartError};
 pub use store::open_store;
 pub use uninstall_options::UninstallOptions;
-
-/// A disk that hangs keeps no scheduler from ending.
-const PAST_WRITTEN_WITHIN: Duration = Duration::from_secs(3);
 
 /// Runs the scheduler until `shutdown` says so.
 pub async fn run(
@@ -81,13 +77,16 @@ pub async fn run_with_refused_identity(
     } else if let Some(error) = other_app(options, marathon) {
         return Err(error);
     }
-    credentials::reload_on_hangup();
-    let credentials = Credentials::open(&started)?;
-    if let Some(mesos) = credentials.mesos.clone() {
-        tokio::spawn(mesos.follow());
-    }
-    let Some(store) =
-        Box::pin(store::acquire(&started, &credentials, shutdown.clone())).await?
+    let supervisor = Supervisor::default();
+    let credentials = Credentials::open(&started, &supervisor)?;
+    let masters = masters::of_options(options, &supervisor)?;
+    let Some(store) = Box::pin(store::acquire(
+        &started,
+        &credentials,
+        &masters,
+        shutdown.clone(),
+    ))
+    .await?
     else {
         return Ok(());
     };
@@ -98,12 +97,15 @@ pub async fn run_with_refused_identity(
         return refuse_unroutable_name(&started, store, shutdown).await;
     }
     let store = Arc::new(store);
+    tasks::register_store(&supervisor, &store);
     let is_standby = started.options.scheduler.standby;
     let ended = tokio::select! {
         biased;
-        error = store::end_of_term(&store) => Err(error.into()),
-        ended = Box::pin(run_active(started, credentials, Arc::clone(&store), shutdown)) => ended,
+        error = run_essential("lock", store::end_of_term(&store)) => Err(error.into()),
+        error = supervisor.essential_failure() => Err(error),
+        ended = Box::pin(run_active(started, credentials, masters, Arc::clone(&store), &supervisor, shutdown)) => ended,
     };
+    drop(supervisor);
     store.release();
     if is_standby
         && ended
@@ -116,136 +118,92 @@ pub async fn run_with_refused_identity(
     ended
 }
 
+/// Runs the scheduler that holds the lock.
 async fn run_active(
     started: Started,
     credentials: Credentials,
+    masters: Masters,
     store: Arc<Store>,
+    supervisor: &Supervisor,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
-    let (commands_sender, commands) = mpsc::channel(QUEUE_LENGTH);
-    let (results_sender, results) = mpsc::channel(RESULTS_AT_MOST);
-    let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
-    let (volume_orders, orders_to_save) = mpsc::channel(QUEUE_LENGTH);
-    let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
-    let prepared = components::prepare(
+    let Components {
+        api,
+        owners,
+        past,
+        beginning,
+        channels,
+    } = Box::pin(components::build(
         started,
         &credentials,
         store,
-        commands_sender,
-        volume_orders,
-        &results_sender,
-        Observer::EventLoop(observer),
-    )
+        supervisor.faults(),
+    ))
     .await?;
-    let (mut api, published, beginning) = prepared;
     let Beginning {
         model,
         version,
         options,
     } = beginning;
     let doors = Doors::open(&options, credentials.tls.clone()).await?;
-    api.tls.clone_from(&doors.tls);
-    api.backups.resume_partial_restore(&api.store).await;
-    tokio::spawn(Arc::clone(&api.backups).keep_persisted());
-    tokio::spawn(Arc::clone(&api.backups.schedule).run());
-    tokio::spawn(Arc::clone(&api.backups.schedule).keep_listed());
-    let backups = Arc::clone(&api.backups);
-    tokio::spawn(async move { backups.monitor.run().await });
-    tokio::spawn(Arc::clone(&api.backups).record_changes());
 
-    tokio::spawn(Arc::clone(&api.backups.recorder).backfill_gaps());
-    tokio::spawn(Arc::clone(&api.backups).watch_usage());
-    tokio::spawn(Arc::clone(&api.backups).watch_newest());
-    tokio::spawn(Arc::clone(&api.backups).follow_options(Arc::clone(&api.store)));
-    tokio::spawn(Arc::clone(&api.backups.repository).watch_settings());
-    tokio::spawn(Arc::clone(&api.certificates).watch_key());
-    let owners = StateOwners {
-        secrets: Arc::new(SecretWatcher::open(
-            Arc::clone(&api.backups.context),
-            &api.store,
-            &options,
-        )?),
-        copies: Arc::new(StateCopies::open(
-            &api.backups.repository,
-            &api.certificates,
-            &api.store,
-            &options,
-        )?),
+    api.backups.resume_partial_restore(&api.store).await;
+    tasks::register_backups(supervisor, &api.backups, &api.store);
+    tasks::register_state(supervisor, &api, &owners, &past);
+    tasks::register_statsd(supervisor, &api);
+
+    let files = FileSource {
+        artifacts: Arc::clone(&api.artifacts),
+        base_url: doors.url_for_agents(&api),
     };
-    tokio::spawn(Arc::clone(&owners.secrets).run());
-    tokio::spawn(Arc::clone(&owners.copies).run());
-    let past = keeper(&api);
-    tokio::spawn(past.clone().keep());
-    let web_url = doors.web_url.clone();
-    let (base_url, server) = doors.serve(&api, owners.clone(), shutdown.clone());
-    if let Some(to) = api.started.marathon.statsd.clone() {
-        let metrics = Arc::clone(&api.metrics);
-        tokio::spawn(statsd::send(to, metrics, api.published.clone()));
-    }
-    let subscribed = subscribe(
-        &api,
-        owners.copies.lost_state(),
-        credentials.mesos_credential(),
-        web_url,
-        &model,
-        &results_sender,
-        jobs,
-    );
+    let subscriber = Subscriber {
+        masters,
+        credential: credentials.mesos_credential(),
+        web_url: doors.web_url.clone(),
+        lost_state: owners.copies.lost_state(),
+    };
+    let (api_closing, api_closed) = oneshot::channel();
+    let server = doors.serve(api.clone(), owners.clone(), shutdown.clone());
+    supervisor.spawn_essential("http-server", async move {
+        server.await?;
+        let _ = api_closing.send(());
+        Ok(())
+    });
+
+    let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
     let session = tokio::select! {
-        session = subscribed => session?,
+        session = subscriber.subscribe(&api, &model, jobs, supervisor) => session?,
         () = stopped(shutdown.clone()) => return Ok(()),
     };
-    look_after_members(&api, &results_sender);
-    tokio::spawn(crate::api::fault_events::announce(api.clone()));
-    tokio::spawn(
-        Arc::clone(&api.history)
-            .record(api.published.clone(), api.readers.client.tls.clone()),
-    );
+    tasks::register_members(supervisor, &api);
+
     let wiring = Wiring {
         session,
-        results,
-        results_sender,
-        commands,
+        results: channels.results,
+        results_sender: api.backups.context.results.clone(),
+        commands: channels.commands,
         mesos_jobs,
-        published,
+        published: channels.published,
         journal: Journal::new(api.events),
         offer_history: api.offer_history,
         frame: framework::launch_frame(&options, model.record.framework_id.as_ref()),
         claims: framework::claims(&options.service),
         backups: Arc::clone(&api.backups),
-        files: FileSource {
-            artifacts: api.artifacts,
-            base_url,
-        },
+        files,
         readers: api.readers,
         metrics: api.metrics,
         certificates: api.certificates,
         leaves_nothing: api.started.marathon.removes_service,
     };
     let event_loop = EventLoop::new(model, api.store, version, wiring)
-        .with_observations(observations)
-        .with_save_orders(orders_to_save)
+        .with_observations(channels.observations)
+        .with_save_orders(channels.save_orders)
         .with_executor_tls(masters::executor_tls(&options)?);
-    Box::pin(event_loop.run(shutdown)).await?;
-    // First, because the process may be killed soon.
-    let _ = tokio::join!(
-        tokio::time::timeout(PAST_WRITTEN_WITHIN, past.end()),
-        tokio::time::timeout(PAST_WRITTEN_WITHIN, owners.secrets.refresh()),
-        api.backups.recorder.flush_before_leaving(),
-    );
-    api.backups.persist().await;
-    // Requests under way are still answered.
-    let _ = server.await;
-    Ok(())
-}
+    run_essential("event-loop", event_loop.run(shutdown)).await?;
 
-fn keeper(api: &ApiState) -> Keeper {
-    Keeper {
-        store: Arc::clone(&api.store),
-        events: Arc::clone(&api.events),
-        history: Arc::clone(&api.history),
-        published: api.published.clone(),
-    }
+    supervisor.begin_shutdown();
+    shutdown::save_state(&api.backups, &owners, &past, api_closed).await;
+    Ok(())
 }
 
 /// Done when the scheduler is told to stop, or cannot be told any more.
@@ -282,33 +240,4 @@ async fn refuse_unroutable_name(
         marathon.app.as_deref().unwrap_or_default()
     );
     Err(secrets::Unusable::new("service.name", &options.service.name, why).into())
-}
-
-/// Asks members, for as long as the event loop runs.
-fn look_after_members(api: &ApiState, results: &mpsc::Sender<Event>) {
-    let published = &api.published;
-    let client = &api.readers.client;
-    tokio::spawn(client.breaker.clone().watch());
-    tokio::spawn(hashing::compare_members_with(
-        client.clone(),
-        published.clone(),
-        results.clone(),
-    ));
-    tokio::spawn(Arc::clone(&api.backups).compare_large_databases());
-    tokio::spawn(certificates::watch_with(
-        client.clone(),
-        Arc::clone(&api.certificates),
-        published.clone(),
-        results.clone(),
-    ));
-    tokio::spawn(users::watch_password_with(
-        client.clone(),
-        published.clone(),
-        results.clone(),
-    ));
-    tokio::spawn(probing::probe_members_with(
-        client.clone(),
-        published.clone(),
-        results.clone(),
-    ));
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_config::Options;
 
+use mesos_v1::Masters;
 use tokio::sync::watch;
 
 use super::credentials::Credentials;
@@ -24,7 +25,9 @@ const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// As [`Store::open`] and [`Store::open_in_zookeeper`].
 pub async fn open_store(options: &Options) -> Result<Store, StoreError> {
-    open(options, place(options)?, None).await
+    Ok(open(options, place(options)?, None)
+        .await?
+        .with_unsupervised_tasks())
 }
 
 /// Opens the store for a scheduler that is about to run. A standby also waits for ZooKeeper itself. `None` if the
@@ -32,6 +35,7 @@ pub async fn open_store(options: &Options) -> Result<Store, StoreError> {
 pub(super) async fn acquire(
     started: &Started,
     credentials: &Credentials,
+    masters: &Masters,
     shutdown: watch::Receiver<bool>,
 ) -> Result<Option<Store>, StartError> {
     let options = &started.options;
@@ -48,7 +52,9 @@ pub(super) async fn acquire(
     let has_login =
         credentials.mesos.is_some() || started.marathon.service_account.is_none();
     let login = has_login
-        .then(|| MesosLogin::new(options, credentials.mesos_credential()))
+        .then(|| {
+            MesosLogin::new(options, masters.clone(), credentials.mesos_credential())
+        })
         .transpose()?;
     if let Some(login) = &login
         && login.is_accepted(RETRY_INTERVAL).await == Ok(false)

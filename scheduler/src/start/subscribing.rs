@@ -1,117 +1,187 @@
-//! How the scheduler finds the masters, proves who it is, and subscribes.
+//! How the scheduler proves to the masters who it is, and subscribes.
 
 use std::sync::Arc;
 
-use etcd_config::{Options, Signer};
-use etcd_planner::{Event, Model, Record};
+use etcd_config::Signer;
+use etcd_planner::{Model, Record};
 use mesos_v1::{
-    Access, ClientSetupError, Credential, OperatorClient, SchedulerSession,
-    SessionConfig, SessionEvent, v1,
+    Access, Credential, Masters, OperatorClient, SchedulerSession, SessionConfig,
+    SessionEvent, v1,
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::adapters::mesos::adoption::{self, Looker};
-use crate::adapters::mesos::agents;
-use crate::adapters::mesos::framework;
+use super::credentials::service_account;
+use super::supervisor::Supervisor;
+use super::{StartError, masters};
+use crate::adapters::mesos::adoption::{EVENT_QUEUE, Looker, LostState, NoStart};
 use crate::adapters::mesos::witness::Witness;
-use crate::controllers::options::marathon::Marathon;
+use crate::adapters::mesos::{agents, framework, role};
+use crate::adapters::service_account::Login;
 use crate::cycle::effects::{self, MesosJob};
 use crate::cycle::event_loop::is_removed;
 use crate::http::ApiState;
-use crate::start::credentials::service_account;
-use crate::start::{StartError, masters};
 
-/// Subscribes, and sends the jobs to the master. Without a record, the master is asked first
-/// whether the service runs already.
-pub(super) async fn subscribe(
-    api: &ApiState,
-    lost_state: watch::Receiver<adoption::LostState>,
-    credential: Option<Credential>,
-    web_url: String,
-    model: &Model,
-    results: &mpsc::Sender<Event>,
-    jobs: mpsc::Receiver<MesosJob>,
-) -> Result<mpsc::Receiver<SessionEvent>, StartError> {
-    let options = &*api.options;
-    if is_removed(model) {
-        // A framework that subscribes would exist again.
-        return Ok(mpsc::channel(1).1);
-    }
-    let access = masters_access(options, credential, &api.started.marathon).await?;
-    let masters = masters::of_options(options)?;
-    // It is set only here.
-    let _ = api
-        .master
-        .set(OperatorClient::new(masters.clone(), &access)?);
-    tokio::spawn(agents::watch_agents(
-        OperatorClient::new(masters.clone(), &access)?,
-        options.service.name.as_str().to_owned(),
-        api.agent_list.clone(),
-        api.published.clone(),
-        results.clone(),
-        api.readers.client.observer(results),
-    ));
-    let findings = api.backups.context.findings.clone();
-    tokio::spawn(crate::adapters::mesos::role::watch(
-        OperatorClient::new(masters.clone(), &access)?,
-        framework::role_of_new_places(&options.service),
-        api.published.clone(),
-        move |role| findings.send_modify(|findings| findings.role = role),
-    ));
-    let framework = framework::framework_info(options, &model.record);
-    let as_service = SessionConfig {
-        access: access.clone(),
-        ..SessionConfig::new(masters.clone(), framework)
-    };
-    let looker = Looker {
-        witness: Witness::of(as_service),
-        master: OperatorClient::new(masters.clone(), &access)?,
-        published: api.published.clone(),
-        results: results.clone(),
-        had_authorities: options.signer() != Signer::Dcos,
-    };
-    let (options, results) = (options.clone(), results.clone());
-    let metrics = Arc::clone(&api.metrics);
-    let election = api.store.fence().0;
-    let subscribe = move |record: &Record| {
-        let framework = v1::FrameworkInfo {
-            webui_url: Some(web_url),
-            ..framework::framework_info(&options, record)
-        };
-        let config = SessionConfig {
-            access,
-            ..SessionConfig::new(masters, framework)
-        };
-        let (handle, session) = SchedulerSession::start_elected(config, election)?;
-        tokio::spawn(effects::send_to_master(handle, jobs, results, metrics));
-        Ok::<_, ClientSetupError>(session)
-    };
-    Ok(if model.record.has_begun() {
-        subscribe(&model.record)?
-    } else {
-        adoption::look_and_subscribe_after(
-            lost_state,
-            api.readers.client.clone(),
-            looker,
-            subscribe,
-        )
-    })
+/// What a subscription needs beside the options.
+pub(super) struct Subscriber {
+    pub(super) masters: Masters,
+    pub(super) credential: Option<Credential>,
+    /// Mesos links to the web UI.
+    pub(super) web_url: String,
+    pub(super) lost_state: watch::Receiver<LostState>,
 }
 
-/// How the scheduler proves to the masters who it is, and how they prove it.
-async fn masters_access(
-    options: &Options,
-    credential: Option<Credential>,
-    marathon: &Marathon,
-) -> Result<Access, StartError> {
-    let account = service_account(options, marathon)?;
-    let credential = match (credential, account) {
-        (Some(credential), _) => Some(credential),
-        (None, Some(account)) => Some(account.log_in().await?),
-        (None, None) => None,
-    };
-    Ok(Access {
-        credential,
-        certificate_authorities: masters::authorities(options)?,
-    })
+impl Subscriber {
+    /// Registers the tasks that talk to the master, and returns the session's events. Without a record, the master is
+    /// asked first whether the service runs already.
+    pub(super) async fn subscribe(
+        self,
+        api: &ApiState,
+        model: &Model,
+        jobs: mpsc::Receiver<MesosJob>,
+        supervisor: &Supervisor,
+    ) -> Result<mpsc::Receiver<SessionEvent>, StartError> {
+        let (events, session) = mpsc::channel(EVENT_QUEUE);
+        if is_removed(model) {
+            // A framework that subscribes would exist again.
+            return Ok(session);
+        }
+        let access = self.access(api, supervisor).await?;
+        let operator_client = || OperatorClient::new(self.masters.clone(), &access);
+        // It is set only here.
+        let _ = api.master.set(operator_client()?);
+        supervisor.spawn(
+            "agent-list",
+            &(operator_client()?, api.clone()),
+            watch_agents,
+        );
+        supervisor.spawn("mesos-role", &(operator_client()?, api.clone()), watch_role);
+
+        let framework = framework::framework_info(&api.options, &model.record);
+        let looker = Looker {
+            witness: Witness::of(self.session_config(framework, access.clone())),
+            master: operator_client()?,
+            published: api.published.clone(),
+            results: api.backups.context.results.clone(),
+            had_authorities: api.options.signer() != Signer::Dcos,
+        };
+        let (api, record) = (api.clone(), model.record.clone());
+        supervisor.spawn_essential("mesos-session", async move {
+            let record = if record.has_begun() {
+                Ok(record)
+            } else {
+                looker
+                    .record_to_begin_with(self.lost_state.clone(), &api.readers.client)
+                    .await
+            };
+            match record {
+                Ok(record) => self.run_session(&api, &record, access, jobs, events).await,
+                Err(NoStart::Refused(error)) => {
+                    let _ = events.send(SessionEvent::Failed { error }).await;
+                    Ok(())
+                }
+                Err(NoStart::LoopEnded) => Ok(()),
+            }
+        });
+        Ok(session)
+    }
+
+    /// How the scheduler proves to the masters who it is, and how they prove it.
+    async fn access(
+        &self,
+        api: &ApiState,
+        supervisor: &Supervisor,
+    ) -> Result<Access, StartError> {
+        let account = service_account(&api.options, &api.started.marathon)?;
+        let credential = match (&self.credential, account) {
+            (Some(credential), _) => Some(credential.clone()),
+            (None, Some(account)) => {
+                let login = account.first_login().await?;
+                supervisor.spawn("dcos-login", &login, Login::keep_renewed);
+                Some(login.credential)
+            }
+            (None, None) => None,
+        };
+        Ok(Access {
+            credential,
+            certificate_authorities: masters::authorities(&api.options)?,
+        })
+    }
+
+    fn session_config(
+        &self,
+        framework: v1::FrameworkInfo,
+        access: Access,
+    ) -> SessionConfig {
+        SessionConfig {
+            access,
+            ..SessionConfig::new(self.masters.clone(), framework)
+        }
+    }
+
+    /// Subscribes, and carries calls and events between the master and the event loop until that ends.
+    async fn run_session(
+        &self,
+        api: &ApiState,
+        record: &Record,
+        access: Access,
+        jobs: mpsc::Receiver<MesosJob>,
+        events: mpsc::Sender<SessionEvent>,
+    ) -> Result<(), StartError> {
+        let framework = v1::FrameworkInfo {
+            webui_url: Some(self.web_url.clone()),
+            ..framework::framework_info(&api.options, record)
+        };
+        let config = self.session_config(framework, access);
+        let (handle, session) =
+            SchedulerSession::start_elected(config, api.store.fence().0)?;
+        let results = api.backups.context.results.clone();
+        tokio::join!(
+            effects::send_to_master(handle, jobs, results, Arc::clone(&api.metrics)),
+            forward_events(session, events),
+        );
+        Ok(())
+    }
+}
+
+/// The event loop decides what follows from a failed subscription. It would not notice one that ends without a word.
+async fn forward_events(
+    mut session: mpsc::Receiver<SessionEvent>,
+    events: mpsc::Sender<SessionEvent>,
+) {
+    loop {
+        let event = tokio::select! {
+            biased;
+            () = events.closed() => return,
+            event = session.recv() => event,
+        };
+        let Some(event) = event else {
+            panic!("the Mesos session has ended unexpectedly");
+        };
+        let is_last = matches!(event, SessionEvent::Failed { .. });
+        if events.send(event).await.is_err() || is_last {
+            return;
+        }
+    }
+}
+
+async fn watch_agents((master, api): (OperatorClient, ApiState)) {
+    let results = api.backups.context.results.clone();
+    let observer = api.readers.client.observer(&results);
+    let service = api.options.service.name.as_str().to_owned();
+    agents::watch_agents(
+        master,
+        service,
+        api.agent_list,
+        api.published,
+        results,
+        observer,
+    )
+    .await;
+}
+
+async fn watch_role((master, api): (OperatorClient, ApiState)) {
+    let name = framework::role_of_new_places(&api.options.service);
+    let findings = &api.backups.context.findings;
+    let publish = |facts| findings.send_modify(|findings| findings.role = facts);
+    role::watch(master, name, api.published.clone(), publish).await;
 }

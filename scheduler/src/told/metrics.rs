@@ -65,6 +65,7 @@ pub struct Metrics {
     standby_enabled: Level,
     ready_standbys: Level,
     ca_unusable: Level,
+    async_tasks: Level,
 }
 
 /// The state of the process that the event loop does not publish.
@@ -73,6 +74,7 @@ pub(crate) struct SchedulerGauges {
     pub(crate) is_standby_enabled: bool,
     pub(crate) ready_standbys: usize,
     pub(crate) is_ca_unusable: bool,
+    pub(crate) async_tasks: usize,
 }
 
 fn register_active(registry: &mut Registry) -> Level {
@@ -163,6 +165,11 @@ impl Default for Metrics {
                 "ca_unusable",
                 "Whether members need certificates that the scheduler cannot sign",
             ),
+            async_tasks: new(
+                ours,
+                "async_tasks",
+                "Tasks of the scheduler's async runtime, including those of connections. Steady growth is a leak",
+            ),
             registry,
         }
     }
@@ -175,6 +182,8 @@ impl Metrics {
         self.ready_standbys
             .set(gauges.ready_standbys.try_into().unwrap_or(i64::MAX));
         self.ca_unusable.set(gauges.is_ca_unusable.into());
+        self.async_tasks
+            .set(gauges.async_tasks.try_into().unwrap_or(i64::MAX));
     }
 
     /// When the newest complete backup was begun, in milliseconds since 1970.

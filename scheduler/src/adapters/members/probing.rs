@@ -13,7 +13,7 @@ use etcd_planner::observed::{MemberAnswer, MemberSeen, NoAnswer, Probe};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::words::{Cause, WaitingReason};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::client::{self, Client, answer_of_other_cluster};
@@ -97,7 +97,7 @@ pub(crate) async fn probe_members_with(
             tokio::select! {
                 () = &mut round_ends => break,
                 Some(first) = rounds.join_next(), if !rounds.is_empty() => {
-                    let answers = with_others(first.ok(), &mut rounds).await;
+                    let answers = with_others(finished(first), &mut rounds).await;
                     for round in answers {
                         let pod = round.pod;
                         asked.remove(&pod);
@@ -128,6 +128,14 @@ pub(crate) async fn probe_members_with(
     }
 }
 
+/// Continues the panic of a probe. Its member would never be asked again, whereas a restart of the prober asks all.
+fn finished<T>(probe: Result<T, JoinError>) -> Option<T> {
+    match probe {
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        probe => probe.ok(),
+    }
+}
+
 fn awaits_next_round(published: &Published) -> bool {
     published.waiting.values().any(|reason| {
         reason.code() == "moving_leader"
@@ -144,7 +152,7 @@ async fn with_others<T: 'static>(first: Option<T>, others: &mut JoinSet<T>) -> V
     let mut answers = Vec::from_iter(first);
     let until = Instant::now() + WAITS_FOR_OTHERS;
     while let Ok(Some(next)) = tokio::time::timeout_at(until, others.join_next()).await {
-        answers.extend(next.ok());
+        answers.extend(finished(next));
     }
     answers
 }

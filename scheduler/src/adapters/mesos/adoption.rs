@@ -15,9 +15,9 @@ use etcd_planner::offer::FrameworkId;
 use etcd_planner::{Event, Record, Target, adopt, adopt_remaining, quorum};
 use futures_util::future::join_all;
 use mesos_v1::master::response::get_frameworks::Framework;
-use mesos_v1::{OperatorClient, OperatorError, SessionEvent, SubscriptionError, v1};
+use mesos_v1::{OperatorClient, OperatorError, SubscriptionError, v1};
 use tokio::sync::{mpsc, watch};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::adapters::members::client::Client;
 use crate::adapters::members::probing;
@@ -36,7 +36,7 @@ pub use crate::compat::look_and_subscribe;
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// As many events as the session itself keeps.
-const EVENT_QUEUE: usize = 256;
+pub(crate) const EVENT_QUEUE: usize = 256;
 
 /// Looks for an earlier service.
 pub struct Looker {
@@ -85,56 +85,17 @@ impl From<OperatorError> for NoLook {
 }
 
 /// Why nothing begins.
-enum NoStart {
+pub(crate) enum NoStart {
     /// The event loop has ended.
     LoopEnded,
     /// The master refuses the service for good.
     Refused(SubscriptionError),
 }
 
-pub(crate) fn look_and_subscribe_after<E: std::fmt::Display + Send>(
-    lost: watch::Receiver<LostState>,
-    members: Client,
-    looker: Looker,
-    subscribe: impl FnOnce(&Record) -> Result<mpsc::Receiver<SessionEvent>, E>
-    + Send
-    + 'static,
-) -> mpsc::Receiver<SessionEvent> {
-    let (sender, session) = mpsc::channel(EVENT_QUEUE);
-    tokio::spawn(async move {
-        let record = match looker.record_to_begin_with(lost, &members).await {
-            Ok(record) => record,
-            Err(NoStart::LoopEnded) => return,
-            Err(NoStart::Refused(error)) => {
-                let _ = sender.send(SessionEvent::Failed { error }).await;
-                return;
-            }
-        };
-        let mut events = match subscribe(&record) {
-            Ok(events) => events,
-            Err(error) => {
-                error!(%error, "cannot subscribe");
-                return;
-            }
-        };
-        loop {
-            let event = tokio::select! {
-                event = events.recv() => event,
-                () = sender.closed() => return,
-            };
-            let Some(event) = event else { return };
-            if sender.send(event).await.is_err() {
-                return;
-            }
-        }
-    });
-    session
-}
-
 impl Looker {
     /// The stored record, once it is that of the service that was found, or there is none to be
     /// found.
-    async fn record_to_begin_with(
+    pub(crate) async fn record_to_begin_with(
         mut self,
         mut lost: watch::Receiver<LostState>,
         members: &Client,

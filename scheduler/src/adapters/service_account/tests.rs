@@ -71,7 +71,7 @@ pub(crate) async fn account(uid: &str, more: axum::Router) -> (ServiceAccount, L
 #[tokio::test]
 async fn the_token_is_renewed_before_it_expires() {
     let (account, logins) = account("etcd-principal", axum::Router::new()).await;
-    account.log_in().await.unwrap();
+    tokio::spawn(account.first_login().await.unwrap().keep_renewed());
     let renewed = async {
         while logins.load(Ordering::SeqCst) < 3 {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -84,7 +84,7 @@ async fn the_token_is_renewed_before_it_expires() {
 #[tokio::test]
 async fn an_unknown_account_is_told() {
     let (account, _) = account("nobody", axum::Router::new()).await;
-    let error = account.log_in().await.unwrap_err().to_string();
+    let error = account.first_login().await.err().unwrap().to_string();
     assert!(
         error.contains("refuses the service account nobody"),
         "{error}"

@@ -59,7 +59,9 @@ pub use zookeeper::ZooKeeperPlace;
 pub(crate) use zookeeper::election::{Readiness, holder as this_scheduler};
 pub(crate) use zookeeper::servers::resolve as resolve_zookeeper;
 pub(crate) use zookeeper::standbys::StandbyReport;
-pub(crate) use zookeeper::{REFUSES as ZOOKEEPER_REFUSES, StateAccess, ZooKeeper};
+pub(crate) use zookeeper::{
+    LockHolder, REFUSES as ZOOKEEPER_REFUSES, StateAccess, ZooKeeper,
+};
 
 /// Name of the store's file in the state directory.
 pub const STORE_FILE: &str = "scheduler.redb";
@@ -212,10 +214,23 @@ impl Store {
     /// When another scheduler holds the store, when ZooKeeper cannot be reached, and as
     /// [`Store::open`].
     pub fn open_in_zookeeper(place: &ZooKeeperPlace) -> Result<Self, StoreError> {
-        Self::open_when_ready(place, None)
+        Ok(Self::open_when_ready(place, None)?.with_unsupervised_tasks())
     }
 
-    /// The same. With its readiness, a standby waits without a time limit.
+    /// Runs the tasks of [`Store::lock_holder`] until the store is dropped, for callers that have no supervisor.
+    pub(crate) fn with_unsupervised_tasks(self) -> Self {
+        if let Some(zookeeper) = self.zookeeper() {
+            zookeeper.spawn_holder_tasks();
+        }
+        self
+    }
+
+    /// `None` unless this scheduler holds a lock in ZooKeeper.
+    pub(crate) fn lock_holder(&self) -> Option<LockHolder> {
+        self.zookeeper()?.lock_holder()
+    }
+
+    /// Opens the store in ZooKeeper. With its readiness, a standby waits without a time limit.
     pub(crate) fn open_when_ready(
         place: &ZooKeeperPlace,
         standby: Option<tokio::sync::watch::Receiver<Readiness>>,

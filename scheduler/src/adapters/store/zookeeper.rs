@@ -161,7 +161,38 @@ pub(crate) struct ZooKeeper {
     session: Session,
 }
 
+/// What the tasks need that run while this scheduler holds the lock.
+#[derive(Clone)]
+pub(crate) struct LockHolder {
+    place: ZooKeeperPlace,
+    lock: Arc<Lock>,
+}
+
+impl LockHolder {
+    pub(crate) async fn watch_standbys(self) {
+        standbys::watch(self.place, self.lock).await;
+    }
+
+    pub(crate) async fn follow_credentials(self) {
+        credentials::follow(self.place, self.lock).await;
+    }
+}
+
 impl ZooKeeper {
+    pub(super) fn lock_holder(&self) -> Option<LockHolder> {
+        Some(LockHolder {
+            place: self.place.clone(),
+            lock: Arc::clone(self.lock().ok()?),
+        })
+    }
+
+    pub(super) fn spawn_holder_tasks(&self) {
+        if let Some((runtime, holder)) = self.runtime.as_ref().zip(self.lock_holder()) {
+            runtime.spawn(holder.clone().watch_standbys());
+            runtime.spawn(holder.follow_credentials());
+        }
+    }
+
     pub(super) fn open(
         place: &ZooKeeperPlace,
         standby: Option<watch::Receiver<Readiness>>,
@@ -169,8 +200,7 @@ impl ZooKeeper {
         let at = place.clone();
         Self::with_session(place, async move {
             let lock = Arc::new(Lock(Mutex::new(take(&at, standby).await?)));
-            tokio::spawn(standbys::watch(at.clone(), Arc::clone(&lock)));
-            tokio::spawn(credentials::follow(at.clone(), Arc::clone(&lock)));
+
             let keeping = tokio::spawn(keep(at, Arc::clone(&lock))).abort_handle();
             Ok(Session::Holder { lock, keeping })
         })
@@ -223,12 +253,13 @@ impl ZooKeeper {
         }
     }
 
-    /// Fails once a standby may have taken over. Only with `scheduler.standby`.
+    /// Fails once nothing confirms the lock any more, and with `scheduler.standby` once a standby may have taken over.
     pub(super) fn check_term(&self) -> Result<(), StoreError> {
         let held = lock_of(&self.lock()?.0);
         let has_expired =
             held.sure_since.elapsed() >= held.lock.client().session_timeout();
-        if self.place.is_standby && (has_expired || held.was_lost) {
+        let is_abandoned = matches!(&self.session, Session::Holder { keeping, .. } if keeping.is_finished());
+        if is_abandoned || self.place.is_standby && (has_expired || held.was_lost) {
             return Err(self.no_lock());
         }
         Ok(())

@@ -175,6 +175,12 @@ impl NewestFinder {
         let has_no_quorum =
             |it: &Option<_>| matches!(it, Some(WaitingReason::NoQuorum { .. }));
         let mut last = NewestBackup::Pending;
+        // After a restart of this task, the planner may still have an earlier result.
+        let _ = self
+            .context
+            .results
+            .send(Event::NewestBackup(last.clone()))
+            .await;
         while !self.context.results.is_closed() {
             sleep(POLL_INTERVAL).await;
             let is_needed = has_no_quorum(&published.borrow().service_waiting);

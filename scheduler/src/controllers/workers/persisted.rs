@@ -113,7 +113,7 @@ impl Backups {
     /// Runs as long as the event loop.
     pub(crate) async fn keep_persisted(self: Arc<Self>) {
         let (sender, mut requests) = mpsc::channel(1);
-        let _ = self.context.save_requests.set(sender);
+        self.context.save_requests.send_replace(sender);
         while !self.context.results.is_closed() {
             // Dropping a request answers it.
             let _request = timeout(SAVE_INTERVAL, requests.recv()).await;

@@ -9,7 +9,7 @@ use etcd_launch::verification::{DataSeen, Verified};
 use etcd_launch::{ClusterId, MemberId};
 use etcd_planner::record::Cluster;
 use tempfile::TempDir;
-use tokio::sync::watch;
+
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, advance, sleep};
 

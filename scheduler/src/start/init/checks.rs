@@ -20,6 +20,7 @@ use crate::adapters::store::{
 };
 use crate::controllers::options::etcd_choice::{self, Served};
 use crate::start::mesos_login::{MesosLogin, REJECTED, Registration};
+use crate::start::supervisor::Supervisor;
 use crate::start::{masters, sources};
 
 const MASTERS_WITHIN: Duration = Duration::from_secs(20);
@@ -147,8 +148,12 @@ async fn mesos(
         .as_ref()
         .map(|file| masters::credential(file, &options.service.principal()));
     let credential = credential.transpose().map_err(|error| error.to_string())?;
-    let login =
-        MesosLogin::new(options, credential).map_err(|error| error.to_string())?;
+    // It follows masters in ZooKeeper until this check has ended.
+    let supervisor = Supervisor::default();
+    let masters =
+        masters::of_options(options, &supervisor).map_err(|error| error.to_string())?;
+    let login = MesosLogin::new(options, masters, credential)
+        .map_err(|error| error.to_string())?;
     if !login.is_accepted(MASTERS_WITHIN).await? {
         let missing =
             "the master requires a credential. Add --set scheduler.mesos_credential=FILE";

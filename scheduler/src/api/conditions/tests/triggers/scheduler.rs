@@ -34,6 +34,7 @@ use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring};
 use crate::http::tests::Service;
 use crate::samples;
+use crate::start::supervisor::Supervisor;
 use crate::state::clock;
 use crate::state::published::Published;
 use crate::told::events::Journal;
@@ -69,6 +70,15 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::SelfSigned, |scheduler| {
         scheduler.configure(r#"{"etcd": {"tls_enabled": true, "use_auto_tls": true}}"#);
+    }),
+    (Code::TaskCrashed, |scheduler| {
+        let mut faults = scheduler.state.backups.context.task_faults.subscribe();
+        let supervisor =
+            Supervisor::new(scheduler.state.backups.context.task_faults.clone());
+        scheduler.runtime.block_on(async {
+            supervisor.spawn("faulty", &(), |()| async { panic!("a bug") });
+            faults.changed().await.unwrap();
+        });
     }),
     // The event loop's own reasons.
     (Code::SchedulerStalled, |scheduler| {

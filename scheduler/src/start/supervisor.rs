@@ -1,0 +1,241 @@
+//! Owns the scheduler's long-lived tasks, so that none ends unnoticed.
+//!
+//! A scheduler without its event loop, Mesos session, lock or HTTP server is of no use, and a new process or a standby
+//! does better. So the failure of such an *essential* task ends the process. Any other task is restarted with backoff,
+//! and is a fault in `status` meanwhile: a bug in backups must not stop the repair of a member.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use etcd_backoff::Backoff;
+use etcd_conditions::{Code, Condition, Remedy};
+use futures_util::FutureExt;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::error;
+
+use super::StartError;
+use crate::controllers::context::TaskFaults;
+use crate::cycle::failpoint;
+
+const RESTART_BACKOFF: Backoff = Backoff::from_secs(1, 60);
+/// The fault stays until the task has run for so long, or monitors would miss one that crashes soon after each start.
+const FAULT_ENDS_AFTER: Duration = Duration::from_secs(30);
+/// A task that has run for so long starts over with the shortest backoff.
+const BACKOFF_ENDS_AFTER: Duration = Duration::from_secs(600);
+/// Many tasks return when the event loop has ended, which is just before the shutdown begins.
+const SHUTDOWN_BEGINS_WITHIN: Duration = Duration::from_secs(1);
+
+/// How an essential task has failed.
+enum Failure {
+    Error(StartError),
+    Panic(Box<dyn Any + Send>),
+}
+
+/// Dropping it ends all tasks.
+pub(crate) struct Supervisor {
+    tasks: Mutex<JoinSet<()>>,
+    faults: watch::Sender<TaskFaults>,
+    shutdown: CancellationToken,
+    failure_sender: mpsc::UnboundedSender<Failure>,
+    failures: tokio::sync::Mutex<mpsc::UnboundedReceiver<Failure>>,
+}
+
+impl Default for Supervisor {
+    fn default() -> Self {
+        Supervisor::new(watch::Sender::default())
+    }
+}
+
+impl Supervisor {
+    pub(crate) fn new(faults: watch::Sender<TaskFaults>) -> Self {
+        let (failure_sender, failures) = mpsc::unbounded_channel();
+        Supervisor {
+            tasks: Mutex::default(),
+            faults,
+            shutdown: CancellationToken::new(),
+            failure_sender,
+            failures: tokio::sync::Mutex::new(failures),
+        }
+    }
+
+    /// Runs `start` with a clone of `input`, and again whenever it panics or returns.
+    ///
+    /// State that has to outlast a restart belongs into `input`, since the task loses its local variables.
+    pub(crate) fn spawn<T, F>(
+        &self,
+        name: &'static str,
+        input: &T,
+        start: impl Fn(T) -> F + Send + 'static,
+    ) where
+        T: Clone + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let input = input.clone();
+        let restarts = Restarts {
+            name,
+            faults: self.faults.clone(),
+            shutdown: self.shutdown.clone(),
+        };
+        self.add(restarts.run(move || start(input.clone())));
+    }
+
+    /// Runs a task whose error or panic ends the process. It may return `Ok` only because the scheduler stops.
+    pub(super) fn spawn_essential(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = Result<(), StartError>> + Send + 'static,
+    ) {
+        let failures = self.failure_sender.clone();
+        let task = AssertUnwindSafe(run_essential(name, task)).catch_unwind();
+        self.add(async move {
+            let failure = match task.await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => Failure::Error(error),
+                Err(panic) => Failure::Panic(panic),
+            };
+            error!(
+                task = name,
+                "an essential task has failed, so the scheduler exits"
+            );
+            let _ = failures.send(failure);
+        });
+    }
+
+    fn add(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .spawn(task);
+    }
+
+    /// Returns the error of the first essential task that fails, or continues its panic.
+    pub(super) async fn essential_failure(&self) -> StartError {
+        match self.failures.lock().await.recv().await {
+            Some(Failure::Error(error)) => error,
+            Some(Failure::Panic(panic)) => resume_unwind(panic),
+            None => unreachable!("the supervisor has a sender"),
+        }
+    }
+
+    /// The tasks that are being restarted, for `status`.
+    pub(crate) fn faults(&self) -> watch::Sender<TaskFaults> {
+        self.faults.clone()
+    }
+
+    /// Restarts no task from now on. Those that run continue, since the shutdown needs some of them.
+    pub(super) fn begin_shutdown(&self) {
+        self.shutdown.cancel();
+    }
+}
+
+/// Runs an essential task in its caller's task, which so gets its result or its panic.
+pub(super) fn run_essential<F: Future>(
+    name: &'static str,
+    task: F,
+) -> impl Future<Output = F::Output> {
+    failpoint::panic_on_request(name, Box::pin(task))
+}
+
+/// The restarts of one task.
+struct Restarts {
+    name: &'static str,
+    faults: watch::Sender<TaskFaults>,
+    shutdown: CancellationToken,
+}
+
+impl Restarts {
+    async fn run<F: Future<Output = ()>>(self, start: impl Fn() -> F) {
+        let mut failures = 0;
+        loop {
+            let started = Instant::now();
+            let task = failpoint::panic_on_request(self.name, Box::pin(start()));
+            let mut task = Box::pin(AssertUnwindSafe(task).catch_unwind());
+            let outcome = match timeout(FAULT_ENDS_AFTER, &mut task).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    self.faults
+                        .send_if_modified(|faults| faults.remove(self.name).is_some());
+                    (&mut task).await
+                }
+            };
+            drop(task);
+            if outcome.is_ok() {
+                sleep(SHUTDOWN_BEGINS_WITHIN).await;
+            }
+            if self.shutdown.is_cancelled() {
+                return;
+            }
+            if started.elapsed() >= BACKOFF_ENDS_AFTER {
+                failures = 0;
+            }
+            failures += 1;
+            self.report(failures);
+            sleep(RESTART_BACKOFF.delay(failures)).await;
+        }
+    }
+
+    /// The text of a panic may have any data, so only the log has it.
+    fn report(&self, failures: u32) {
+        let name = self.name;
+        error!(
+            task = name,
+            failures, "a background task has ended unexpectedly, and is restarted"
+        );
+        let cause = format!(
+            "The scheduler's task {name} has ended unexpectedly, and is being restarted"
+        );
+        let remedy = Remedy::manual(
+            "The scheduler's log has the cause. This is a bug, so please report it. If the task keeps failing, restart the scheduler",
+        );
+        let fault = Condition::of_service(Code::TaskCrashed, cause).with([remedy]);
+        self.faults.send_modify(|faults| {
+            faults.insert(name, fault);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_is_restarted_with_backoff_and_is_a_fault_until_it_runs_steadily() {
+        let supervisor = Supervisor::default();
+        let (began, starts) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
+        supervisor.spawn("unsteady", &starts, move |starts| async move {
+            starts.lock().unwrap().push(began.elapsed().as_secs());
+            let count = starts.lock().unwrap().len();
+            match count {
+                1 | 2 => panic!("a bug"),
+                3 => {}
+                _ => std::future::pending().await,
+            }
+        });
+        sleep(Duration::from_secs(37)).await;
+        assert_eq!(*starts.lock().unwrap(), [0, 1, 3, 8]);
+        assert!(
+            supervisor.faults().borrow()["unsteady"]
+                .to_string()
+                .contains("task unsteady")
+        );
+        sleep(Duration::from_secs(2)).await;
+        assert!(supervisor.faults().borrow().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_that_returns_just_before_the_shutdown_is_no_fault() {
+        let supervisor = Supervisor::default();
+        supervisor.spawn("follower", &(), |()| async {});
+        sleep(Duration::from_millis(10)).await;
+        supervisor.begin_shutdown();
+        sleep(Duration::from_secs(5)).await;
+        assert!(supervisor.faults().borrow().is_empty());
+    }
+}

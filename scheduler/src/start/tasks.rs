@@ -1,0 +1,117 @@
+//! Every task that the supervisor restarts, by name. `mod.rs` has the essential ones.
+
+use std::sync::Arc;
+
+use super::supervisor::Supervisor;
+use crate::adapters::members::breaker::Breaker;
+use crate::adapters::members::{hashing, probing, users};
+use crate::adapters::store::LockHolder;
+use crate::adapters::store::Store;
+use crate::api::fault_events;
+use crate::api::state_copies::StateOwners;
+use crate::controllers::backups::recorder::Recorder;
+use crate::controllers::backups::repository::Repository;
+use crate::controllers::backups::schedule::BackupSchedule;
+use crate::controllers::certificates::{self, Certificates};
+use crate::controllers::secrets::SecretWatcher;
+use crate::controllers::state_copies::StateCopies;
+use crate::controllers::workers::Backups;
+use crate::http::ApiState;
+use crate::told::past::Keeper;
+use crate::told::statsd;
+
+/// What a state store in ZooKeeper needs beside its lock.
+pub(super) fn register_store(supervisor: &Supervisor, store: &Store) {
+    if let Some(holder) = store.lock_holder() {
+        supervisor.spawn("standby-list", &holder, LockHolder::watch_standbys);
+        supervisor.spawn("zookeeper-acls", &holder, LockHolder::follow_credentials);
+    }
+}
+
+pub(crate) fn register_backups(
+    supervisor: &Supervisor,
+    backups: &Arc<Backups>,
+    store: &Arc<Store>,
+) {
+    let store = Arc::clone(store);
+    supervisor.spawn("backup-state", backups, Backups::keep_persisted);
+    supervisor.spawn("backup-options", backups, move |backups| {
+        backups.follow_options(Arc::clone(&store))
+    });
+    supervisor.spawn(
+        "backup-credentials",
+        &backups.repository,
+        Repository::watch_settings,
+    );
+    supervisor.spawn(
+        "backup-listing",
+        &backups.schedule,
+        BackupSchedule::keep_listed,
+    );
+    supervisor.spawn("backup-schedule", &backups.schedule, BackupSchedule::run);
+    supervisor.spawn("backup-monitor", backups, |backups| async move {
+        backups.monitor.run().await
+    });
+    supervisor.spawn("continuous-backup", backups, Backups::record_changes);
+    supervisor.spawn("backfill", &backups.recorder, Recorder::backfill_gaps);
+    supervisor.spawn("newest-backup", backups, Backups::watch_newest);
+}
+
+/// What a scheduler after this one needs: keys, revoked secrets, copies of the state, and events.
+pub(super) fn register_state(
+    supervisor: &Supervisor,
+    api: &ApiState,
+    owners: &StateOwners,
+    past: &Keeper,
+) {
+    supervisor.spawn("ca-key", &api.certificates, Certificates::watch_key);
+    supervisor.spawn("secrets", &owners.secrets, SecretWatcher::run);
+    supervisor.spawn("state-copies", &owners.copies, StateCopies::run);
+    supervisor.spawn("event-store", past, Keeper::keep);
+}
+
+/// What asks the members, and tells the event loop.
+pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
+    let context = &api.backups.context;
+    let links = (
+        context.members().clone(),
+        context.published.clone(),
+        context.results.clone(),
+    );
+    supervisor.spawn("prober", &links, |(client, published, results)| {
+        probing::probe_members_with(client, published, results)
+    });
+    supervisor.spawn("hash-comparison", &links, |(client, published, results)| {
+        hashing::compare_members_with(client, published, results)
+    });
+    supervisor.spawn("root-password", &links, |(client, published, results)| {
+        users::watch_password_with(client, published, results)
+    });
+    let authorities = Arc::clone(&api.certificates);
+    supervisor.spawn(
+        "certificates",
+        &links,
+        move |(client, published, results)| {
+            certificates::watch_with(client, Arc::clone(&authorities), published, results)
+        },
+    );
+    supervisor.spawn("breaker", &context.members().breaker, Breaker::watch);
+    supervisor.spawn(
+        "snapshot-comparison",
+        &api.backups,
+        Backups::compare_large_databases,
+    );
+    supervisor.spawn("usage", &api.backups, Backups::watch_usage);
+    supervisor.spawn("history", api, |api| {
+        api.history.record(api.published, api.readers.client.tls)
+    });
+    supervisor.spawn("fault-events", api, fault_events::announce);
+}
+
+pub(super) fn register_statsd(supervisor: &Supervisor, api: &ApiState) {
+    if let Some(address) = api.started.marathon.statsd.clone() {
+        supervisor.spawn("statsd", api, move |api| {
+            statsd::send(address.clone(), api.metrics, api.published)
+        });
+    }
+}
