@@ -133,7 +133,12 @@ impl Model {
                 self.see(pod, |seen| seen.certificates_refused = refused);
             }
             Event::EffectDone { id, outcome } => self.apply_outcome(id, outcome, now),
-            Event::SnapshotTaken(taken) => self.record.snapshot = Some(taken),
+            Event::SnapshotTaken(taken) => {
+                let is_for_target = taken.target == self.target_id;
+                self.inventory.snapshot_precedes =
+                    self.target.program.version.filter(|_| is_for_target);
+                self.record.snapshot = Some(taken);
+            }
             Event::VerificationAsked(verification) => {
                 self.observed.verification = Some(verification);
             }

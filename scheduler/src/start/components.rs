@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use etcd_config::{Options, Signer};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::NewestBackup;
 use etcd_planner::programs::Programs;
 use etcd_planner::{Event, Model};
@@ -121,6 +122,7 @@ pub(super) async fn build(
         )
         .with_credentials(tls, secrets),
     );
+    report_snapshot_target(&store, &beginning.model, &readers.client).await?;
     let mut context = Context::new(
         options,
         published.clone(),
@@ -221,6 +223,26 @@ async fn begin(
         remove_service(&mut beginning.model);
     }
     Ok(beginning)
+}
+
+/// Tells the planner which upgrade the recorded snapshot was taken for.
+async fn report_snapshot_target(
+    store: &Store,
+    model: &Model,
+    client: &Client,
+) -> Result<(), StartError> {
+    if let Some(snapshot) = &model.record.snapshot
+        && let Some(stored) = store.target(&snapshot.target)?
+        && let Some(version) = stored.target.program.version
+    {
+        client
+            .report(
+                clock::monotonic_time(),
+                Observation::SnapshotPrecedes(version),
+            )
+            .await;
+    }
+    Ok(())
 }
 
 /// The certificate authorities, open if members need them.

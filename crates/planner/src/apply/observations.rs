@@ -33,6 +33,9 @@ impl Model {
             }
             Observation::Backups(backups) => self.inventory.backups = backups,
             Observation::Reservations(places) => adoption::take_in_late(self, places),
+            Observation::SnapshotPrecedes(version) => {
+                self.inventory.snapshot_precedes = Some(version)
+            }
             other => event = other.into_event(at),
         }
         self.apply(event.unwrap_or(Event::Tick), now.timestamp());

@@ -57,7 +57,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
     // Without quorum no snapshot is possible, and the missing patch may be why the others
     // are down. So may an entry that a newer member wrote in an earlier attempt, which
     // has left its snapshot.
-    let was_attempted = way == Way::Members && draft.record.snapshot.is_some();
+    let was_attempted = way == Way::Members && has_snapshot_for(draft, to);
     let needs_to_finish = was_attempted && recipe::failing(draft, next).is_some();
     if (needs_a_patch(draft, next) || needs_to_finish) && !has_quorum(draft) {
         return None;
@@ -70,6 +70,21 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
         })?;
     draft.wake_in(Duration::from_secs(1));
     Some(WaitingReason::BeforeAnotherEtcd { why })
+}
+
+/// Whether the recorded snapshot precedes an update to this minor version. That of an earlier upgrade has none of the
+/// writes since then, and explains no crash. If a version is unknown, the snapshot counts, since the members may be
+/// unable to start without the upgrade.
+fn has_snapshot_for(draft: &Draft<'_>, wanted: Option<EtcdVersion>) -> bool {
+    if draft.record.snapshot.is_none() {
+        return false;
+    }
+    match (draft.model.inventory.snapshot_precedes, wanted) {
+        (Some(attempted), Some(wanted)) => {
+            (attempted.major, attempted.minor) == (wanted.major, wanted.minor)
+        }
+        _ => true,
+    }
 }
 
 /// The target's recipe with the member's present etcd, for an unhealthy member that

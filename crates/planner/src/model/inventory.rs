@@ -61,6 +61,8 @@ impl Default for StoredBackups {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inventory {
     pub(crate) backups: StoredBackups,
+    /// The etcd version of the update that the recorded snapshot precedes, if that is known.
+    pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
     /// The volumes that are being read, or have been.
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
     /// The retained volumes that an operator wants saved.

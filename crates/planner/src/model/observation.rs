@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_launch::EtcdVersion;
+
 use etcd_launch::PodIndex;
 
 use super::adoption::PlaceFound;
@@ -64,6 +66,8 @@ pub enum Observation {
     Backups(StoredBackups),
     /// The reservations of this service's framework that the master lists on its agents.
     Reservations(Vec<PlaceFound>),
+    /// The etcd version of the update that the recorded snapshot precedes. The record has only the ID of that target.
+    SnapshotPrecedes(EtcdVersion),
 }
 
 impl Observation {
@@ -91,7 +95,8 @@ impl Observation {
             Self::HostError(_)
             | Self::Pause
             | Self::Backups(_)
-            | Self::Reservations(_) => return None,
+            | Self::Reservations(_)
+            | Self::SnapshotPrecedes(_) => return None,
         })
     }
 }

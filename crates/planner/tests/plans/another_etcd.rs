@@ -286,6 +286,18 @@ fn an_upgrade_that_was_rolled_back_without_quorum_can_be_finished() {
     check_turn(&model, "kill etcd-0\netcd-0: etcd is stopping");
 }
 
+#[test]
+fn the_snapshot_of_an_earlier_upgrade_does_not_waive_the_next() {
+    let mut model = wanting("3.5.36", ["3.5.36"; 3]);
+    snapshot_at(&mut model, Timestamp::default());
+    model.target = wanting("3.6.14", ["3.5.36"; 3]).target;
+    crash_again_and_again(&mut model, &[0, 1, 2]);
+    check_turn(
+        &model,
+        "etcd-0: before the upgrade: waiting for etcd-0 to be healthy",
+    );
+}
+
 /// A bug of etcd may be what takes the quorum, and another patch what brings it back.
 #[test]
 fn members_that_end_again_and_again_get_a_patch() {
