@@ -386,6 +386,7 @@ codes! {
 
     // Since 1.6.0.
     SchedulerHost before Overdue = "scheduler_host", Some(Warning), Attention, Health, "The scheduler pauses, lacks file descriptors or loses packets, so it cannot check the members reliably";
+    StateDeleted before Overdue = "state_deleted", Some(Serious), Attention, Health, "The scheduler's state file was deleted or replaced, so the state is lost when the scheduler exits";
     TaskCrashed before Overdue = "task_crashed", Some(Serious), Attention, Health, "A background task of the scheduler has ended unexpectedly, and is being restarted";
     OptionsIgnored before OptionsOverridden = "options_ignored", Some(Info), Healthy, Notice, "The stored options have keys that this release does not know";
 }

@@ -74,6 +74,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         cause.map(|cause| Condition::of_service(code, cause))
     };
     let unknown_options = backups.context.findings.borrow().unknown_options.clone();
+    let state_file = backups.context.findings.borrow().state_file.clone();
     let reported = [
         state.certificates.expiry(&published.record.authority),
         state.tls.as_ref().and_then(|tls| tls.expiry()),
@@ -106,6 +107,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             .mesos_credential
             .as_ref()
             .and_then(|mesos| mesos.file.condition()),
+        state_file,
         backups.repository.moved_condition(),
         backups::newer_data(state, published),
         super::migration::condition(state),

@@ -50,6 +50,8 @@ pub(crate) struct Findings {
     pub(crate) changed_since_kept: Vec<String>,
     /// Why the backup store may lack the current CAs and options.
     pub(crate) state_copy_failure: Option<String>,
+    /// The fault of a state file that was deleted.
+    pub(crate) state_file: Option<Condition>,
     /// It is persisted.
     pub(crate) is_migration_incomplete: bool,
 }

@@ -10,4 +10,5 @@ pub mod options;
 mod prefix_restore;
 pub(crate) mod secrets;
 pub(crate) mod state_copies;
+pub(crate) mod state_file;
 pub mod workers;

@@ -15,6 +15,7 @@ use crate::controllers::backups::schedule::BackupSchedule;
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
+use crate::controllers::state_file;
 use crate::controllers::workers::Backups;
 use crate::http::ApiState;
 use crate::told::past::Keeper;
@@ -68,6 +69,9 @@ pub(super) fn register_state(
     supervisor.spawn("secrets", &owners.secrets, SecretWatcher::run);
     supervisor.spawn("state-copies", &owners.copies, StateCopies::run);
     supervisor.spawn("event-store", past, Keeper::keep);
+    supervisor.spawn("state-file", api, |api| {
+        state_file::watch(Arc::clone(&api.backups.context), api.store)
+    });
 }
 
 /// What asks the members, and tells the event loop.

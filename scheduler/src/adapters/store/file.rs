@@ -3,6 +3,9 @@
 //! The file is made so that a half-made one is never taken for an empty one.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use redb::{
@@ -31,6 +34,8 @@ const CACHE_BYTES: usize = 1024 * 1024;
 pub(super) struct FileStore {
     path: PathBuf,
     database: Database,
+    /// The database's file, which stays readable through this handle if its name is lost.
+    file: File,
     _lock: DirectoryLock,
 }
 
@@ -40,6 +45,7 @@ impl FileStore {
         let path = directory.join(STORE_FILE);
         Ok(FileStore {
             database: open_or_create(&path)?,
+            file: File::open(&path).map_err(StoreError::system("open", &path))?,
             path,
             _lock: lock,
         })
@@ -47,6 +53,17 @@ impl FileStore {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The descriptor of the open file, if its path no longer leads to it. Reads and writes still succeed then, but the
+    /// next scheduler would not find them. A path that cannot be checked proves nothing.
+    pub(super) fn unlinked_descriptor(&self) -> Option<RawFd> {
+        let open = self.file.metadata().ok()?;
+        let is_unlinked = match fs::metadata(&self.path) {
+            Ok(named) => (named.dev(), named.ino()) != (open.dev(), open.ino()),
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
+        is_unlinked.then(|| self.file.as_raw_fd())
     }
 
     pub(super) fn read(

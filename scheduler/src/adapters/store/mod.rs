@@ -254,6 +254,14 @@ impl Store {
         }
     }
 
+    /// The path of a state file that was deleted or replaced, and the descriptor that still reads it. It blocks.
+    pub(crate) fn unlinked_file(&self) -> Option<(&Path, std::os::fd::RawFd)> {
+        match &self.backend {
+            Backend::File(file) => Some((&self.path, file.unlinked_descriptor()?)),
+            Backend::ZooKeeper(_) => None,
+        }
+    }
+
     pub(crate) fn fence(&self) -> Fence {
         self.zookeeper().map(ZooKeeper::fence).unwrap_or_default()
     }

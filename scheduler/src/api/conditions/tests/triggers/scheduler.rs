@@ -30,6 +30,7 @@ use crate::api::{ApiState, conditions};
 use crate::controllers::certificates::Certificates;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::options::target::target;
+use crate::controllers::state_file;
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring};
 use crate::http::tests::Service;
@@ -78,6 +79,13 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scheduler.runtime.block_on(async {
             supervisor.spawn("faulty", &(), |()| async { panic!("a bug") });
             faults.changed().await.unwrap();
+        });
+    }),
+    (Code::StateDeleted, |scheduler| {
+        let state = &scheduler.state;
+        state.store.delete().unwrap();
+        state.backups.context.findings.send_modify(|findings| {
+            findings.state_file = state_file::check(&state.store)
         });
     }),
     // The event loop's own reasons.
