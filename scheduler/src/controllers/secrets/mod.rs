@@ -197,36 +197,39 @@ impl SecretWatcher {
 }
 
 fn condition(option: &str, path: &Path, outdated: Outdated) -> Condition {
-    const FOR_TOKENS: &str = "To allow a revoked token again, save that file with other tokens only, wait 5 s, and add it";
-    let (code, problem, content, alternative) = match outdated {
+    let path = path.display();
+    // A file that a rollback or an old image has put back must not bring back a secret that may have leaked.
+    let replace = |secret: &str| {
+        format!(
+            "A revoked {secret} stays revoked across restarts and takeovers, on purpose. Put the current {secret} into {path}, \
+             or a new one from `etcd-scheduler secret`"
+        )
+    };
+    let (code, problem, remedies) = match outdated {
         Outdated::Unfiltered => (
             Code::SecretsDiffer,
             "may be outdated, since it differs from the previous scheduler's",
-            "content",
-            "If that file is right, restart this scheduler",
+            vec![
+                format!("Put the current content into {path}"),
+                "If that file is right, restart this scheduler".to_owned(),
+            ],
         ),
         _ if option == ROOT_PASSWORD => (
             Code::CredentialsUnusable,
             "has an earlier password, so etcd keeps its current one",
-            "password",
-            "To set the earlier one again, write it 5 s after that",
+            vec![replace("password")],
         ),
         Outdated::SomeRetired => (
             Code::CredentialsUnusable,
             "has revoked tokens, which stay rejected",
-            "tokens",
-            FOR_TOKENS,
+            vec![replace("token")],
         ),
         Outdated::AllRetired => (
             Code::CredentialsUnusable,
             "has only revoked tokens, so the API accepts none",
-            "tokens",
-            FOR_TOKENS,
+            vec![replace("token")],
         ),
     };
     Condition::of_service(code, format!("{option} of {} {problem}", this_scheduler()))
-        .with([
-            Remedy::manual(format!("Put the current {content} into {}", path.display())),
-            Remedy::manual(alternative),
-        ])
+        .with(remedies.into_iter().map(Remedy::manual))
 }
