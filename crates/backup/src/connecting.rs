@@ -19,13 +19,13 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, ObjectStore, ObjectStoreScheme};
 use url::Url;
 
-use crate::BackupError;
 use crate::rclone::{self, Rclone};
 use crate::sending::Connector;
 use crate::settings::{self, Settings};
+use crate::{BackupError, ca_bundle};
 
 /// For the next piece of an answer. The whole answer may take as long as it needs.
-const SILENT_FOR: Duration = Duration::from_secs(30);
+pub(crate) const SILENT_FOR: Duration = Duration::from_secs(30);
 
 /// Shuffles the addresses, as the resolver of `object_store` does, to spread the load.
 #[derive(Debug)]
@@ -79,6 +79,10 @@ pub(crate) fn connect(
     }
     let (kind, folder) =
         ObjectStoreScheme::parse(&url).map_err(|why| wrong(why.into()))?;
+    let tls = match kind {
+        ObjectStoreScheme::AmazonS3 => ca_bundle::client_config(&settings)?,
+        _ => None,
+    };
     let mut settings = settings::for_store(&kind, &url, settings)?;
     let is_plain = |(name, value): &(String, String)| {
         name.to_ascii_lowercase().contains("endpoint") && value.starts_with("http://")
@@ -87,7 +91,7 @@ pub(crate) fn connect(
         settings.push(("allow_http".to_owned(), true.to_string()));
     }
     let directory = url.to_file_path().ok().filter(|_| url.scheme() == "file");
-    let connector = Connector::default();
+    let connector = Connector::with_tls(tls);
     let store: Arc<dyn ObjectStore> = match kind {
         ObjectStoreScheme::Local => Arc::new(LocalFileSystem::new().with_fsync(true)),
         ObjectStoreScheme::AmazonS3 => {

@@ -10,6 +10,7 @@
 //! | how is a store opened, and what is tried again? | `connecting.rs` |
 //! | how is it sent over a slow line? | `sending.rs` |
 //! | which settings does a store take? | `settings.rs` |
+//! | which servers are trusted? | `ca_bundle.rs` |
 //! | what does a store say when it fails? | `place.rs` |
 //! | how are WebDAV and others reached? | `rclone.rs` |
 //! | how is it encrypted? | `encryption.rs` |
@@ -22,6 +23,7 @@
 //! This crate knows neither Mesos nor etcd.
 
 pub mod archive;
+mod ca_bundle;
 pub mod catalog;
 pub mod checked_stream;
 mod compat;

@@ -7,12 +7,15 @@ use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
 
 use crate::BackupError;
-use crate::settings::{self, Settings};
+use crate::settings::{self, CA_BUNDLE, Settings};
 
 /// Stands for a secret.
 const HIDDEN: &str = "***";
 /// What TLS says of an answer without TLS.
 const NO_TLS: &str = "corrupt message";
+
+/// How rustls begins each error about a server's certificate.
+const INVALID_CERTIFICATE: &str = "invalid peer certificate";
 
 /// Where a store is.
 pub(crate) struct Place {
@@ -63,6 +66,18 @@ impl Place {
             Some(HttpErrorKind::Connect) if deepest.contains(NO_TLS) => {
                 return format!(
                     "the server does not speak TLS: {server}. Write http:// instead of https://"
+                );
+            }
+            Some(HttpErrorKind::Connect) if deepest.contains(INVALID_CERTIFICATE) => {
+                let remedy = if self.url.starts_with("s3") {
+                    format!(
+                        ". For a private CA or a self-signed certificate, set {CA_BUNDLE} in backup.credentials. The certificate must name the server's host"
+                    )
+                } else {
+                    String::new()
+                };
+                return format!(
+                    "the certificate of {server} is not trusted: {deepest}{remedy}"
                 );
             }
             Some(HttpErrorKind::Connect) => {

@@ -15,7 +15,8 @@ use object_store::client::{
 };
 use object_store::{ClientConfigKey, ClientOptions, Error};
 use reqwest::header::CONTENT_LENGTH;
-use reqwest::{Certificate, Client, Method, NoProxy, Proxy, Request, Url};
+use reqwest::{Certificate, Client, ClientBuilder, Method, NoProxy, Proxy, Request, Url};
+use rustls::ClientConfig;
 use tokio::time::timeout;
 
 use crate::s3_checksum::S3Checksum;
@@ -23,6 +24,9 @@ use crate::s3_checksum::S3Checksum;
 /// The network takes nothing for so long, or the server does not answer. The system has a few megabytes
 /// on their way when we have handed over all.
 const SILENT_FOR: Duration = Duration::from_secs(120);
+
+/// As in the client of `object_store`.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// How much is handed over at once.
 const PIECE_BYTES: usize = 16 << 10;
@@ -32,30 +36,47 @@ const PIECE_BYTES: usize = 16 << 10;
 pub(crate) struct Connector {
     silent_for: Duration,
     pub(crate) checksum: S3Checksum,
+    /// `None` trusts only the host's CAs.
+    tls: Option<ClientConfig>,
 }
 
-impl Default for Connector {
-    fn default() -> Self {
+impl Connector {
+    pub(crate) fn with_tls(tls: Option<ClientConfig>) -> Self {
         Connector {
             silent_for: SILENT_FOR,
             checksum: S3Checksum::default(),
+            tls,
         }
     }
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let sending = client(options).map_err(|why| Error::Generic {
+        let unusable = |why: reqwest::Error| Error::Generic {
             store: "HTTP",
             // `reqwest` itself says only "builder error".
             source: match std::error::Error::source(&why) {
                 Some(cause) => format!("{cause}. Is ca-certificates installed?").into(),
                 None => why.into(),
             },
-        });
+        };
+        let builder = || client(options, self.tls.as_ref());
+        // The library's own client takes no TLS settings of ours.
+        let usual = match self.tls {
+            Some(_) => {
+                let usual = builder().and_then(|builder| {
+                    builder
+                        .connect_timeout(CONNECTED_WITHIN)
+                        .read_timeout(crate::connecting::SILENT_FOR)
+                        .build()
+                });
+                HttpClient::new(usual.map_err(unusable)?)
+            }
+            None => ReqwestConnector::default().connect(options)?,
+        };
         Ok(HttpClient::new(Service {
-            sending: sending?,
-            usual: ReqwestConnector::default().connect(options)?,
+            sending: builder().and_then(ClientBuilder::build).map_err(unusable)?,
+            usual,
             silent_for: self.silent_for,
             checksum: self.checksum.clone(),
         }))
@@ -63,7 +84,10 @@ impl HttpConnector for Connector {
 }
 
 /// A client with the settings that operators can choose, and without a limit for answers.
-fn client(options: &ClientOptions) -> reqwest::Result<Client> {
+fn client(
+    options: &ClientOptions,
+    tls: Option<&ClientConfig>,
+) -> reqwest::Result<ClientBuilder> {
     let value = |key| options.get_config_value(&key);
     let is_on = |key| value(key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
     let mut client = etcd_resolver::http_client()
@@ -79,7 +103,12 @@ fn client(options: &ClientOptions) -> reqwest::Result<Client> {
     if let Some(text) = value(ClientConfigKey::ProxyCaCertificate) {
         client = client.tls_certs_merge([Certificate::from_pem(text.as_bytes())?]);
     }
-    client.build()
+    if let Some(tls) = tls
+        && !is_on(ClientConfigKey::AllowInvalidCertificates)
+    {
+        client = client.tls_backend_preconfigured(tls.clone());
+    }
+    Ok(client)
 }
 
 #[derive(Debug)]
@@ -178,7 +207,7 @@ mod tests {
         });
         let connector = Connector {
             silent_for: SILENT_FOR,
-            ..Connector::default()
+            ..Connector::with_tls(None)
         };
         let options = ClientOptions::new().with_allow_http(true);
         let client = connector.connect(&options).unwrap();

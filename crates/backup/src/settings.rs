@@ -18,6 +18,17 @@ pub(crate) type Settings = Vec<(String, String)>;
 /// Lets a store ask the metadata address of its host for an identity.
 pub const HOST_IDENTITY: &str = "USE_HOST_IDENTITY";
 
+/// Certificates to trust for an S3 server: the path of a PEM file, or the PEM text itself. It is not taken from the
+/// environment, where it is often set for other programs.
+pub const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
+
+/// The first line of a certificate in PEM format.
+pub const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+
+pub(crate) fn is_pem(value: &str) -> bool {
+    value.starts_with(PEM_BEGIN)
+}
+
 /// What people mean most often.
 const USUAL: [&str; 13] = [
     AGE_SECRET_KEY,
@@ -47,6 +58,9 @@ fn meant(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_uppercase();
     if name.starts_with("AGE_") {
         return Some(AGE_SECRET_KEY);
+    }
+    if ["CA_", "CERT"].iter().any(|part| name.contains(part)) {
+        return Some(CA_BUNDLE);
     }
     let alike = USUAL.map(|usual| (strsim::jaro_winkler(&name, usual), usual));
     let alike = alike.into_iter().filter(|it| it.0 > ALIKE);
@@ -122,7 +136,10 @@ fn check_encryption(settings: &Settings) -> Result<(), BackupError> {
 /// The variables for `rclone`. Any name can be one of them.
 pub(crate) fn for_rclone(mut settings: Settings) -> Result<Settings, BackupError> {
     check_encryption(&settings)?;
-    settings.retain(|(name, _)| name != AGE_SECRET_KEY);
+    // `rclone` would take certificates for the path of a file.
+    settings.retain(|(name, value)| {
+        name != AGE_SECRET_KEY && !(name == CA_BUNDLE && is_pem(value))
+    });
     let mut names = settings.iter().map(|(name, _)| name);
     if let Some(name) = names.find(|name| {
         !is_of_any_store(&name.to_ascii_lowercase())
@@ -140,7 +157,7 @@ pub(crate) fn for_store(
     mut settings: Settings,
 ) -> Result<Settings, BackupError> {
     check_encryption(&settings)?;
-    let is_ours = |name: &str| [AGE_SECRET_KEY, HOST_IDENTITY].contains(&name);
+    let is_ours = |name: &str| [AGE_SECRET_KEY, HOST_IDENTITY, CA_BUNDLE].contains(&name);
     let mut names = settings.iter().map(|(name, _)| name);
     if let Some(name) = names.find(|name| !is_ours(name) && !is_known(kind, name)) {
         return Err(unknown(name));

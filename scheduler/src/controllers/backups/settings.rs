@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_backup::settings::is_for_store;
+use etcd_backup::settings::{CA_BUNDLE, PEM_BEGIN, is_for_store};
 
 use crate::adapters::secrets::SecretReader;
 
@@ -60,13 +60,51 @@ fn lines(text: &str) -> Result<Vec<Line<'_>>, String> {
     Ok(lines)
 }
 
+/// Takes the PEM certificates out of the text, and leaves empty lines so that errors keep their line numbers. On DC/OS the
+/// scheduler has no files of the operator, so the certificates for [`CA_BUNDLE`] have to come with the credentials.
+fn take_certificates(text: &str) -> Result<(String, Vec<String>), String> {
+    const PEM_END: &str = "-----END CERTIFICATE-----";
+    const QUOTES: [char; 2] = ['"', '\''];
+    let (mut rest, mut certificates) = (String::new(), Vec::new());
+    let mut open: Option<String> = None;
+    for line in text.lines().map(str::trim) {
+        let value = match line.split_once('=') {
+            Some((name, value))
+                if name.trim_end().ends_with(CA_BUNDLE)
+                    && !name.starts_with(['#', ';']) =>
+            {
+                value.trim_start()
+            }
+            _ => line,
+        };
+        if let Some(pem) = &mut open {
+            let line = line.trim_end_matches(QUOTES);
+            pem.push('\n');
+            pem.push_str(line);
+            if line == PEM_END {
+                certificates.extend(open.take());
+            }
+        } else if value.trim_start_matches(QUOTES) == PEM_BEGIN {
+            open = Some(PEM_BEGIN.to_owned());
+        } else {
+            rest.push_str(line);
+        }
+        rest.push('\n');
+    }
+    if open.is_some() {
+        return Err(format!("a certificate lacks its last line, {PEM_END}"));
+    }
+    Ok((rest, certificates))
+}
+
 fn understood(text: &str) -> Result<Vec<(String, String)>, String> {
     if text.trim_start().starts_with('{') {
         let why = "it is JSON, and not lines like NAME=VALUE. If it is a Google service account key, write a \
             file with the line GOOGLE_SERVICE_ACCOUNT=PATH";
         return Err(why.to_owned());
     }
-    let lines = lines(text)?;
+    let (text, certificates) = take_certificates(text)?;
+    let lines = lines(&text)?;
     let sections = || lines.iter().filter_map(|it| it.section);
     let remotes: BTreeSet<&str> = lines
         .iter()
@@ -100,7 +138,10 @@ fn understood(text: &str) -> Result<Vec<(String, String)>, String> {
             Some(_) => return None,
         })
     });
-    let settings: Vec<_> = settings.collect();
+    let bundles = certificates
+        .into_iter()
+        .map(|pem| (CA_BUNDLE.to_owned(), pem));
+    let settings: Vec<_> = settings.chain(bundles).collect();
     match settings.is_empty() {
         true => Err("it has no settings. Write lines like NAME=VALUE".to_owned()),
         false => Ok(settings),
@@ -125,6 +166,27 @@ mod tests {
     fn refused(text: &str, expected: &str) {
         let why = understood(text).unwrap_err();
         assert!(why.contains(expected) && !why.contains("hunter2"), "{why}");
+    }
+
+    #[test]
+    fn certificates_are_taken_with_or_without_the_settings_name() {
+        const PEM: &str =
+            "-----BEGIN CERTIFICATE-----\nMIIB\nQQ==\n-----END CERTIFICATE-----";
+        let expected = [("AWS_REGION", "r"), (CA_BUNDLE, PEM)];
+        check(&format!("AWS_REGION=r\n{PEM}\n"), &expected);
+        check(
+            &format!("export AWS_CA_BUNDLE=\"{PEM}\"\nAWS_REGION=r"),
+            &expected,
+        );
+        check(
+            &format!("[default]\nregion = r\n{PEM}").replace('\n', "\r\n"),
+            &expected,
+        );
+        refused(&format!("{PEM}\nhunter2"), "line 5 is not NAME=VALUE");
+        refused(
+            "-----BEGIN CERTIFICATE-----\nA=hunter2",
+            "lacks its last line",
+        );
     }
 
     #[test]

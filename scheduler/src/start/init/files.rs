@@ -172,11 +172,9 @@ impl Files {
             self.store_settings.push(key);
             self.has_new_backup_key = true;
         }
-        if let Some((name, _)) = self
-            .store_settings
-            .iter()
-            .find(|(_, value)| value.contains('\n'))
-        {
+        if let Some((name, _)) = self.store_settings.iter().find(|(name, value)| {
+            value.contains('\n') && name != etcd_backup::settings::CA_BUNDLE
+        }) {
             return Err(InitError::Usage(format!("{name} must be on one line")));
         }
         if let Some(file) = file {
