@@ -29,7 +29,9 @@ static WATCHED: Mutex<Vec<Weak<dyn Watched>>> = Mutex::new(Vec::new());
 /// so that a mount that hangs blocks no task.
 pub(crate) async fn watch_files() {
     let (alive, ended) = oneshot::channel::<()>();
-    std::thread::spawn(move || {
+    let thread = std::thread::Builder::new().name("credential-files".to_owned());
+    // If it cannot start, the sender is dropped as well.
+    let _ = thread.spawn(move || {
         while !alive.is_closed() {
             std::thread::sleep(WATCH_INTERVAL);
             let files = lock(&WATCHED).clone();

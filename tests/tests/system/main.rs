@@ -89,6 +89,7 @@ mod stores;
 mod strategies;
 mod strict_dcos;
 mod strict_s3;
+mod supervision;
 mod template;
 mod test_cluster;
 mod tls;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use etcd_api::ServiceStatus;
-use etcd_api::backups::BackupList;
+use etcd_api::backups::BackupOverview;
 use etcd_backup::catalog::BackupKind;
 use etcd_tests::service::{is_healthy, member_ids, task_ids};
 use etcd_tests::{Service, UnderClients, etcd};
@@ -115,10 +115,14 @@ async fn a_restore_works_during_the_upgrade() {
         Some("old")
     );
 
-    let list: BackupList =
+    let list_backups = async || -> BackupOverview {
         serde_json::from_str(&operator.succeed("backup list --json").await.unwrap())
-            .unwrap();
-    let safety = list
+            .unwrap()
+    };
+    let overview = list_backups().await;
+    assert_eq!(overview.pins.len(), 1, "the source of the restore");
+    let safety = overview
+        .list
         .backups
         .iter()
         .find(|backup| backup.by.starts_with(BackupKind::SAFETY_PREFIX))
@@ -136,4 +140,11 @@ async fn a_restore_works_during_the_upgrade() {
         etcd::get(&after, "key").await.unwrap().as_deref(),
         Some("new")
     );
+
+    // It has left the pins as they were.
+    service.kill_scheduler().unwrap();
+    service.use_programs_in(&own);
+    service.start_scheduler(None).unwrap();
+    service.wait_for("all is well", is_well).await.unwrap();
+    assert_eq!(list_backups().await.pins, overview.pins);
 }

@@ -69,9 +69,20 @@ pub(crate) async fn account(uid: &str, more: axum::Router) -> (ServiceAccount, L
 }
 
 #[tokio::test]
-async fn the_token_is_renewed_before_it_expires() {
+async fn the_token_is_renewed_before_it_expires_also_after_a_panic() {
     let (account, logins) = account("etcd-principal", axum::Router::new()).await;
-    tokio::spawn(account.first_login().await.unwrap().keep_renewed());
+    let login = account.first_login().await.unwrap();
+    let (supervisor, starts) = (
+        crate::start::supervisor::Supervisor::default(),
+        Arc::new(AtomicUsize::new(0)),
+    );
+    supervisor.spawn("dcos-login", &login, move |login| {
+        let is_first = starts.fetch_add(1, Ordering::SeqCst) == 0;
+        async move {
+            assert!(!is_first, "the first run panics");
+            login.keep_renewed().await;
+        }
+    });
     let renewed = async {
         while logins.load(Ordering::SeqCst) < 3 {
             tokio::time::sleep(Duration::from_millis(50)).await;

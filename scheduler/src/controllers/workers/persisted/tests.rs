@@ -227,3 +227,25 @@ async fn nothing_is_written_or_deleted_without_the_lock() {
     }
     assert_eq!(store.list().await.unwrap(), [manifest]);
 }
+
+#[tokio::test]
+async fn a_save_is_awaited_also_after_a_restart_of_its_task() {
+    let site = Site::new();
+    let mut context = Context::clone(&site.scheduler("a").context);
+    let (results, _events) = mpsc::channel(1);
+    context.results = results;
+    let backups =
+        Arc::new(Backups::open(&samples::options(), context, &site.state).unwrap());
+    for source in ["20261229-070000", "20261229-080000"] {
+        let task = tokio::spawn(Arc::clone(&backups).keep_persisted());
+        tokio::task::yield_now().await;
+        backups.repository.pin_restore_source(source);
+        backups.context.persist().await;
+        assert_eq!(
+            Entry::<Pins>::read(&site.state, PINS_KEY).unwrap(),
+            *backups.repository.pins()
+        );
+        task.abort();
+        task.await.unwrap_err();
+    }
+}
