@@ -24,6 +24,7 @@
 //! | the scheduler at rest, at its start and on a slow disk | `scheduler.rs` |
 //! | its cost with many agents and members | `scale.rs`, `offers.rs` |
 //! | a clean stop with a standby | `handover.rs` |
+//! | leaks of the scheduler in half an hour of routine work | `soak.rs` |
 //! | speed of the simulation | `simulation.rs` |
 //! | `make up` and `make test` in a fresh clone | `fresh_clone.rs` |
 //! | seconds of CPU | `spent.rs` |
@@ -53,6 +54,7 @@ mod scale;
 mod scheduler;
 mod secure;
 mod simulation;
+mod soak;
 mod spent;
 mod timeline;
 mod writer;
@@ -77,7 +79,7 @@ pub(crate) struct Build {
 }
 
 /// The groups that an error message lists.
-const GROUPS: [&str; 19] = [
+const GROUPS: [&str; 20] = [
     "start",
     "handover",
     "memory",
@@ -95,12 +97,13 @@ const GROUPS: [&str; 19] = [
     "continuous",
     "keys",
     "tls",
+    "soak",
     "simulation",
     "first-use",
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 11] = [
+const DOCUMENTED: [&str; 12] = [
     "start",
     "handover",
     "memory",
@@ -112,6 +115,7 @@ const DOCUMENTED: [&str; 11] = [
     "restore",
     "recovery",
     "continuous",
+    "soak",
 ];
 
 #[tokio::main]
@@ -164,6 +168,7 @@ async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
         "continuous" => Box::pin(continuous::rows(quickest)).await,
         "keys" => Box::pin(keys::rows()).await,
         "tls" => Box::pin(secure::rows()).await,
+        "soak" => Box::pin(soak::rows(quickest)).await,
         "simulation" => simulation::rows().await,
         "first-use" => fresh_clone::rows().await,
         other => bail!(

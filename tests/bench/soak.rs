@@ -1,0 +1,173 @@
+//! Whether the scheduler leaks memory, descriptors or tasks in half an hour of routine work.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_api::ServiceStatus;
+use etcd_api::backups::{BackupList, BackupState};
+use etcd_tests::{Service, etcd, tls};
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::footprint::resident;
+use crate::{Build, Goal, Row};
+
+const DURATION: Duration = Duration::from_secs(30 * 60);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+const RESTART_INTERVAL: Duration = Duration::from_secs(100);
+const KEYS: u64 = 500;
+const POLLED: [&str; 5] = ["/v1/status", "/v1/health", "/v1/events", "/v1/doctor", "/"];
+
+/// A backup may fail while its member restarts, but a soak without its load proves nothing.
+const LEAST_BACKUPS: usize = 25;
+
+const FIGURES: [&str; 4] = [
+    "resident memory in MB",
+    "file descriptors",
+    "async tasks",
+    "threads",
+];
+
+/// In the order of [`FIGURES`].
+type Sample = [f64; 4];
+
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+    let mut service = Service::on_agents(3).await?;
+    service.use_programs_in(&build.directory);
+    tls::switch_on(&mut service);
+    let store = service.root().join("store");
+    fs::create_dir(&store)?;
+    service.set_option(
+        "backup",
+        "store",
+        json!(format!("file://{}", store.display())),
+    );
+    service.set_option("backup", "schedule", json!("60"));
+    service.set_option("backup", "continuous", json!(true));
+    service.start_scheduler(None)?;
+    let status = service.wait_until_healthy().await?;
+
+    let mut backups = BTreeSet::new();
+    let thirds = tokio::select! {
+        thirds = sample_thirds(&service) => thirds,
+        error = poll(&service, &mut backups) => error.map(|()| Vec::new()),
+        error = write(&status) => error.map(|()| Vec::new()),
+        error = restart_members(&service) => error.map(|()| Vec::new()),
+    }?;
+    ensure!(
+        backups.len() >= LEAST_BACKUPS,
+        "only {} backups were taken",
+        backups.len()
+    );
+
+    let rows = FIGURES.into_iter().enumerate().map(|(index, figure)| {
+        let [first, second, last] = [0, 1, 2].map(|third| median(&thirds[third], index));
+        Row {
+            figure: format!(
+                "scheduler in a soak with {} backups, {figure}",
+                backups.len()
+            ),
+            measured: format!(
+                "{first:.1}, {second:.1} and {last:.1} (medians of the thirds)"
+            ),
+            goal: Some(Goal {
+                text: "the last within 10 % of the second",
+                met: (last - second).abs() <= 0.1 * second,
+            }),
+        }
+    });
+    Ok(rows.collect())
+}
+
+fn median(samples: &[Sample], index: usize) -> f64 {
+    let mut values: Vec<f64> = samples.iter().map(|sample| sample[index]).collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+async fn sample_thirds(service: &Service) -> Result<Vec<Vec<Sample>>> {
+    let mut thirds = Vec::new();
+    for _ in 0..3 {
+        let (started, mut samples) = (Instant::now(), Vec::new());
+        while started.elapsed() < DURATION / 3 {
+            samples.push(sample(service).await?);
+            sleep(SAMPLE_INTERVAL).await;
+        }
+        thirds.push(samples);
+    }
+    Ok(thirds)
+}
+
+async fn sample(service: &Service) -> Result<Sample> {
+    let pid = service.scheduler_pid().context("no scheduler runs")?;
+    let entries = |name: &str| -> Result<f64> {
+        Ok(
+            fs::read_dir(format!("/proc/{}/{name}", pid.as_raw_nonzero()))?.count()
+                as f64,
+        )
+    };
+    let (_, metrics) = service.get("/v1/metrics/prometheus").await?;
+    let tasks = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("etcd_scheduler_async_tasks "));
+    let tasks = tasks
+        .context("the metrics have no number of tasks")?
+        .parse()?;
+    Ok([resident(pid)?, entries("fd")?, tasks, entries("task")?])
+}
+
+/// Asks as monitors and an open web UI do, and collects the IDs of complete backups. Returns only an error.
+async fn poll(service: &Service, backups: &mut BTreeSet<String>) -> Result<()> {
+    loop {
+        for path in POLLED {
+            let (status, _) = service.get(path).await?;
+            ensure!(!status.is_client_error(), "{path}: {status}");
+        }
+        let list: BackupList =
+            serde_json::from_str(&service.get("/v1/backups").await?.1)?;
+        let complete = list
+            .backups
+            .into_iter()
+            .filter(|backup| backup.state == BackupState::Complete);
+        backups.extend(complete.map(|backup| backup.id));
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Overwrites the same keys and compacts their history, so that the database does not grow. Returns only an error.
+async fn write(status: &ServiceStatus) -> Result<()> {
+    let mut client = etcd::client(status).await?;
+    let mut revisions = 0_u64;
+    loop {
+        // A write may fail while its member restarts.
+        if let Ok(put) = client
+            .put(format!("/soak/{}", revisions % KEYS), vec![7; 200], None)
+            .await
+        {
+            revisions += 1;
+            if revisions.is_multiple_of(2 * KEYS) {
+                let newest = put.header().context("a put has no header")?.revision();
+                let _ = client
+                    .compact(newest.saturating_sub_unsigned(KEYS), None)
+                    .await;
+            }
+        }
+        sleep(WRITE_INTERVAL).await;
+    }
+}
+
+/// Returns only an error.
+async fn restart_members(service: &Service) -> Result<()> {
+    let operator = service.command_line()?;
+    for pod in (0..3).cycle() {
+        sleep(RESTART_INTERVAL).await;
+        operator
+            .succeed(&format!("pod restart etcd-{pod} --wait"))
+            .await?;
+    }
+    Ok(())
+}
