@@ -145,6 +145,19 @@ impl Store {
         }
     }
 
+    /// For tests, which put a stand-in for a slow or full store around the real one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_layer(
+        self,
+        layer: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>,
+    ) -> Self {
+        Store {
+            store: layer(self.store),
+            ..self
+        }
+    }
+
     /// The same store, with what was read of it before.
     #[must_use]
     pub fn knowing(self, known: &Arc<Known>) -> Self {

@@ -80,6 +80,10 @@ pub(crate) struct Context {
     pub(crate) save_requests: watch::Sender<mpsc::Sender<oneshot::Sender<()>>>,
     /// To the event loop. It is closed unless the start has connected it.
     pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
+    /// Puts a stand-in around each backup store.
+    #[cfg(test)]
+    pub(crate) store_layer:
+        Arc<dyn Fn(etcd_backup::Store) -> etcd_backup::Store + Send + Sync>,
     /// `None` without `scheduler.mesos_credential`.
     pub(crate) mesos_credential: Option<MesosCredentialFile>,
 }
@@ -109,6 +113,8 @@ impl Context {
             task_faults: watch::Sender::default(),
             save_requests: watch::Sender::new(mpsc::channel(1).0),
             volume_orders: mpsc::channel(1).0,
+            #[cfg(test)]
+            store_layer: Arc::new(|store| store),
             mesos_credential: None,
             sandbox: None,
             scratch: Scratch {

@@ -318,6 +318,21 @@ impl Jobs {
 }
 
 #[cfg(test)]
+impl Jobs {
+    /// Whether each running job only waits, so that a test can let hours pass.
+    pub(crate) fn are_idle(&self) -> bool {
+        self.running()
+            .iter()
+            .all(|job| lock(&job.handle.0.activity).waits > 0)
+    }
+
+    /// As the end of the process does.
+    pub(crate) fn abort_all(&self) {
+        lock(&self.tasks).abort_all();
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use std::future::pending;
 

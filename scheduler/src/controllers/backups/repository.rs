@@ -279,6 +279,8 @@ impl Repository {
     ) -> Result<Store, BackupError> {
         let fence = self.context.fence.clone();
         let store = Store::open(url, settings, &self.context.service)?;
+        #[cfg(test)]
+        let store = (self.context.store_layer)(store);
         Ok(store.fenced(move || {
             fence
                 .check()

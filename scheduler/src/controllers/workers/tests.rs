@@ -1,12 +1,14 @@
 //! The workers together on paused time, with a real etcd and store. The test stands in for the verifying agent.
 
 mod prefix_restore;
+mod weeks;
 
 use std::future::pending;
 use std::time::Duration;
 
 use etcd_launch::verification::{DataSeen, Verified};
 use etcd_launch::{ClusterId, MemberId};
+use etcd_planner::Timestamp;
 use etcd_planner::record::Cluster;
 use tempfile::TempDir;
 
@@ -35,24 +37,29 @@ fn url(store: &TempDir) -> Option<String> {
     Some(format!("file://{}", store.path().display()))
 }
 
+/// A healthy cluster that has formed at `calendar`. All three pods are this one etcd, which is reached at `port`.
+async fn published_on(etcd: &Etcd, port: u16, calendar: Timestamp) -> Published {
+    let status = etcd.client.status().await.unwrap();
+    let mut published = samples::published(&samples::healthy_model());
+    if let Cluster::Formed(cluster) = &mut published.record.cluster {
+        cluster.cluster_id = ClusterId(status.cluster_id);
+        cluster.since = calendar;
+    }
+    for seat in published.record.seats.values_mut() {
+        let placement = seat.placement.as_mut().unwrap();
+        (placement.address, placement.needs.client_port) = ("127.0.0.1".into(), port);
+    }
+    for probe in published.probes.values_mut() {
+        probe.answer.as_mut().unwrap().member_id = MemberId(status.member_id);
+    }
+    published
+}
+
 impl Service {
-    /// All three pods are this one etcd. The service starts `age` after the samples' time.
+    /// The service starts `age` after the samples' time.
     async fn new(etcd: &Etcd, store: &TempDir, age: Duration) -> Self {
         let calendar = samples::NOW.plus(age);
-        let status = etcd.client.status().await.unwrap();
-        let mut published = samples::published(&samples::healthy_model());
-        if let Cluster::Formed(cluster) = &mut published.record.cluster {
-            cluster.cluster_id = ClusterId(status.cluster_id);
-            cluster.since = calendar;
-        }
-        for seat in published.record.seats.values_mut() {
-            let placement = seat.placement.as_mut().unwrap();
-            (placement.address, placement.needs.client_port) =
-                ("127.0.0.1".into(), etcd.port);
-        }
-        for probe in published.probes.values_mut() {
-            probe.answer.as_mut().unwrap().member_id = MemberId(status.member_id);
-        }
+        let published = published_on(etcd, etcd.port, calendar).await;
         let state = tempfile::tempdir().unwrap();
         let mut options = samples::options_in(state.path());
         let backup = &mut options.backup;

@@ -21,8 +21,9 @@ const POD: PodIndex = PodIndex(0);
 pub(crate) struct Etcd {
     pub(crate) port: u16,
     pub(crate) client: MemberClient,
-    _process: Child,
-    _directory: TempDir,
+    process: Child,
+    token: String,
+    directory: TempDir,
 }
 
 impl Etcd {
@@ -34,6 +35,24 @@ impl Etcd {
             .local_addr()
             .unwrap()
             .port();
+        let (process, client) = Etcd::run(token, port, &directory).await;
+        Etcd {
+            port,
+            client,
+            process,
+            token: token.to_owned(),
+            directory,
+        }
+    }
+
+    /// Kills the process, and starts another one on its data.
+    pub(crate) async fn crash(&mut self) {
+        self.process.kill().await.unwrap();
+        (self.process, self.client) =
+            Etcd::run(&self.token, self.port, &self.directory).await;
+    }
+
+    async fn run(token: &str, port: u16, directory: &TempDir) -> (Child, MemberClient) {
         let url = format!("http://127.0.0.1:{port}");
         let binaries = std::env::var_os("ETCD_TEST_BIN_DIR").map(PathBuf::from);
         let process = Command::new(binaries.unwrap_or_default().join("etcd"))
@@ -60,13 +79,8 @@ impl Etcd {
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        timeout(Duration::from_secs(60), serves).await.unwrap();
-        Etcd {
-            port,
-            client,
-            _process: process,
-            _directory: directory,
-        }
+        timeout(Duration::from_secs(600), serves).await.unwrap();
+        (process, client)
     }
 
     async fn raft_index(&self) -> u64 {

@@ -1,0 +1,341 @@
+//! Weeks in the life of the backup controllers, on paused time.
+//!
+//! The controllers, their supervisor, etcd and both stores are real. The agent that verifies, the slow line and the store's
+//! faults are stand-ins. A seed shuffles the episodes and chooses the pauses between them. The operator knows only what
+//! `status` and `backup list` say, and `world.rs` checks after each step that all of that still holds.
+//!
+//! `ETCD_BACKUP_SEEDS=1..20` runs other seeds.
+
+mod stand_ins;
+mod world;
+
+use etcd_api::keys::PartialState;
+use etcd_backup::catalog::Warning;
+use etcd_planner::{Effect, EffectId, Outcome};
+
+use self::world::{DAY, HOUR, World};
+use super::*;
+use crate::cycle::effects;
+
+/// Six of the ten keys that an accident deletes are below the first prefix, so its restore brings back more than half.
+const PREFIXES: [(&str, usize); 2] = [("/app/shop/", 6), ("/app/billing/", 4)];
+
+#[derive(Clone, Copy, Debug)]
+enum Episode {
+    Upgrade,
+    RestoreEachPrefixAfterLoss,
+    RestoreAllKeysAfterLoss,
+    IgnoreLossForDays,
+    RestoreFromOldBackup,
+    RestoreOverSlowLine,
+    FreeSpaceAfterCrash,
+    RestoreAfterCrash,
+    SlowStore,
+    FullStore,
+    RestartDuringRestore,
+}
+
+const EPISODES: [Episode; 11] = [
+    Episode::Upgrade,
+    Episode::RestoreEachPrefixAfterLoss,
+    Episode::RestoreAllKeysAfterLoss,
+    Episode::IgnoreLossForDays,
+    Episode::RestoreFromOldBackup,
+    Episode::RestoreOverSlowLine,
+    Episode::FreeSpaceAfterCrash,
+    Episode::RestoreAfterCrash,
+    Episode::SlowStore,
+    Episode::FullStore,
+    Episode::RestartDuringRestore,
+];
+
+#[test]
+fn what_is_pinned_or_advised_stays_and_no_working_job_is_overdue() {
+    let seeds = std::env::var("ETCD_BACKUP_SEEDS").unwrap_or("0..1".to_owned());
+    let (first, end) = seeds
+        .split_once("..")
+        .expect("ETCD_BACKUP_SEEDS is a range");
+    for seed in first.parse().unwrap()..end.parse().unwrap() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime.unwrap().block_on(Box::pin(live_for_weeks(seed)));
+    }
+}
+
+async fn live_for_weeks(seed: u64) {
+    let mut world = Box::pin(World::start(seed)).await;
+    let mut episodes = EPISODES;
+    world.random.shuffle(&mut episodes);
+    for episode in episodes {
+        eprintln!(
+            "seed {seed}, hour {}: {episode:?}",
+            world.age().as_secs() / 3600
+        );
+        world.write_all_keys().await;
+        world.pass(5 * HOUR).await;
+        Box::pin(world.play(episode)).await;
+        if world.random.u8(..3) == 0 {
+            world.restart_scheduler().await;
+        }
+        let hours = world.random.u32(5..24);
+        world.pass(hours * HOUR).await;
+    }
+
+    // All pins end, and then only the counts of the retention are left.
+    for pause in [2 * DAY, 14 * DAY, 5 * HOUR] {
+        world.write_all_keys().await;
+        world.pass(pause).await;
+    }
+    let catalog = world.backups().repository.catalog();
+    let segments: usize = catalog.listing().segments.values().map(Vec::len).sum();
+    assert_eq!(world.backups().repository.pins().listed(&catalog), []);
+    assert!(
+        catalog.listing().backups.len() <= 5,
+        "{:#?}",
+        catalog.listing().backups
+    );
+    assert!(segments <= 6, "{segments} segments");
+}
+
+impl World {
+    async fn play(&mut self, episode: Episode) {
+        let [(shop, _), (billing, _)] = PREFIXES;
+        match episode {
+            Episode::Upgrade => self.upgrade().await,
+            Episode::RestoreEachPrefixAfterLoss => {
+                let advised = self.lose_keys().await;
+                self.restore(&advised, shop).await;
+                self.pass(5 * HOUR).await;
+                self.pass(5 * HOUR).await;
+                self.restore(&advised, billing).await;
+            }
+            Episode::RestoreAllKeysAfterLoss => {
+                let advised = self.lose_keys().await;
+                self.restore(&advised, "").await;
+            }
+            Episode::IgnoreLossForDays => {
+                let advised = self.lose_keys().await;
+                for _ in 0..2 {
+                    self.put("/bulk/counter", &self.age().as_secs().to_string())
+                        .await;
+                    self.pass(2 * DAY).await;
+                }
+                self.restore(&advised, "/app/").await;
+            }
+            Episode::RestoreFromOldBackup => {
+                let source = self.newest_backup();
+                self.restore(&source, shop).await;
+                for _ in 0..3 {
+                    self.write_all_keys().await;
+                    self.pass(7 * HOUR).await;
+                }
+                self.restore(&source, billing).await;
+            }
+            Episode::RestoreOverSlowLine => {
+                let (source, began) = (self.newest_backup(), self.age());
+                self.line.set_slow(true);
+                self.restore(&source, shop).await;
+                self.line.set_slow(false);
+                assert!(self.age() - began > 6 * MINUTE, "the line was not slow");
+            }
+            Episode::FreeSpaceAfterCrash => {
+                self.crash_member_under_backup().await;
+                self.free_space().await;
+            }
+            Episode::RestoreAfterCrash => {
+                let source = self.newest_backup();
+                self.crash_member_under_backup().await;
+                self.restore(&source, billing).await;
+            }
+            Episode::SlowStore => {
+                let source = self.newest_backup();
+                self.store.set_slow(true);
+                self.restore(&source, shop).await;
+                self.restart_scheduler().await;
+                self.pass(5 * HOUR).await;
+                self.store.set_slow(false);
+            }
+            Episode::FullStore => self.outlast_full_store().await,
+            Episode::RestartDuringRestore => {
+                let source = self.newest_backup();
+                self.begin_restore(&source, shop).await;
+                self.restart_scheduler().await;
+                self.finish_restore(&source, shop).await;
+            }
+        }
+    }
+
+    async fn write_all_keys(&mut self) {
+        let value = self.age().as_secs().to_string();
+        for (prefix, count) in PREFIXES {
+            for number in 0..count {
+                self.put(&format!("{prefix}{number}"), &value).await;
+            }
+        }
+    }
+
+    fn newest_backup(&self) -> String {
+        let catalog = self.backups().repository.catalog();
+        catalog.newest_backup().unwrap().id.clone()
+    }
+
+    async fn upgrade(&mut self) {
+        let backups = self.backups();
+        let target = TargetId("upgrade".to_owned());
+        let snapshot = self
+            .retry("the backup before an upgrade", async || {
+                backups.before_update(target.clone()).await
+            })
+            .await;
+        self.expect_kept(&self.newest_backup(), 13 * DAY, "it precedes an upgrade");
+        self.publish(|published| published.record.snapshot = Some(snapshot));
+    }
+
+    /// Returns the backup or recovery point that `status` then advises to restore.
+    async fn lose_keys(&mut self) -> String {
+        self.delete_prefix("/app/").await;
+        // A backup lacks the number of its keys if the member was too slow to count them.
+        for _ in 0..5 {
+            self.pass(5 * HOUR).await;
+            if let Some(advised) = self.advised_restore() {
+                return advised;
+            }
+        }
+        panic!("no warning of the lost keys");
+    }
+
+    fn advised_restore(&self) -> Option<String> {
+        self.backups()
+            .monitor
+            .warnings()
+            .into_iter()
+            .find_map(|warning| match warning {
+                Warning::Worse { restore, .. } => {
+                    restore.split(' ').next().map(str::to_owned)
+                }
+                _ => None,
+            })
+    }
+
+    async fn restore(&mut self, source: &str, prefix: &str) {
+        self.begin_restore(source, prefix).await;
+        self.finish_restore(source, prefix).await;
+    }
+
+    async fn begin_restore(&mut self, source: &str, prefix: &str) {
+        if prefix.starts_with("/app/") {
+            self.delete_prefix(&format!("{prefix}0")).await;
+        }
+        let backups = self.backups();
+        let order = PrefixOrder {
+            backup: source.to_owned(),
+            prefix: prefix.to_owned(),
+            only_missing: true,
+            cluster_id: backups.cluster_id(),
+            ..PrefixOrder::default()
+        };
+        let doing = Doing::default();
+        let preview = self
+            .retry("a restore's preview", async || {
+                backups.preview(order.clone(), &doing).await
+            })
+            .await;
+        let begun = backups.begin_partial_restore(
+            self.state_store(),
+            preview.order,
+            Actor::named("alice"),
+        );
+        self.run(begun).await.unwrap();
+    }
+
+    async fn finish_restore(&mut self, source: &str, prefix: &str) {
+        let backups = self.backups();
+        let restore = || backups.partial_restore().unwrap();
+        self.run_until("the end of the restore", || {
+            restore().state != PartialState::Running
+        })
+        .await;
+        assert_eq!(restore().state, PartialState::Complete, "{:?}", restore());
+        for (known, count) in PREFIXES {
+            if known.starts_with(prefix) {
+                assert_eq!(self.count(known).await, count, "{known} from {source}");
+            }
+        }
+        self.expect_kept(source, 23 * HOUR, "a restore has read it");
+    }
+
+    async fn crash_member_under_backup(&mut self) {
+        let backups = self.backups();
+        self.line.set_slow(true);
+        let is_copying = || {
+            backups.full.attempt().is_some_and(|backup| {
+                backup.state == BackupState::Running && backup.copied_bytes > 0
+            })
+        };
+        self.run_until("a snapshot", || {
+            let _ = backups.begin("alice");
+            is_copying()
+        })
+        .await;
+        self.crash_member().await;
+        self.line.set_slow(false);
+        let breaker = &backups.context.members().breaker;
+        self.run_until("a suspension", || !breaker.suspensions().is_empty())
+            .await;
+        // An operator's command is later than the failure.
+        self.run(sleep(Duration::from_millis(50))).await;
+    }
+
+    async fn free_space(&mut self) {
+        let context = Arc::clone(&self.backups().context);
+        let urls = vec![self.line.url()];
+        self.retry("defragment --free-space", async || {
+            let effect = Effect::Compact {
+                round: context.clock.monotonic(),
+                keep_revisions: 0,
+            };
+            let (results, mut events) = mpsc::channel(1);
+            let (readers, metrics) = (context.readers.clone(), Arc::default());
+            Box::pin(effects::ask_etcd(
+                EffectId(1),
+                effect,
+                urls.clone(),
+                readers,
+                results,
+                metrics,
+            ))
+            .await;
+            match events.recv().await {
+                Some(Event::EffectDone {
+                    outcome: Outcome::Done,
+                    ..
+                }) => Ok(()),
+                other => Err(other),
+            }
+        })
+        .await;
+    }
+
+    /// The operator makes space with a pinned backup, and the schedule then continues.
+    async fn outlast_full_store(&mut self) {
+        let source = self.newest_backup();
+        self.restore(&source, PREFIXES[0].0).await;
+        self.settle().await;
+        self.store.set_full(true);
+        self.pass(5 * HOUR).await;
+        let backups = self.backups();
+        assert!(
+            backups
+                .monitor
+                .warnings()
+                .iter()
+                .any(|warning| matches!(warning, Warning::Failed(_)))
+        );
+        self.run(backups.delete(&source)).await.unwrap();
+        self.forget(&source);
+        self.store.set_full(false);
+        self.pass(2 * HOUR).await;
+        assert!(self.newest_backup() > source);
+    }
+}
