@@ -21,6 +21,7 @@ mod uptime;
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -149,6 +150,8 @@ enum Session {
     Holder {
         lock: Arc<Lock>,
         keeping: AbortHandle,
+        /// Set if `keeping` has panicked. It also ends on purpose, when the state is deleted.
+        has_crashed: Arc<AtomicBool>,
     },
     /// Reads the state without the lock.
     Observer(Box<Client>),
@@ -201,8 +204,19 @@ impl ZooKeeper {
         Self::with_session(place, async move {
             let lock = Arc::new(Lock(Mutex::new(take(&at, standby).await?)));
 
-            let keeping = tokio::spawn(keep(at, Arc::clone(&lock))).abort_handle();
-            Ok(Session::Holder { lock, keeping })
+            let task = tokio::spawn(keep(at, Arc::clone(&lock)));
+            let (keeping, has_crashed) =
+                (task.abort_handle(), Arc::<AtomicBool>::default());
+            let crash = Arc::clone(&has_crashed);
+            tokio::spawn(async move {
+                let has_panicked = task.await.is_err_and(|error| error.is_panic());
+                crash.store(has_panicked, Ordering::Relaxed);
+            });
+            Ok(Session::Holder {
+                lock,
+                keeping,
+                has_crashed,
+            })
         })
     }
 
@@ -236,7 +250,7 @@ impl ZooKeeper {
 
     /// Ends this scheduler's term now, so that a standby need not wait for the session to expire.
     pub(super) fn release(&self) {
-        let Session::Holder { lock, keeping } = &self.session else {
+        let Session::Holder { lock, keeping, .. } = &self.session else {
             return;
         };
         keeping.abort();
@@ -253,12 +267,12 @@ impl ZooKeeper {
         }
     }
 
-    /// Fails once nothing confirms the lock any more, and with `scheduler.standby` once a standby may have taken over.
+    /// Fails once the task that confirms the lock has panicked, and with `scheduler.standby` once a standby may have taken over.
     pub(super) fn check_term(&self) -> Result<(), StoreError> {
         let held = lock_of(&self.lock()?.0);
         let has_expired =
             held.sure_since.elapsed() >= held.lock.client().session_timeout();
-        let is_abandoned = matches!(&self.session, Session::Holder { keeping, .. } if keeping.is_finished());
+        let is_abandoned = matches!(&self.session, Session::Holder { has_crashed, .. } if has_crashed.load(Ordering::Relaxed));
         if is_abandoned || self.place.is_standby && (has_expired || held.was_lost) {
             return Err(self.no_lock());
         }
