@@ -44,7 +44,7 @@ use crate::adapters::store::Store;
 use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::options_in_use::{Beginning, Started};
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
-use crate::cycle::event_loop::{EventLoop, Wiring};
+use crate::cycle::event_loop::{EventLoop, Wiring, is_removed};
 use crate::told::events::Journal;
 
 pub use crate::adapters::start_files::note_start_files;
@@ -79,7 +79,8 @@ pub async fn run_with_refused_identity(
     }
     let supervisor = Supervisor::default();
     let credentials = Credentials::open(&started, &supervisor)?;
-    let masters = masters::of_options(options, &supervisor)?;
+    // Only who needs the masters fails for them: a service that never reached one must still be removable.
+    let masters = masters::of_options(options, &supervisor);
     let Some(store) = Box::pin(store::acquire(
         &started,
         &credentials,
@@ -122,7 +123,7 @@ pub async fn run_with_refused_identity(
 async fn run_active(
     started: Started,
     credentials: Credentials,
-    masters: Masters,
+    masters: Result<Masters, secrets::Unusable>,
     store: Arc<Store>,
     supervisor: &Supervisor,
     shutdown: watch::Receiver<bool>,
@@ -156,12 +157,7 @@ async fn run_active(
         artifacts: Arc::clone(&api.artifacts),
         base_url: doors.url_for_agents(&api),
     };
-    let subscriber = Subscriber {
-        masters,
-        credential: credentials.mesos_credential(),
-        web_url: doors.web_url.clone(),
-        lost_state: owners.copies.lost_state(),
-    };
+    let web_url = doors.web_url.clone();
     let (api_closing, api_closed) = oneshot::channel();
     let server = doors.serve(api.clone(), owners.clone(), shutdown.clone());
     supervisor.spawn_essential("http-server", async move {
@@ -171,9 +167,20 @@ async fn run_active(
     });
 
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
-    let session = tokio::select! {
-        session = subscriber.subscribe(&api, &model, jobs, supervisor) => session?,
-        () = stopped(shutdown.clone()) => return Ok(()),
+    let session = if is_removed(&model) {
+        // A framework that subscribes would exist again.
+        mpsc::channel(1).1
+    } else {
+        let subscriber = Subscriber {
+            masters: masters?,
+            credential: credentials.mesos_credential(),
+            web_url,
+            lost_state: owners.copies.lost_state(),
+        };
+        tokio::select! {
+            session = subscriber.subscribe(&api, &model, jobs, supervisor) => session?,
+            () = stopped(shutdown.clone()) => return Ok(()),
+        }
     };
     tasks::register_members(supervisor, &api);
 

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::credentials::Credentials;
 use super::mesos_login::MesosLogin;
 use super::{StartError, standby, stopped};
+use crate::adapters::secrets::Unusable;
 use crate::adapters::store::{Readiness, Store, StoreError, ZooKeeperPlace};
 use crate::controllers::options::options_in_use::Started;
 
@@ -35,7 +36,7 @@ pub async fn open_store(options: &Options) -> Result<Store, StoreError> {
 pub(super) async fn acquire(
     started: &Started,
     credentials: &Credentials,
-    masters: &Masters,
+    masters: &Result<Masters, Unusable>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<Option<Store>, StartError> {
     let options = &started.options;
@@ -53,7 +54,7 @@ pub(super) async fn acquire(
         credentials.mesos.is_some() || started.marathon.service_account.is_none();
     let login = has_login
         .then(|| {
-            MesosLogin::new(options, masters.clone(), credentials.mesos_credential())
+            MesosLogin::new(options, masters.clone()?, credentials.mesos_credential())
         })
         .transpose()?;
     if let Some(login) = &login

@@ -18,7 +18,7 @@ use crate::adapters::mesos::witness::Witness;
 use crate::adapters::mesos::{agents, framework, role};
 use crate::adapters::service_account::Login;
 use crate::cycle::effects::{self, MesosJob};
-use crate::cycle::event_loop::is_removed;
+
 use crate::http::ApiState;
 
 /// What a subscription needs beside the options.
@@ -41,10 +41,7 @@ impl Subscriber {
         supervisor: &Supervisor,
     ) -> Result<mpsc::Receiver<SessionEvent>, StartError> {
         let (events, session) = mpsc::channel(EVENT_QUEUE);
-        if is_removed(model) {
-            // A framework that subscribes would exist again.
-            return Ok(session);
-        }
+
         let access = self.access(api, supervisor).await?;
         let operator_client = || OperatorClient::new(self.masters.clone(), &access);
         // It is set only here.
