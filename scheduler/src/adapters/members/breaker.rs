@@ -51,6 +51,9 @@ pub(crate) enum Initiator {
     Scheduler,
     /// An operator's command, given at this monotonic time.
     Operator { asked_at: Timestamp },
+    /// The dry run without which an operator's repair cannot begin. A script may repeat it, so it does not pass a
+    /// suspension that a dry run has caused.
+    DryRun,
 }
 
 impl Initiator {
@@ -58,6 +61,7 @@ impl Initiator {
         match self {
             Initiator::Scheduler => false,
             Initiator::Operator { asked_at } => failure.since < asked_at,
+            Initiator::DryRun => !failure.is_of_dry_run,
         }
     }
 }
@@ -87,6 +91,8 @@ struct Sent {
     /// `at_ms` in monotonic time.
     #[serde(skip)]
     since: Timestamp,
+    #[serde(skip)]
+    is_of_dry_run: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -181,6 +187,7 @@ impl Breaker {
             at_ms: shared.clock.now().0,
             stage: Stage::Running(number),
             since: shared.clock.monotonic(),
+            is_of_dry_run: initiator == Initiator::DryRun,
         });
         let permit = Permit(Some(Tracked {
             shared: Arc::clone(shared),

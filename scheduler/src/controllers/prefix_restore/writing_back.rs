@@ -13,7 +13,9 @@ use etcd_planner::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
+use crate::adapters::members::breaker::Initiator;
 use crate::controllers::errors::NoKeys;
+use crate::controllers::jobs::Job;
 
 use crate::controllers::keyspace::usage::Fill;
 use crate::controllers::keyspace::{Doing, aside};
@@ -75,9 +77,7 @@ impl PrefixRestore {
         mut order: PrefixOrder,
         doing: &Doing,
     ) -> Result<PrefixPreview, NoKeys> {
-        // No prefix restore begins without its preview.
-        let doing =
-            &doing.for_job(self.context.operator_request(self.context.clock.now().0));
+        let doing = &doing.for_job(Job::root(Initiator::DryRun));
         let wanted = order.wanted(false);
         let backup = self
             .snapshots

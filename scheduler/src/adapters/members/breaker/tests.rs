@@ -206,3 +206,21 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
     repair(&breaker, second).await.unwrap().succeeded().await;
     assert_eq!(breaker.suspensions(), []);
 }
+
+#[tokio::test]
+async fn a_dry_run_that_has_cost_a_member_is_not_repeated() {
+    let site = Site::new().await;
+    let breaker = site.scheduler();
+    drop(site.snapshot(&breaker, 1).await.unwrap());
+    for is_admitted in [true, false] {
+        site.restart_member();
+        let dry_run = breaker.admit(
+            Request::Snapshot,
+            PodIndex(2),
+            &site.url,
+            LARGE,
+            Initiator::DryRun,
+        );
+        assert_eq!(dry_run.await.is_ok(), is_admitted);
+    }
+}
