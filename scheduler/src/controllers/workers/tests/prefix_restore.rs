@@ -184,6 +184,14 @@ async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
 #[tokio::test]
 async fn retention_keeps_the_source_for_a_day_across_restarts() {
     let mut site = Site::new().await;
+    // Otherwise the source is pinned for longer, as the last backup before keys were lost.
+    let doubted = site.service.ids().pop().unwrap();
+    site.service
+        .backups
+        .repository
+        .accept(&doubted)
+        .await
+        .unwrap();
     site.restore("/shop/").await;
     for (age, is_kept) in [(23 * HOUR, true), (25 * HOUR, false)] {
         site.restart_scheduler(age).await;
