@@ -1,4 +1,4 @@
-//! Released items that others have superseded. They keep their paths and their behaviour, and are deprecated so that
+//! Released items that others have superseded. They keep their paths and still work, and are deprecated so that
 //! the compiler stops our own code from using them.
 
 use std::sync::Arc;
@@ -236,7 +236,7 @@ pub async fn judge(options: &Options) -> Vec<Refusal> {
 }
 
 impl Backups {
-    /// Takes backups when they are due, for as long as the scheduler runs.
+    /// Takes and verifies backups when they are due, for as long as the scheduler runs.
     #[deprecated(note = "a panic ends it unnoticed; use `start::run`")]
     pub async fn keep_schedule(self: Arc<Self>) {
         tokio::join!(
@@ -246,7 +246,7 @@ impl Backups {
         );
     }
 
-    /// Takes the full backups that the continuous backup needs. Runs as long as the event loop.
+    /// Takes the full backups that the continuous backup needs, and any other that is due. Runs as long as the event loop.
     #[deprecated(note = "`keep_schedule` takes these backups too")]
     pub async fn keep_continuous(self: Arc<Self>) {
         tokio::select! {

@@ -99,7 +99,7 @@ fn end_with(
 async fn revoked(access: Arc<Access>, needed: Who, token: String) {
     let mut changes = credential_file::Changes::subscribe();
     while access.judge(needed, "", Some(&token)).await.is_ok() {
-        changes.next().await;
+        changes.next_or_retry().await;
     }
 }
 
