@@ -271,7 +271,7 @@ pub static ASKS: &[Ask] = {
     ask("backup accept", "Confirm that a backup has less data than an older one on purpose.\n\n\
             The warning \"may lack data\" ends, and retention treats both backups as usual.")
         .at(Post, "/v1/backups/{id}/accept", Writers).answers(BACKUP).with(&[ID]),
-    ask("backup delete", "Delete a backup.\n\nOn a terminal, the command line asks first if recovery points depend on it.")
+    ask("backup delete", "Delete a backup.\n\nOn a terminal, the command line asks first if it is pinned or if recovery points depend on it.")
         .at(Delete, "/v1/backups/{id}", Writers).answers(DELETED_BACKUP).with(&[ID, DRY_RUN.local(), YES]),
     api("Make the checks of a restore, and restore nothing.").at(Post, "/v1/backups/check", Writers).takes(BYTES[0])
         .with(&[parameter("backup", Text, "A backup in the store. Without it, the body is a snapshot."),

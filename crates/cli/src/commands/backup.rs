@@ -93,6 +93,7 @@ pub(crate) async fn delete(
         let backup: Backup = client
             .read(&Request::get(&path(given.required(arg::ID))))
             .await?;
+        let pins = pins_of(client, &backup.id).await;
         return output.data(&backup, |backup| {
             let cost = backup
                 .deletion_cost
@@ -101,7 +102,7 @@ pub(crate) async fn delete(
                     format!("These would no longer be restorable: {cost}")
                 });
             format!(
-                "Backup {} would be deleted. {cost}.\n\nDry run: nothing was changed.",
+                "Backup {} would be deleted. {cost}.\n{pins}\nDry run: nothing was changed.",
                 backup.id
             )
         });
@@ -110,11 +111,12 @@ pub(crate) async fn delete(
         let backup: Backup = client
             .read(&Request::get(&path(given.required(arg::ID))))
             .await?;
+        let mut reasons = pins_of(client, &backup.id).await;
         if let Some(cost) = backup.deletion_cost {
-            confirm(
-                &format!("These will no longer be restorable: {cost}."),
-                &format!("Delete backup {}?", backup.id),
-            )?;
+            reasons += &format!("These will no longer be restorable: {cost}.");
+        }
+        if !reasons.is_empty() {
+            confirm(reasons.trim_end(), &format!("Delete backup {}?", backup.id))?;
         }
     }
     let answer = client.ask(&Request::of(given)).await?;
@@ -124,6 +126,15 @@ pub(crate) async fn delete(
         }
         format!("Backup {} was deleted.", backup.id)
     })
+}
+
+/// One line for each pin of a backup. A store that cannot be listed must not prevent a deletion, which may be its repair.
+async fn pins_of(client: &Client, id: &str) -> String {
+    let overview: Result<BackupOverview, _> =
+        client.read(&Request::get(&["v1", "backups"])).await;
+    let pins = overview.unwrap_or_default().pins;
+    let pins = pins.iter().filter(|pin| pin.backup == id);
+    pins.map(|pin| pin.describe(utc::text) + "\n").collect()
 }
 
 /// What an ID means. The scheduler's notes on that choice go to stderr.
