@@ -53,13 +53,20 @@ pub(crate) fn client_config(
     Ok(Some(config))
 }
 
-/// `value` is PEM text, or the path of a file with it. It may be a secret in the wrong line, so no error repeats it.
+/// `value` is PEM text, or the path of a file with it. It may be a secret in the wrong line, so errors repeat only an absolute path.
 fn read_certificates(value: &str) -> Result<Vec<CertificateDer<'static>>, BackupError> {
     let pem = if is_pem(value) {
         value.as_bytes().to_vec()
     } else {
         std::fs::read(value).map_err(|error| {
-            BackupError::Setting(format!("cannot read the file of {CA_BUNDLE}: {error}"))
+            let path = if value.starts_with('/') {
+                value
+            } else {
+                "its path is not absolute"
+            };
+            BackupError::Setting(format!(
+                "cannot read the file of {CA_BUNDLE} ({path}): {error}"
+            ))
         })?
     };
     match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {

@@ -16,6 +16,7 @@ const NO_TLS: &str = "corrupt message";
 
 /// How rustls begins each error about a server's certificate.
 const INVALID_CERTIFICATE: &str = "invalid peer certificate";
+const UNTRUSTED: [&str; 3] = ["UnknownIssuer", "CaUsedAsEndEntity", "BadSignature"];
 
 /// Where a store is.
 pub(crate) struct Place {
@@ -57,6 +58,25 @@ impl Place {
         }
     }
 
+    /// rustls has no text for an unknown issuer or a self-signed certificate, and prints the name of its error.
+    fn explain_certificate(&self, error: &str) -> String {
+        let server = &self.server;
+        let is_untrusted = UNTRUSTED.iter().any(|name| error.contains(name));
+        if !is_untrusted {
+            return format!("the certificate of {server} is refused: {error}");
+        }
+        let remedy = if self.url.starts_with("s3") {
+            format!(
+                "Add its CA, or the certificate itself, to {CA_BUNDLE} in backup.credentials"
+            )
+        } else {
+            "Add its CA to those of the scheduler's host".to_owned()
+        };
+        format!(
+            "the certificate of {server} is not trusted: it is self-signed, or its CA is unknown. {remedy}"
+        )
+    }
+
     fn in_words(&self, why: &object_store::Error) -> String {
         let server = &self.server;
         let causes = || iter::successors(Some(why as &dyn Error), |it| (*it).source());
@@ -69,16 +89,7 @@ impl Place {
                 );
             }
             Some(HttpErrorKind::Connect) if deepest.contains(INVALID_CERTIFICATE) => {
-                let remedy = if self.url.starts_with("s3") {
-                    format!(
-                        ". For a private CA or a self-signed certificate, set {CA_BUNDLE} in backup.credentials. The certificate must name the server's host"
-                    )
-                } else {
-                    String::new()
-                };
-                return format!(
-                    "the certificate of {server} is not trusted: {deepest}{remedy}"
-                );
+                return self.explain_certificate(&deepest);
             }
             Some(HttpErrorKind::Connect) => {
                 return format!("no server answers at {server}: {deepest}");

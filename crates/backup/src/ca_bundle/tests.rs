@@ -87,8 +87,8 @@ async fn a_listed_certificate_or_ca_is_trusted_for_its_names_and_dates() {
     let cases = [
         (&own, own.pem(), "ok"),
         (&issued, ca_file.clone(), "ok"),
-        (&own, String::new(), "set AWS_CA_BUNDLE"),
-        (&issued, String::new(), "set AWS_CA_BUNDLE"),
+        (&own, String::new(), "to AWS_CA_BUNDLE"),
+        (&issued, String::new(), "to AWS_CA_BUNDLE"),
         (&own, ca_file.clone(), "is not trusted"),
         (&other_host, other_host.pem(), "not valid for name"),
         (&issued_to_other, ca_file, "not valid for name"),
@@ -96,7 +96,7 @@ async fn a_listed_certificate_or_ca_is_trusted_for_its_names_and_dates() {
         (
             &own,
             "/missing.pem".to_owned(),
-            "cannot read the file of AWS_CA_BUNDLE",
+            "cannot read the file of AWS_CA_BUNDLE (/missing.pem)",
         ),
     ];
     // The library retries a refused connection for some seconds.

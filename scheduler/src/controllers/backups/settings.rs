@@ -86,6 +86,18 @@ fn take_certificates(text: &str) -> Result<(String, Vec<String>), String> {
             }
         } else if value.trim_start_matches(QUOTES) == PEM_BEGIN {
             open = Some(PEM_BEGIN.to_owned());
+        } else if let Some(setting) = line
+            .strip_suffix(PEM_BEGIN)
+            .filter(|_| !line.starts_with(['#', ';']))
+        {
+            // It was appended to a file without a final newline.
+            rest.push_str(setting);
+            open = Some(PEM_BEGIN.to_owned());
+        } else if line.starts_with("-----BEGIN") {
+            return Err(
+                "it has a PEM block that is no certificate. Remove any private key"
+                    .to_owned(),
+            );
         } else {
             rest.push_str(line);
         }
@@ -174,6 +186,11 @@ mod tests {
             "-----BEGIN CERTIFICATE-----\nMIIB\nQQ==\n-----END CERTIFICATE-----";
         let expected = [("AWS_REGION", "r"), (CA_BUNDLE, PEM)];
         check(&format!("AWS_REGION=r\n{PEM}\n"), &expected);
+        check(&format!("AWS_REGION=r{PEM}\n"), &expected);
+        refused(
+            "-----BEGIN PRIVATE KEY-----\nhunter2",
+            "Remove any private key",
+        );
         check(
             &format!("export AWS_CA_BUNDLE=\"{PEM}\"\nAWS_REGION=r"),
             &expected,
