@@ -76,9 +76,13 @@ impl Repository {
     pub(crate) fn lacks(&self, snapshot: &SnapshotTaken) -> bool {
         let catalog = self.catalog();
         let listing = catalog.listing();
-        let are_all_listed =
-            listing.has_backups_listed && listing.unreadable_stores.is_empty();
-        are_all_listed
+        let is_in_unreadable_store = listing.unreadable_stores.iter().any(|(url, _)| {
+            snapshot
+                .path
+                .starts_with(url.strip_prefix("file://").unwrap_or(url))
+        });
+        listing.has_backups_listed
+            && !is_in_unreadable_store
             && snapshot.path.contains(ARCHIVE)
             && pins::backup_of(&catalog, snapshot).is_none()
     }

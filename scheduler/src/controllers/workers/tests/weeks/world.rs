@@ -424,6 +424,14 @@ impl World {
                 );
             }
         }
+        if let Some(snapshot) = &self.site.published.borrow().record.snapshot {
+            let exists = std::path::Path::new(&snapshot.path).exists();
+            assert_eq!(
+                backups.repository.lacks(snapshot),
+                !exists,
+                "`status` names it while it exists"
+            );
+        }
         assert!(
             catalog.listing().backups.len() <= MOST_BACKUPS,
             "{overview:#?}"
