@@ -201,8 +201,8 @@ fn condition(option: &str, path: &Path, outdated: Outdated) -> Condition {
     // A file that a rollback or an old image has put back must not bring back a secret that may have leaked.
     let replace = |secret: &str| {
         format!(
-            "A revoked {secret} stays revoked across restarts and takeovers, on purpose. Put the current {secret} into {path}, \
-             or a new one from `etcd-scheduler secret`"
+            "A revoked {secret} stays revoked across restarts and takeovers, on purpose. Replace it in {path} with the current one, \
+             or with a new one from `etcd-scheduler secret`"
         )
     };
     let (code, problem, remedies) = match outdated {
