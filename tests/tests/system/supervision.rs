@@ -230,7 +230,7 @@ metric() { echo >>requests; api pod/$LEADER/metrics | grep -F "$1" | grep -v '^#
 minus_own_requests() { read -r count; echo $((1000 + count - $(wc -l <requests))); }
 followers() {
     for pid in $(grep -lxF etcd /proc/[0-9]*/comm | cut -d / -f 3); do
-        if readlink /proc/$pid/cwd | grep -q "^$ROOT/" && ! grep -qa "$LEADER" /proc/$pid/cmdline; then echo $pid; fi
+        if readlink /proc/$pid/cwd | grep -q "^$ROOT/" && ! grep -qa -e "--name=$LEADER" /proc/$pid/cmdline; then echo $pid; fi
     done
 }
 "#;
@@ -378,7 +378,7 @@ fn prepare_shell(shell: &Shell, service: &Service) {
     let (root, log) = (service.root().display(), service.scheduler_log());
     let variables = format!(
         "export ETCDCTL_{{ENDPOINTS={},CACERT=ca.crt,CERT=root.crt,KEY=root.key,DIAL_TIMEOUT=30s,COMMAND_TIMEOUT=30s}}\n\
-         LEADER={} FOLLOWER={} PID={} ROOT={root} STATE={root}/scheduler LOG={} MASTER_LOG='{root}/mesos-master*/*.log'",
+         LEADER={} FOLLOWER={} PID={} ROOT={root} STATE={root}/scheduler LOG={} MASTER_LOG='{root}/master*/*.log'",
         pod(true).client_url.as_ref().unwrap(),
         pod(true).name,
         pod(false).name,
