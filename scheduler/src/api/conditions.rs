@@ -24,6 +24,7 @@ use crate::adapters::mesos;
 use crate::adapters::start_files;
 use crate::adapters::store::{StandbyReport, ZooKeeper};
 use crate::controllers::certificates::KEY_FILE;
+use crate::controllers::context::PROBER_TASK;
 use crate::state::published::Published;
 use crate::told::history::Sample;
 
@@ -127,7 +128,8 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
 
     let catalog = backups.repository.catalog();
-    evaluate(&Facts {
+    let prober_fault = task_faults.get(PROBER_TASK).cloned();
+    let mut conditions = evaluate(&Facts {
         published,
         options: &options,
         samples: &state.history.up_to(published),
@@ -164,7 +166,22 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
                 .chain(backups.context.jobs.overdue())
                 .collect(),
         },
-    })
+    });
+    if let Some(fault) = prober_fault {
+        explain_missing_probes(&fault, &mut conditions);
+    }
+    conditions
+}
+
+/// Without its prober, the scheduler has no answers whatever the network and the members do.
+fn explain_missing_probes(prober: &Condition, conditions: &mut [Condition]) {
+    for condition in conditions {
+        if condition.code == Code::ShutOut {
+            condition.cause =
+                format!("The members are not being checked. {}", prober.cause);
+            condition.remedies.clone_from(&prober.remedies);
+        }
+    }
 }
 
 fn evaluate(facts: &Facts<'_>) -> Vec<Condition> {

@@ -39,6 +39,9 @@ pub(crate) const STAYS_FREE_BYTES: u64 = 128 << 20;
 /// The faults of the tasks that the supervisor is restarting, by their names.
 pub(crate) type TaskFaults = BTreeMap<&'static str, Condition>;
 
+/// The task without which the scheduler sees no member.
+pub(crate) const PROBER_TASK: &str = "prober";
+
 /// What controllers publish for `status`. Each field has one writer.
 #[derive(Default)]
 pub(crate) struct Findings {
