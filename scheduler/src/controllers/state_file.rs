@@ -3,90 +3,169 @@
 //! The scheduler does not write it again by itself. The directory may be a disk that was unmounted, or a second scheduler
 //! may have started there, since the lock file is gone too.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::fs::File;
+use std::os::fd::{AsRawFd, RawFd};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition, Remedy};
+use etcd_config::Options;
 use tokio::task::spawn_blocking;
 use tracing::error;
 
+use super::certificates::KEY_FILE;
 use super::context::Context;
 use crate::adapters::store::Store;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs for as long as the scheduler does.
-pub(crate) async fn watch(context: Arc<Context>, store: Arc<Store>) {
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        let store = Arc::clone(&store);
-        let Ok(mut fault) = spawn_blocking(move || check(&store)).await else {
-            return;
-        };
-        // An uninstall on DC/OS deletes the file.
-        if context.published.borrow().record.uninstall.is_some() {
-            fault = None;
+pub(crate) struct StateFileWatcher {
+    context: Arc<Context>,
+    store: Arc<Store>,
+    key_path: PathBuf,
+    /// By default the CA encryption key is deleted with the state, whose CAs are then of no use. An open file keeps it.
+    key: Mutex<Option<File>>,
+}
+
+impl StateFileWatcher {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        store: Arc<Store>,
+        options: &Options,
+    ) -> Self {
+        let scheduler = &options.scheduler;
+        let key_path = scheduler
+            .ca_key_file
+            .clone()
+            .unwrap_or_else(|| scheduler.state_dir.join(KEY_FILE));
+        StateFileWatcher {
+            context,
+            store,
+            key_path,
+            key: Mutex::default(),
         }
-        context.findings.send_modify(|findings| {
+    }
+
+    /// Runs for as long as the scheduler does.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            let watcher = Arc::clone(&self);
+            if spawn_blocking(move || watcher.check()).await.is_err() {
+                return;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Updates the fault that `status` shows. It blocks.
+    pub(crate) fn check(&self) {
+        // An uninstall on DC/OS deletes the file.
+        let is_uninstalling = self.context.published.borrow().record.uninstall.is_some();
+        let fault = self.fault().filter(|_| !is_uninstalling);
+        self.context.findings.send_modify(|findings| {
             if let (Some(fault), None) = (&fault, &findings.state_file) {
                 error!("{fault}");
             }
             findings.state_file = fault;
         });
     }
+
+    fn fault(&self) -> Option<Condition> {
+        if self.store.zookeeper().is_some() {
+            return None;
+        }
+        let lost_key = self.follow_key();
+        let (path, descriptor) = self.store.unlinked_file()?;
+        let cause = format!(
+            "The state file {} was deleted or replaced. Only this scheduler's process still has the state, with the CAs",
+            path.display()
+        );
+        let pid = std::process::id();
+        let mut command = lost_key
+            .map(|key| copy_command(key, &self.key_path) + " && ")
+            .unwrap_or_default();
+        // A stopped process leaves the file as a crash would, which the store is made for.
+        command += &format!(
+            "kill -STOP {pid} && {} && kill -KILL {pid} || kill -CONT {pid}",
+            copy_command(descriptor, path)
+        );
+        let remedy = format!(
+            "Do not restart the scheduler yet. On its host and as its user, copy its open files back with `{command}`, and start it again"
+        );
+        Some(
+            Condition::of_service(Code::StateDeleted, cause)
+                .with([Remedy::manual(remedy)]),
+        )
+    }
+
+    /// Keeps the newest key file open. Returns its descriptor if it has been deleted.
+    fn follow_key(&self) -> Option<RawFd> {
+        let mut key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        match File::open(&self.key_path) {
+            Ok(file) => {
+                *key = Some(file);
+                None
+            }
+            Err(_) => key.as_ref().map(File::as_raw_fd),
+        }
+    }
 }
 
-/// It blocks.
-pub(crate) fn check(store: &Store) -> Option<Condition> {
-    let (path, descriptor) = store.unlinked_file()?;
+/// A shell command that copies an open file of this process to a path.
+fn copy_command(descriptor: RawFd, path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let directory = path.parent().unwrap_or(Path::new("/")).display();
-    let (file, pid) = (path.display(), std::process::id());
-    let cause = format!(
-        "The state file {file} was deleted or replaced. Only this scheduler's process still has the state, with the CAs"
-    );
-    // A stopped process leaves the file as a crash would, which the store is made for.
-    let copy_back = format!(
-        "Do not restart the scheduler yet. On its host and as its user, copy the open file back with \
-         `mkdir -p -m 700 {directory} && kill -STOP {pid} && cp /proc/{pid}/fd/{descriptor} {file} && kill -KILL {pid}`, and start it again"
-    );
-    let remedies = [
-        Remedy::manual(copy_back),
-        Remedy::manual(
-            "If the CA encryption key was in that directory too, put your copy back before the start",
-        ),
-    ];
-    Some(Condition::of_service(Code::StateDeleted, cause).with(remedies))
+    let quote = |path: &Path| {
+        shlex::try_quote(&path.to_string_lossy())
+            .unwrap_or_default()
+            .into_owned()
+    };
+    let directory = quote(path.parent().unwrap_or(&path));
+    format!(
+        "mkdir -p -m 700 {directory} && cp /proc/{}/fd/{descriptor} {}",
+        std::process::id(),
+        quote(&path)
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::process::Command;
 
     use super::*;
-    use crate::adapters::store::STORE_FILE;
     use crate::samples;
 
     #[test]
-    fn a_deleted_or_replaced_file_is_a_fault_and_can_be_copied_back() {
+    fn the_advised_command_brings_back_the_state_and_the_key() {
         let root = tempfile::tempdir().unwrap();
-        let directory = root.path().join("state");
-        let store = Store::open(&directory).unwrap();
-        assert_eq!(check(&store), None);
+        let directory = root.path().join("the state");
+        let store = Arc::new(Store::open(&directory).unwrap());
+        fs::write(directory.join(KEY_FILE), "secret").unwrap();
+        let backups =
+            samples::backups(&directory, samples::published(&samples::healthy_model()));
+        let watcher = StateFileWatcher::new(
+            Arc::clone(&backups.context),
+            Arc::clone(&store),
+            &samples::options_in(&directory),
+        );
+        assert_eq!(watcher.fault(), None);
 
         fs::remove_dir_all(&directory).unwrap();
         store.save(&samples::healthy_model().record, 0).unwrap();
-        assert_eq!(check(&store).unwrap().code, Code::StateDeleted);
+        let advice = watcher.fault().unwrap().to_string();
+        let command = &advice[advice.find("mkdir").unwrap()..advice.rfind('`').unwrap()];
+        // The signals would hit this test.
+        let copied = Command::new("sh")
+            .args(["-c", &format!("kill() {{ :; }}; {command}")])
+            .status();
+        assert!(copied.unwrap().success());
 
-        let (_, descriptor) = store.unlinked_file().unwrap();
-        fs::create_dir(&directory).unwrap();
-        fs::copy(
-            format!("/proc/self/fd/{descriptor}"),
-            directory.join(STORE_FILE),
-        )
-        .unwrap();
-        assert!(check(&store).is_some(), "later writes would miss the copy");
+        assert!(
+            watcher.fault().is_some(),
+            "later writes would miss the copy"
+        );
+        assert_eq!(fs::read(directory.join(KEY_FILE)).unwrap(), b"secret");
         assert_eq!(
             Store::open(&directory).unwrap().load().unwrap(),
             store.load().unwrap()

@@ -13,9 +13,10 @@ use crate::controllers::backups::recorder::Recorder;
 use crate::controllers::backups::repository::Repository;
 use crate::controllers::backups::schedule::BackupSchedule;
 use crate::controllers::certificates::{self, Certificates};
+use crate::controllers::context::PROBER_TASK;
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
-use crate::controllers::state_file;
+use crate::controllers::state_file::StateFileWatcher;
 use crate::controllers::workers::Backups;
 use crate::http::ApiState;
 use crate::told::past::Keeper;
@@ -69,9 +70,12 @@ pub(super) fn register_state(
     supervisor.spawn("secrets", &owners.secrets, SecretWatcher::run);
     supervisor.spawn("state-copies", &owners.copies, StateCopies::run);
     supervisor.spawn("event-store", past, Keeper::keep);
-    supervisor.spawn("state-file", api, |api| {
-        state_file::watch(Arc::clone(&api.backups.context), api.store)
-    });
+    let state_file = StateFileWatcher::new(
+        Arc::clone(&api.backups.context),
+        Arc::clone(&api.store),
+        &api.options,
+    );
+    supervisor.spawn("state-file", &Arc::new(state_file), StateFileWatcher::run);
 }
 
 /// What asks the members, and tells the event loop.
@@ -82,7 +86,7 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
         context.published.clone(),
         context.results.clone(),
     );
-    supervisor.spawn("prober", &links, |(client, published, results)| {
+    supervisor.spawn(PROBER_TASK, &links, |(client, published, results)| {
         probing::probe_members_with(client, published, results)
     });
     supervisor.spawn("hash-comparison", &links, |(client, published, results)| {

@@ -30,7 +30,7 @@ use crate::api::{ApiState, conditions};
 use crate::controllers::certificates::Certificates;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::options::target::target;
-use crate::controllers::state_file;
+use crate::controllers::state_file::StateFileWatcher;
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring};
 use crate::http::tests::Service;
@@ -84,9 +84,12 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::StateDeleted, |scheduler| {
         let state = &scheduler.state;
         state.store.delete().unwrap();
-        state.backups.context.findings.send_modify(|findings| {
-            findings.state_file = state_file::check(&state.store)
-        });
+        StateFileWatcher::new(
+            Arc::clone(&state.backups.context),
+            Arc::clone(&state.store),
+            &state.options,
+        )
+        .check();
     }),
     // The event loop's own reasons.
     (Code::SchedulerStalled, |scheduler| {
