@@ -193,7 +193,8 @@ const WORK: [(&str, &str, &str); 20] = [
     ),
     (
         "usage",
-        "for key in $(seq 80); do head -c 750000 /dev/urandom | base64 -w 0 | etcdctl put /large/$key; done",
+        "for key in $(seq 80); do head -c 750000 /dev/urandom | base64 -w 0 | etcdctl put /large/$key; \
+         [ $(etcdctl endpoint status -w json | jq '.[0].Status.dbSize') -lt 85000000 ] || break; done",
         "dcos-etcd status --json | grep 'largest prefix is /large/'",
     ),
     (
