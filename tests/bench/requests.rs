@@ -1,5 +1,5 @@
 //! Clients that make one request after the other, as applications do: what fails is
-//! tried once more at the next member, and then given up. How many are given up?
+//! retried at the other members for one second, and then given up. How many are given up?
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -9,14 +9,18 @@ use anyhow::{Result, ensure};
 use etcd_client::{Client, ConnectOptions};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// What a request may take before it is tried elsewhere. A member that was just stopped
 /// refuses at once; one that loses the lead may say nothing.
 const FIRST_LIMIT: Duration = Duration::from_secs(1);
 
-/// What it may take there. An election takes less than two seconds.
-const AGAIN_LIMIT: Duration = Duration::from_secs(3);
+/// For how long a request is retried after its first failure. etcd drops proposals during a leadership transfer, so a single
+/// retry can fail on any cluster.
+const RETRY_LIMIT: Duration = Duration::from_secs(1);
+
+/// What one retry may take, so that a member that says nothing does not use up all of [`RETRY_LIMIT`].
+const ATTEMPT_LIMIT: Duration = Duration::from_millis(250);
 
 /// Between the end of a request and the next one.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -29,7 +33,7 @@ const ENOUGH: usize = 100;
 pub(crate) struct Asked {
     /// All of them.
     pub(crate) requests: usize,
-    /// Those that had to be tried once more.
+    /// Those that had to be retried.
     pub(crate) again: usize,
     /// Those that failed then, too.
     pub(crate) failed: usize,
@@ -90,63 +94,38 @@ async fn ask_on(urls: Vec<String>, first: usize, over: watch::Receiver<bool>) ->
     let key = format!("requests/{first}");
     let mut asked = Asked::default();
     while !*over.borrow() {
-        let number = asked.requests;
-        let [present, next, ..] = members.as_mut_slice() else {
-            break;
-        };
-        let urls = (present.url.clone(), next.url.clone());
-        let answer = once_more(
-            present.ask_within(FIRST_LIMIT, &key, number),
-            next.ask_within(AGAIN_LIMIT, &key, number),
-        )
-        .await;
-        asked += answer.counted();
-        if let Answer::Failed { first, again } = &answer {
-            eprintln!("request failed: {}: {first}; {}: {again}", urls.0, urls.1);
-        }
-        if answer != Answer::AtOnce {
-            // Whoever did not answer is not asked first again.
-            members.rotate_left(1);
-        }
+        asked += request(&mut members, &key, asked.requests).await;
         tokio::time::sleep(PAUSE).await;
     }
     asked
 }
 
-/// What became of one request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Answer {
-    AtOnce,
-    Again,
-    /// Why, both times.
-    Failed {
-        first: String,
-        again: String,
-    },
-}
-
-impl Answer {
-    fn counted(&self) -> Asked {
-        Asked {
-            requests: 1,
-            again: usize::from(*self != Answer::AtOnce),
-            failed: usize::from(matches!(self, Answer::Failed { .. })),
-        }
-    }
-}
-
-/// One request: what fails or takes too long is asked once more.
-async fn once_more(
-    first: impl Future<Output = Result<(), String>>,
-    again: impl Future<Output = Result<(), String>>,
-) -> Answer {
-    let Err(first) = first.await else {
-        return Answer::AtOnce;
+/// One request with its retries. Whoever does not answer goes to the end of `members`.
+async fn request(members: &mut [Member], key: &str, number: usize) -> Asked {
+    let mut asked = Asked {
+        requests: 1,
+        ..Asked::default()
     };
-    match again.await {
-        Ok(()) => Answer::Again,
-        Err(again) => Answer::Failed { first, again },
+    let (mut limit, mut first_failure) = (FIRST_LIMIT, None);
+    while let Err(error) = members[0].ask_within(limit, key, number).await {
+        asked.again = 1;
+        let failed_at = *first_failure.get_or_insert_with(Instant::now);
+        members.rotate_left(1);
+        tokio::time::sleep(PAUSE).await;
+        let Some(next_limit) = retry_limit(failed_at.elapsed()) else {
+            eprintln!("request failed: {error}");
+            asked.failed = 1;
+            break;
+        };
+        limit = next_limit;
     }
+    asked
+}
+
+/// What the next retry may take, or `None` if the request is given up.
+fn retry_limit(since_first_failure: Duration) -> Option<Duration> {
+    let left = RETRY_LIMIT.checked_sub(since_first_failure)?;
+    Some(left.min(ATTEMPT_LIMIT))
 }
 
 /// A member, and the connection to it while it is good.
@@ -199,19 +178,14 @@ impl Member {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn what_counts_as_failed() {
-        async fn check(first: Option<&str>, again: Option<&str>, expected: &str) {
-            let answer =
-                |why: Option<&str>| why.map_or(Ok(()), |why| Err(why.to_owned()));
-            let (first, again) = (answer(first), answer(again));
-            let answered = once_more(async { first }, async { again }).await;
-            assert_eq!(answered.counted().to_string(), expected);
+    #[test]
+    fn all_retries_end_within_one_second() {
+        for (elapsed_ms, limit_ms) in [(0, Some(250)), (900, Some(100)), (1001, None)] {
+            assert_eq!(
+                retry_limit(Duration::from_millis(elapsed_ms)),
+                limit_ms.map(Duration::from_millis)
+            );
         }
-        check(None, None, "0 of 1 (0 tried again)").await;
-        check(None, Some("late"), "0 of 1 (0 tried again)").await;
-        check(Some("late"), None, "0 of 1 (1 tried again)").await;
-        check(Some("late"), Some("refused"), "1 of 1 (1 tried again)").await;
     }
 
     #[tokio::test]

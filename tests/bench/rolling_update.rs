@@ -4,7 +4,7 @@
 //! By hand: SIGTERM, start with the new flag, healthy, five seconds more, the next one;
 //! the leader last. The plan waits for as long, tries the options beside each member
 //! before, and has Mesos launch each member anew. Beside the writer of `gaps.rs`,
-//! clients make requests of which each may be tried once more (`requests.rs`).
+//! clients make requests of which each may be retried for one second (`requests.rs`).
 
 use std::time::{Duration, Instant};
 
@@ -110,7 +110,7 @@ fn rows_of(updates: &[(Update, Update)]) -> Vec<Row> {
             gaps.ratio() <= 3.0 && updates.iter().all(|(ours, _)| ours.gap < AT_MOST),
         ),
         row(
-            "requests that failed, tried once more elsewhere",
+            "requests that failed although retried for 1 s",
             format!("{requests}; by hand {by_hand}"),
             "none",
             requests.failed == 0,
