@@ -78,6 +78,13 @@ impl ServiceStatus {
         summary.health + &activity.unwrap_or_default() + &why.unwrap_or_default()
     }
 
+    /// Whether the scheduler has seen that a majority of the voters is healthy. A member that it cannot see does not count.
+    #[must_use]
+    pub fn has_quorum(&self) -> bool {
+        let voters = self.voters();
+        self.cluster.state == ClusterState::Formed && voters.healthy >= voters.needed()
+    }
+
     /// How the cluster is, and what is under way.
     pub fn summary(&self) -> Summary {
         let conditions = self.all_conditions();

@@ -1,8 +1,10 @@
 //! The first line of `status`: the verdict, without what the lines below it say.
 
-use etcd_conditions::{Condition, Subject, Verdict};
+use std::slice;
 
-use super::{LEAVING, LONGEST_REASON, SAYS_ALL, Summary};
+use etcd_conditions::{Code, Condition, Subject, Verdict};
+
+use super::{LEAVING, LONGEST_REASON, SAYS_ALL, Summary, shortened};
 use crate::status::{ClusterState, ServiceStatus};
 
 /// The first line of `status`, and what it covers.
@@ -62,6 +64,11 @@ impl ServiceStatus {
             )
         } else if is_down && voters.healthy >= voters.needed() {
             "clients cannot write".to_owned()
+        } else if self.has_quorum()
+            && voters.healthy == voters.all
+            && let Some(fault) = deciding_fault(&conditions, verdict)
+        {
+            format!("{}; {health}", brief(fault))
         } else {
             let mut health = health;
             if let Some(first) = health.get_mut(..1) {
@@ -89,6 +96,28 @@ pub(super) fn is_planned(conditions: &[Condition]) -> bool {
     !conditions.iter().any(Condition::is_fault)
 }
 
+/// The most urgent fault that is enough for the verdict. `degraded` comes last, since it names only a symptom.
+fn deciding_fault(conditions: &[Condition], verdict: Verdict) -> Option<&Condition> {
+    conditions
+        .iter()
+        .filter(|condition| {
+            condition.is_fault() && Verdict::of(slice::from_ref(condition)) == verdict
+        })
+        .min_by_key(|fault| fault.code == Code::Degraded)
+}
+
+/// A fault's name and subject. The lines below the first have its cause.
+fn brief(fault: &Condition) -> String {
+    if fault.code == Code::Degraded {
+        return shortened(&fault.labelled_cause());
+    }
+    let name = fault.code.name().replace('_', " ");
+    match &fault.subject {
+        Subject::Service => name,
+        subject => format!("{name} ({subject})"),
+    }
+}
+
 /// The condition of the service that says more than a count of voters. A long cause stays in the list of faults.
 fn outage(conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|condition| {
@@ -102,7 +131,7 @@ fn outage(conditions: &[Condition]) -> Option<&Condition> {
 
 #[cfg(test)]
 mod tests {
-    use etcd_conditions::{Code, Pod};
+    use etcd_conditions::Pod;
 
     use super::*;
     use crate::status::{Role, Waiting};
@@ -169,6 +198,27 @@ mod tests {
             },
             "Down: the only member that answers has no leader",
         );
+    }
+
+    #[test]
+    fn a_fault_that_the_count_of_voters_hides_is_named() {
+        let symptom = of_pod(Code::Degraded, Verdict::Degraded);
+        let flapping = of_pod(Code::Flapping, Verdict::Degraded);
+        let deleted = Condition::of_service(Code::StateDeleted, "it is gone");
+        for (conditions, start) in [
+            (vec![deleted.clone()], "Needs attention: state deleted"),
+            (
+                vec![deleted, symptom.clone(), flapping],
+                "Degraded: flapping (etcd-0)",
+            ),
+            (vec![symptom], "Degraded: etcd-0: the pod's cause"),
+        ] {
+            let status = status(|status| status.conditions = Some(conditions));
+            assert_eq!(
+                status.first_line().text,
+                format!("{start}; 3 of 3 voters healthy; tolerates 1 failure")
+            );
+        }
     }
 
     #[test]
