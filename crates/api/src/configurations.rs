@@ -268,7 +268,7 @@ impl TargetChange {
 
 /// `PUT /v1/configurations/target`, when it was accepted or would be.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "TargetChange")]
+#[schemars(rename = "TargetChange", transform = crate::openapi::optional(&["replaced", "restart_rounds", "waits_for"]))]
 #[non_exhaustive]
 pub struct ChangePreview {
     /// What every release answers.
