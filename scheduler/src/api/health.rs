@@ -1,4 +1,4 @@
-//! `/v1/health`, the state of the service as one number, and `/v1/livez`, which
+//! `/v1/health`, the state of the service as one number, `/v1/quorum` for simple monitors, and `/v1/livez`, which
 //! says only that the scheduler lives.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use etcd_planner::observed::MesosLink;
 use etcd_planner::plans::{PlanView, Status};
 use etcd_planner::record::Cluster;
 
-use super::{ApiState, answer, conditions};
+use super::{ApiState, answer, conditions, status};
 use crate::state::published::Published;
 
 /// The event loop turns at least every five seconds. After this long it hangs, and only
@@ -44,6 +44,16 @@ pub(crate) async fn health(
     let status =
         StatusCode::from_u16(code.number()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     answer::json(status, &body)
+}
+
+pub(crate) async fn quorum(State(state): State<ApiState>) -> Response {
+    let status = status::whole(&state);
+    let code = if status.has_quorum() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    answer::text(code, status.first_line().text)
 }
 
 pub(crate) async fn livez(State(state): State<ApiState>) -> Response {

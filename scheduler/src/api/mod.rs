@@ -173,6 +173,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .on(Method::Put, "/v1/state/refresh", put(state::refresh))
         .get("/v1/doctor", doctor::show)
         .get("/v1/health", health::health)
+        .get("/v1/quorum", health::quorum)
         .get("/v1/livez", health::livez)
         .get("/v1/status", status::status)
         .get("/v1/diagnostic", diagnostic::show)

@@ -75,6 +75,8 @@ pub static ASKS: &[Ask] = {
         .reads("/v1/doctor", &[gives::<DoctorReport>("200", "The findings.")]),
     api("The state of the service as one number.").with(&[parameter("verbose", Switch, "With reasons.")])
         .reads("/v1/health", &[gives::<Health>("default", "The status is the number.")]),
+    api("Whether the scheduler sees that a majority of the voters is healthy. For monitors that tell only success from failure.")
+        .reads("/v1/quorum", &[says("200", "It does."), says("503", "It does not. The text is the first line of `status`.")]),
     api("Whether the scheduler passes its liveness check. A standby passes only with `?standby=true`.").at(Get, "/v1/livez", Anyone)
         .answers(&[says("200", "It does."), says("503", "It stands by, or its event loop hangs and it needs a restart.")]),
 

@@ -114,6 +114,18 @@ async fn health() {
 }
 
 #[tokio::test]
+async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
+    assert_eq!(healthy().get("/v1/quorum").await.status, 200);
+    assert_eq!(deploying().get("/v1/quorum").await.status, 503);
+
+    let mut model = recovering();
+    assert_eq!(Service::of(&model).get("/v1/quorum").await.status, 200);
+    model.see(PodIndex(2), |observed| observed.probe = None);
+    let answer = Service::of(&model).get("/v1/quorum").await;
+    assert_eq!(answer.status, 503, "{}", answer.body);
+}
+
+#[tokio::test]
 async fn livez_is_open_and_sees_a_loop_that_hangs() {
     let answer = healthy().ask("GET", "/v1/livez", None).await;
     assert_eq!((answer.status, answer.body.as_str()), (200, "ok"));
