@@ -33,7 +33,7 @@ const ENOUGH: usize = 100;
 pub(crate) struct Asked {
     /// All of them.
     pub(crate) requests: usize,
-    /// Those that had to be retried.
+    /// The requests that were retried.
     pub(crate) again: usize,
     /// Those that failed then, too.
     pub(crate) failed: usize,

@@ -81,9 +81,9 @@ pub struct BackupPin {
 pub enum PinReason {
     /// A restore has read it, and the operator may need more of it.
     RestoreSource,
-    /// It was taken before the members got another etcd version.
+    /// The backup was taken before a change of the etcd version.
     BeforeUpgrade,
-    /// It has the keys that a later backup lacks.
+    /// The backup has keys that a later one lacks.
     BeforeKeyLoss,
     /// A reason of a later release.
     #[serde(other)]

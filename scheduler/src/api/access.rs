@@ -56,7 +56,7 @@ pub struct Token {
 #[derive(Debug)]
 struct TokenFile {
     tokens: Arc<CredentialFile<Vec<Token>>>,
-    /// These are rejected although the file has them.
+    /// Revoked tokens, which are rejected even if the token file has them.
     revoked: RevokedSecrets,
 }
 

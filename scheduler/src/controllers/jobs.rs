@@ -85,7 +85,7 @@ impl fmt::Display for JobKind {
 
 /// The handle of a job. Clones refer to the same job, and may go to other tasks and threads.
 ///
-/// Jobs form a tree. Its root stands for whoever has asked, and has no deadline. The default is a root for the
+/// Jobs form a tree. Its root records the initiator, and has no deadline. The default is a root for the
 /// scheduler's own work.
 #[derive(Clone, Debug)]
 pub(crate) struct Job(Arc<JobState>);

@@ -86,7 +86,7 @@ impl Client {
         }
     }
 
-    /// The same client, whose requests the breaker attributes to `initiator`.
+    /// A copy of this client, whose requests the breaker attributes to `initiator`.
     pub(crate) fn on_behalf_of(&self, initiator: Initiator) -> Self {
         Client {
             initiator,

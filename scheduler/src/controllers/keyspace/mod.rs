@@ -33,7 +33,7 @@ pub struct Doing {
 }
 
 impl Doing {
-    /// The same text, for work that belongs to `job`.
+    /// Shares the progress text with work that belongs to `job`.
     pub(crate) fn for_job(&self, job: Job) -> Self {
         Doing {
             text: Arc::clone(&self.text),
