@@ -166,9 +166,14 @@ fn what_would_change(
 /// Only a disk that hangs takes longer.
 const TASKS_END_WITHIN: Duration = Duration::from_secs(1);
 
+/// How long an idle thread of the blocking pool lives. Each holds about 2 MB of the allocator's pages until it ends. Tokio
+/// wakes its threads in turn, so with its default of 10 s, a few polling clients keep all threads of the largest burst alive.
+const IDLE_THREAD_LIFETIME: Duration = Duration::from_millis(100);
+
 fn run(started: Started, refused_identity: &[&str]) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
+        .thread_keep_alive(IDLE_THREAD_LIFETIME)
         .enable_all()
         .build()
         .map_err(|source| StartError::Listen {
