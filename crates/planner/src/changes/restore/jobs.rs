@@ -89,7 +89,7 @@ fn awaits_comparison(draft: &Draft<'_>, pod: PodIndex) -> bool {
     draft.seat(pod).is_being_compared() && report(draft.model, pod).is_none()
 }
 
-/// Whether an upload has begun since the last request, or the member has started and set former data aside.
+/// Whether staging or an upload has begun since the last request, or the member has started and set former data aside.
 fn is_outdated(draft: &Draft<'_>, pod: PodIndex, asked: Timestamp) -> bool {
     let uploads = draft
         .record
@@ -98,6 +98,7 @@ fn is_outdated(draft: &Draft<'_>, pod: PodIndex, asked: Timestamp) -> bool {
         .filter_map(|data| data.upload.as_ref());
     uploads
         .map(|upload| upload.since)
+        .chain(draft.record.staging.as_ref().map(|staging| staging.since))
         .chain(draft.model.seen(pod).answering_since)
         .any(|begun| asked < begun && begun <= draft.now())
 }
