@@ -163,13 +163,16 @@ impl Worker<'_> {
         // Without a limit, the download may be deleted before it ever reaches the disk.
         growing.extend(ContainerLimits::read().memory.map(|_| file.clone()));
         let staging = async {
-            let version =
-                program_check::check_programs(self.spec, &self.directories.sandbox)
-                    .await?;
-            download::download_snapshot(&job.url, &file, |bytes| {
+            let checking = async {
+                Ok(
+                    program_check::check_programs(self.spec, &self.directories.sandbox)
+                        .await?,
+                )
+            };
+            let downloading = download::download_snapshot(&job.url, &file, |bytes| {
                 self.stage.transferred(bytes, job.bytes)
-            })
-            .await?;
+            });
+            let (version, ()) = tokio::try_join!(checking, downloading)?;
             self.stage.set(JobState::Processing);
             restoring::build(&next, version, self.directories, &file).await?;
             tokio::fs::remove_file(&file)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use etcd_admin::program::checksum;
 use etcd_launch::spec::bare_host;
 use etcd_launch::{EtcdVersion, LaunchSpec, Refusal, Sha256};
+use tokio::task::spawn_blocking;
 
 /// After a member has ended, its ports are free within milliseconds. A port that is in
 /// use for longer belongs to another process.
@@ -24,7 +25,14 @@ pub async fn check_programs(
 ) -> Result<Option<EtcdVersion>, Refusal> {
     let directory = sandbox.join(&spec.etcd.directory);
     for (name, expected) in &spec.etcd.checksums {
-        check_program(&directory.join(name), Some(expected))?;
+        let (path, expected) = (directory.join(name), expected.clone());
+        // A checksum takes some tenths of a second, in which the executor supervises etcd or downloads a backup.
+        spawn_blocking(move || check_program(&path, Some(&expected)))
+            .await
+            .map_err(|error| Refusal::ProgramNotExecutable {
+                path: directory.join(name).display().to_string(),
+                why: error.to_string(),
+            })??;
     }
     let etcd = directory.join("etcd");
     check_program(&etcd, None)?;
