@@ -13,6 +13,11 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 const READY_WITHIN: Duration = Duration::from_secs(1800);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 
+/// Another process can take a free port before etcd binds it.
+const PORT_ATTEMPTS: u32 = 3;
+/// How Go words `EADDRINUSE`. etcd binds its ports before it opens its data.
+const PORT_IN_USE: &str = "address already in use";
+
 /// An etcd on loopback ports. It is the only member of its cluster.
 pub(crate) struct LoneEtcd {
     pub(crate) process: EtcdProcess,
@@ -20,10 +25,29 @@ pub(crate) struct LoneEtcd {
 }
 
 impl LoneEtcd {
-    /// Starts etcd on data that is there. The arguments say where it is, and whose.
+    /// Starts etcd on data that is there, and returns it with its newest revision once it has applied its WAL up to
+    /// the index `end`. The arguments say where the data is, and whose.
     ///
-    /// Must be called on the main thread, see [`crate::etcd_process`].
-    pub(crate) fn start(
+    /// Must be awaited on the main thread, see [`crate::etcd_process`].
+    pub(crate) async fn start(
+        programs: &Path,
+        arguments: &[String],
+        sandbox: &Path,
+        end: u64,
+    ) -> Result<(Self, i64), JobError> {
+        let mut attempt = 1;
+        loop {
+            let mut etcd = Self::spawn(programs, arguments.to_vec(), sandbox)?;
+            match etcd.ready(end).await {
+                Err(error) if attempt < PORT_ATTEMPTS && is_port_taken(&error) => {
+                    attempt += 1
+                }
+                ready => return Ok((etcd, ready?)),
+            }
+        }
+    }
+
+    fn spawn(
         programs: &Path,
         mut arguments: Vec<String>,
         sandbox: &Path,
@@ -41,7 +65,7 @@ impl LoneEtcd {
 
     /// Waits until etcd has applied its whole log, which ends at this index or later, and returns the
     /// newest revision. A large log takes its time.
-    pub(crate) async fn ready(&mut self, end: u64) -> Result<i64, JobError> {
+    async fn ready(&mut self, end: u64) -> Result<i64, JobError> {
         let url = format!("{}/metrics", self.url);
         let client = etcd_resolver::http_client().timeout(ANSWERS_WITHIN);
         // It listens on loopback, without TLS. The agent may have a proxy, or no authorities.
@@ -70,6 +94,10 @@ impl LoneEtcd {
     }
 }
 
+fn is_port_taken(error: &JobError) -> bool {
+    matches!(error, JobError::Exited(.., cause) if cause.quote().contains(PORT_IN_USE))
+}
+
 /// The newest revision, if everything is applied. etcd's metrics need no password, whoever its users
 /// are. A request for the status does.
 fn revision_at_end(metrics: &str, end: u64) -> Option<i64> {
@@ -93,6 +121,25 @@ fn revision_at_end(metrics: &str, end: u64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::entry::Entry;
+
+    #[test]
+    fn only_a_taken_port_is_retried() {
+        for (error, is_retried) in [
+            (
+                "listen tcp 127.0.0.1:36857: bind: address already in use",
+                true,
+            ),
+            ("invalid database", false),
+        ] {
+            let line = format!(
+                r#"{{"level":"fatal","msg":"discovery failed","error":"{error}"}}"#
+            );
+            let exit =
+                JobError::Exited("etcd", String::new(), Entry::parse(&line).into());
+            assert_eq!(is_port_taken(&exit), is_retried, "{error}");
+        }
+    }
 
     #[test]
     fn the_whole_log_is_applied() {

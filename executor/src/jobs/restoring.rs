@@ -263,9 +263,9 @@ pub(crate) async fn finish(
     arguments
         .extend(["--heartbeat-interval=10", "--election-timeout=100"].map(str::to_owned));
     let log = etcd_admin::log_end(former)?;
-    let mut etcd = LoneEtcd::start(programs, arguments, sandbox)?;
     let end = log.commit.min(log.index);
-    let revision = etcd.ready(end).await?;
+    let (mut etcd, revision) =
+        LoneEtcd::start(programs, &arguments, sandbox, end).await?;
     etcd.process.terminate();
     let exit = etcd.process.ended().await.exit;
     let contents = read_contents(former.join(volume::DATABASE)).await?;

@@ -120,8 +120,7 @@ async fn verify(request: &VerifyBackup, sandbox: &Path) -> Result<DataSeen, JobE
         return Err(JobError::MissingTool);
     }
 
-    let mut etcd = LoneEtcd::start(&programs, of_member.to_vec(), sandbox)?;
-    let revision = etcd.ready(0).await?;
+    let (mut etcd, revision) = LoneEtcd::start(&programs, &of_member, sandbox, 0).await?;
     let client = MemberClient::connect(&etcd.url, None).await?;
     let content = client.content(request.revision).await;
     if let Err(why) = &content {
