@@ -1,6 +1,6 @@
 //! What an operator should do first. `dcos-etcd status` and the page show it below the headline.
 
-use etcd_conditions::{Code, Condition, Pod, Remedy, advice};
+use etcd_conditions::{Code, Condition, Pod, Remedy, accepted, advice};
 
 use crate::status::{PodStatus, ServiceStatus};
 
@@ -16,7 +16,7 @@ pub struct NextStep {
 impl NextStep {
     fn of(condition: &Condition) -> Self {
         NextStep {
-            advice: advice(&condition.remedies),
+            advice: advice(accepted(&condition.remedies)),
             cause: condition.statement(),
         }
     }
@@ -43,7 +43,7 @@ pub fn most_urgent(conditions: &[Condition]) -> Option<&Condition> {
     };
     let candidates = conditions
         .iter()
-        .filter(|condition| condition.needs_operator());
+        .filter(|condition| condition.has_next_step());
     candidates.min_by_key(|condition| {
         (
             !condition.is_fault(),
@@ -118,10 +118,12 @@ mod tests {
         let mut replace = Remedy::manual("Or replace the pod");
         replace.refused = Some("Resume the plan first".to_owned());
         let condition = Condition::of_service(Code::AgentUnreachable, "")
-            .with([Remedy::manual("Bring back agent b"), replace]);
-        assert_eq!(
-            NextStep::of(&condition).advice,
-            "Bring back agent b. Resume the plan first"
-        );
+            .with([Remedy::manual("Bring back agent b"), replace.clone()]);
+        assert_eq!(NextStep::of(&condition).advice, "Bring back agent b");
+
+        let refused = Condition::of_service(Code::NoQuorum, "").with([replace]);
+        let both = [refused, condition];
+        assert_eq!(most_urgent(&both[..1]), None);
+        assert_eq!(most_urgent(&both), Some(&both[1]));
     }
 }

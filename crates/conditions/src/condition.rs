@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{Candidate, Category, Code, Pod, Remedy, explanation};
+use crate::{Candidate, Category, Code, Pod, Remedy, accepted, explanation};
 
 /// How much a condition matters.
 #[derive(
@@ -226,10 +226,16 @@ impl Condition {
         self.is_current() && self.severity > Severity::Info
     }
 
-    /// Whether its remedies can be the next step.
+    /// Whether it is current and has remedies, even if they would be refused now.
     #[must_use]
     pub fn needs_operator(&self) -> bool {
         self.is_current() && !self.remedies.is_empty()
+    }
+
+    /// Whether an operator can follow its first remedy now, so that it can be the next step.
+    #[must_use]
+    pub fn has_next_step(&self) -> bool {
+        self.is_current() && !accepted(&self.remedies).is_empty()
     }
 
     /// Whether `health` fails while it holds.

@@ -17,4 +17,4 @@ pub use code::{Category, Code, Declaration, Progress};
 pub use condition::{Condition, Severity, Subject, Verdict};
 pub use deadline::Deadline;
 pub use pod::Pod;
-pub use remedy::{Precondition, Remedy, advice, explanation};
+pub use remedy::{Precondition, Remedy, accepted, advice, explanation, refusal};

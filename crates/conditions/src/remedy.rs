@@ -80,6 +80,19 @@ impl Remedy {
     }
 }
 
+/// The remedies before the first that would be refused. Each later one assumes that the earlier ones were tried.
+#[must_use]
+pub fn accepted(remedies: &[Remedy]) -> &[Remedy] {
+    let refused = remedies.iter().position(|remedy| remedy.refused.is_some());
+    &remedies[..refused.unwrap_or(remedies.len())]
+}
+
+/// Why the first remedy that is not [`accepted`] would be refused.
+#[must_use]
+pub fn refusal(remedies: &[Remedy]) -> Option<&str> {
+    remedies.iter().find_map(|remedy| remedy.refused.as_deref())
+}
+
 /// The remedies up to the first that would be refused, and then the reason.
 #[must_use]
 pub fn advice(remedies: &[Remedy]) -> String {

@@ -8,7 +8,7 @@ use etcd_api::ServiceStatus;
 use etcd_api::next_step::most_urgent;
 use etcd_api::status::{ClusterState, MesosState, PlanSummary, PodStatus, Role};
 use etcd_api::summary::Safety;
-use etcd_conditions::{Code, Condition, Subject, Verdict, advice, explanation};
+use etcd_conditions::{Code, Condition, Subject, Verdict, accepted, advice, refusal};
 
 use crate::output::candidates;
 use crate::output::table::{self, Cell};
@@ -34,12 +34,18 @@ pub(crate) fn status(
     let first_line = status.first_line();
     let mut text = format!("{}\n", paint.tone(tone, &one_line(&first_line.text)));
     let mut said = Said {
-        conditions: Vec::from_iter(first_line.condition.clone()),
+        // The list of faults has to show a refusal, which the next step leaves out.
+        conditions: Vec::from_iter(
+            first_line
+                .condition
+                .clone()
+                .filter(|condition| refusal(&condition.remedies).is_none()),
+        ),
         advice: Vec::new(),
         has_outage: false,
     };
     if let Some(next) = most_urgent(&conditions) {
-        let advice = advice(&next.remedies);
+        let advice = advice(accepted(&next.remedies));
         text.push_str(&format!("Next step: {}\n", one_line(&advice)));
         said.advice.push(advice);
         said.has_outage = next.is_fault()
@@ -103,15 +109,22 @@ struct Said {
 }
 
 impl Said {
-    /// The cause, with the condition's advice if that is new.
+    /// The cause, with the condition's advice and the refusal of its next remedy, as far as those are new.
     fn explain(&mut self, condition: &Condition, cause: &str) -> String {
         self.conditions.push(condition.clone());
-        let advice = advice(&condition.remedies);
-        if self.advice.contains(&advice) || self.has_outage && condition.pod().is_some() {
+        if self.has_outage && condition.pod().is_some() {
             return one_line(cause);
         }
-        self.advice.push(advice);
-        one_line(&explanation(cause, &condition.remedies))
+        let remedies = &condition.remedies;
+        let refusal = refusal(remedies).unwrap_or_default().to_owned();
+        let mut text = cause.to_owned();
+        for sentence in [advice(accepted(remedies)), refusal] {
+            if !sentence.is_empty() && !self.advice.contains(&sentence) {
+                text = format!("{}. {sentence}", text.trim_end_matches('.'));
+                self.advice.push(sentence);
+            }
+        }
+        one_line(&text)
     }
 
     /// A line for each condition that is new.

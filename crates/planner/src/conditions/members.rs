@@ -103,20 +103,39 @@ fn changing(model: &Assessment<'_>, pod: PodIndex) -> Condition {
         .with(failing::remedies(model, pod))
 }
 
-/// If there is a fault but no next step, each member that has been failing or starting for long gets one.
+/// If there is a fault but no next step, each member that has been failing or starting for long gets one. So does a
+/// condition whose first remedy would be refused.
 pub(super) fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
-    if conditions.iter().any(Condition::needs_operator)
+    if conditions.iter().any(Condition::has_next_step)
         || Verdict::of(conditions) < Verdict::Attention
     {
         return;
     }
     for condition in conditions {
+        if condition.needs_operator() {
+            condition.remedies.insert(0, instead_of_refused(condition));
+            continue;
+        }
         let (Code::Degraded | Code::MemberChanging, Some(pod)) =
             (condition.code, condition.pod())
         else {
             continue;
         };
         condition.remedies.extend(failing::last_resort(model, pod));
+    }
+}
+
+/// What is left to do about a condition whose first remedy would be refused.
+fn instead_of_refused(condition: &Condition) -> Remedy {
+    let actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
+    let log = actions
+        .filter(|action| matches!(action, Action::ShowLogs { .. }))
+        .cloned()
+        .chain(condition.pod().map(Action::logs))
+        .next();
+    match log {
+        Some(log) => Remedy::command("Look for the cause in", log),
+        None => Remedy::manual("Look for the cause in `events`"),
     }
 }
 

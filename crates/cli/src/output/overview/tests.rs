@@ -126,6 +126,30 @@ fn one_fault_with_a_long_cause() {
 }
 
 #[test]
+fn a_refusal_is_in_the_row_and_never_the_next_step() {
+    let mut service = serving();
+    silence(&mut service, 1, MemberState::Failing);
+    let mut restart = Remedy::manual("Restart the pod");
+    restart.refused = Some("Cannot restart etcd-1: its agent is away".to_owned());
+    for (remedies, next_step) in [
+        (vec![restart.clone()], None),
+        (
+            vec![Remedy::manual("Read the log"), restart],
+            Some("Next step: Read the log"),
+        ),
+    ] {
+        service.conditions =
+            Some(vec![of_pod(Code::Degraded, 1, "hangs").with(remedies)]);
+        let page = screen(&service);
+        assert_eq!(
+            page.lines().find(|line| line.starts_with("Next step")),
+            next_step
+        );
+        assert!(page.contains("hangs. Cannot restart etcd-1"), "{page}");
+    }
+}
+
+#[test]
 fn a_lost_quorum() {
     let mut service = serving();
     silence(&mut service, 1, MemberState::Failing);
