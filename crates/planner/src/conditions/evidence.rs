@@ -159,6 +159,7 @@ fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
     let expected_since = session
         .since
         .max(launch.issued)
+        .max(model.history(pod).unreachable_at.unwrap_or_default())
         .max(model.evidence.host.resumed_at());
     if is_within(model, expected_since, links::REPORT_EXPIRES_AFTER) {
         return Some(not_checked_yet(pod));

@@ -147,7 +147,12 @@ fn unreachable_agent(
     let placement = seat.placement.as_ref()?;
     let host = &placement.hostname;
     let cause = if seat.runs() && model.is_unreachable(pod) {
-        format!("agent {host} is unreachable. Its etcd may still run")
+        let etcd = if model.status(pod).is_serving() {
+            "serves"
+        } else {
+            "may still run"
+        };
+        format!("agent {host} is unreachable. Its etcd {etcd}")
     } else if !seat.runs() && is_unlisted(model, seat) {
         format!("Mesos does not list agent {host}")
     } else {

@@ -5,6 +5,7 @@ use etcd_conditions::{
 };
 use etcd_launch::PodIndex;
 
+use super::failing::ADVISED_AFTER;
 use crate::changes::{pause, rotate_ca, switch_tls, update};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -157,6 +158,7 @@ pub(super) fn with_remedies(
                 Action::CancelUpdate,
             )]
         }
+        Code::BackOff if may_recover_by_itself(model, index) => Vec::new(),
         Code::BackOff | Code::VolumeUnusable => {
             let restart = Action::RestartPod { pod };
             let logs = Action::executor_logs(index);
@@ -222,6 +224,13 @@ pub(super) fn with_remedies(
         _ => Vec::new(),
     };
     condition.with(remedies)
+}
+
+/// A launch after a failure usually repairs it, as after a killed executor. Two ends in a row can still be an accident.
+fn may_recover_by_itself(model: &Assessment<'_>, pod: PodIndex) -> bool {
+    let seat = model.record.seats.get(pod);
+    seat.is_some_and(|seat| seat.failures.in_a_row <= 2)
+        && !model.status(pod).has_failed_for(ADVISED_AFTER, model.clock)
 }
 
 fn is_replaced_in_place(model: &Model, pod: PodIndex) -> bool {

@@ -1,6 +1,6 @@
 //! The next step belongs to the fault that decides the verdict, and uses its most specific cause.
 
-use etcd_api::next_step::slow_disk;
+use etcd_api::next_step::{most_urgent, slow_disk};
 use etcd_conditions::{Code, Pod, Verdict};
 use etcd_launch::Phase;
 use etcd_launch::health::CertificateError;
@@ -120,7 +120,14 @@ fn a_failed_launch_stays_the_cause_until_etcd_starts() {
     });
     let failures = &mut service.seat(ONE).failures;
     (failures.in_a_row, failures.last) = (1, Some("Failed to fetch".into()));
-    service.pass(30, only(ONE, refused));
+    service.pass(10, only(ONE, refused));
+    assert!(service.faults().contains(&Code::BackOff));
+    assert_eq!(
+        most_urgent(&service.conditions),
+        None,
+        "the launch may work"
+    );
+    service.pass(25, only(ONE, refused));
     service.assert_next_step(Code::BackOff, "Failed to fetch");
     service.assert_next_step(Code::BackOff, "--executor");
     service.report(ONE, Phase::EtcdStarted);
@@ -154,4 +161,25 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
     });
     service.assert_next_step(Code::NoQuorum, "`pod restart etcd-1`");
     service.assert_next_step(Code::NoQuorum, "`reseed etcd-0`");
+}
+
+fn set_task_state(service: &mut Service, state: TaskState) {
+    service
+        .model
+        .see(ONE, |seen| seen.task.as_mut().unwrap().state = state);
+}
+
+#[test]
+fn an_executor_gets_time_to_report_after_its_agent_has_returned() {
+    let silent = |sources: &mut Sources| sources.executor = None;
+    let mut service = Service::healthy(3);
+    set_task_state(&mut service, TaskState::Unreachable);
+    service.pass(60, only(ONE, silent));
+    service.assert_next_step(Code::AgentUnreachable, "Its etcd serves");
+
+    set_task_state(&mut service, TaskState::Running);
+    service.pass(3, only(ONE, silent));
+    assert_eq!(service.faults(), []);
+    service.pass(60, only(ONE, silent));
+    service.assert_next_step(Code::ExecutorSilent, "etcd-executor");
 }
