@@ -21,6 +21,7 @@ use etcd_launch::PodIndex;
 use crate::changes::corruption;
 use crate::changes::lifecycle::{advice, candidates};
 use crate::commands::judging::Command;
+use crate::floor::plan_order;
 use crate::health::{alarms, assess, clocks, planned};
 use crate::model::Model;
 use crate::model::adoption::{self, NotAdopted};
@@ -205,13 +206,44 @@ fn without_cluster(model: &Model) -> Option<Condition> {
     Some(Condition::of_service(Code::NoCluster, cause))
 }
 
-/// A paused member is the vote that is easiest to bring back.
-fn with_resume(model: &Model, mut outage: Condition) -> Condition {
+/// A paused member is the vote that is easiest to bring back. While `recovery` is paused, no member comes back by itself.
+fn with_resume(model: &Assessment<'_>, mut outage: Condition) -> Condition {
     let mut seats = model.record.seats.iter();
     let paused = seats.find(|(_, seat)| waiting::paused_by(seat).is_some());
-    if let Some((pod, _)) = paused.filter(|_| outage.code == Code::NoQuorum) {
+    if outage.code != Code::NoQuorum {
+        return outage;
+    }
+    if let Some((pod, _)) = paused {
         outage.remedies =
             vec![Remedy::command("Run", Action::ResumePod { pod: Pod(pod) })];
+        return outage;
+    }
+    let is_away = |pod| members::is_agent_away(model, pod);
+    let held = model.pods().find_map(|pod| {
+        if is_away(pod) {
+            plan_order::obstacle_to_repair(&model.record, pod)
+        } else {
+            plan_order::obstacle_to_launch(&model.record, pod)
+                .filter(|_| !model.runs(pod))
+        }
+    });
+    let Some(WaitingReason::Interrupted { part, .. }) = held else {
+        return outage;
+    };
+    let resume = part.resume_action();
+    if model.pods().any(is_away) {
+        // With a quorum, service.replace_after would replace a member whose host is only late.
+        let text = format!(
+            "Stopped members start only after {resume}. Run that once all agents are back or given up"
+        );
+        outage
+            .remedies
+            .insert(outage.remedies.len().min(1), Remedy::manual(text));
+    } else {
+        outage.remedies.insert(
+            0,
+            Remedy::command("Let the stopped members start with", resume),
+        );
     }
     outage
 }

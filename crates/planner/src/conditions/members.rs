@@ -165,6 +165,12 @@ fn unreachable_agent(
     )
 }
 
+/// Whether Mesos does not reach or list the agent of a pod whose host is not given up.
+pub(super) fn is_agent_away(model: &Assessment<'_>, pod: PodIndex) -> bool {
+    let seat = &model.record.seats[pod];
+    !seat.notes().host_gone && unreachable_agent(model, pod, seat).is_some()
+}
+
 fn is_unlisted(model: &Model, seat: &Seat) -> bool {
     // The list may be older than a new agent.
     let offered = seat

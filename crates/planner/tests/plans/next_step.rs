@@ -5,7 +5,11 @@ use etcd_conditions::{Code, Pod, Verdict};
 use etcd_launch::Phase;
 use etcd_launch::health::CertificateError;
 use etcd_planner::commands::judging::Command;
+use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::health::serving::NobodyIsServed;
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::observed::TaskEnd;
+use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::record::VolumeFault;
 
 use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
@@ -182,4 +186,45 @@ fn an_executor_gets_time_to_report_after_its_agent_has_returned() {
     assert_eq!(service.faults(), []);
     service.pass(60, only(ONE, silent));
     service.assert_next_step(Code::ExecutorSilent, "etcd-executor");
+}
+
+#[test]
+fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
+    let mut service = Service::healthy(3);
+    let pause = Command::TellPlan {
+        verb: PlanVerb::Interrupt,
+        part: PlanPart::plan(PlanName::Recovery),
+    };
+    let (paused, _) = pause.judge(&service.model, "alice".into()).unwrap();
+    service.apply(paused);
+    let end_task = |service: &mut Service, pod| {
+        let task_id = service.seat(pod).launch.as_ref().unwrap().task_id.clone();
+        service.apply(Event::TaskStatus(TaskStatus {
+            task_id,
+            agent_id: None,
+            verdict: TaskVerdict::Over(TaskEnd::Gone),
+            words: "TASK_GONE".into(),
+            report: None,
+        }));
+    };
+    let first_two_remedies = |service: &mut Service| {
+        service.pass(40, |_, sources| {
+            refused(sources);
+            sources.executor = None;
+        });
+        let step = most_urgent(&service.conditions).unwrap();
+        assert_eq!(step.code, Code::NoQuorum);
+        [0, 1].map(|index| step.remedies[index].text.contains("`plan resume recovery`"))
+    };
+
+    end_task(&mut service, PodIndex(0));
+    end_task(&mut service, PodIndex(2));
+    set_task_state(&mut service, TaskState::Unreachable);
+    assert_eq!(
+        first_two_remedies(&mut service),
+        [false, true],
+        "a host is late"
+    );
+    end_task(&mut service, ONE);
+    assert_eq!(first_two_remedies(&mut service), [true, false]);
 }
