@@ -73,7 +73,7 @@ impl PodStatus {
 #[must_use]
 pub fn slow_disk(pod: Pod, host: &str, fsync_ms: u64) -> Condition {
     let cause = format!(
-        "The disk of {pod} was slow in the last minute: a WAL fsync took {fsync_ms} ms, and should take less than 10 ms"
+        "The disk of {pod} was slow in the last minute: a WAL fsync took {fsync_ms} ms on average, and should take less than 10 ms"
     );
     let remedy = format!(
         "Stop other work on the disk of agent {host}, or give members dedicated disks with node.disk_type"

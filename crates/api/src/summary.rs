@@ -276,8 +276,11 @@ impl ServiceStatus {
     }
 
     fn moving_plan(&self) -> Option<&PlanSummary> {
-        let mut plans = self.plans.iter();
-        plans.find(|plan| plan.name != "recovery" && plan.is_moving())
+        let plans = self.plans.iter();
+        // A growth moves both `deploy` and `update`, and the operator has started the update.
+        plans
+            .filter(|plan| plan.name != "recovery" && plan.is_moving())
+            .min_by_key(|plan| plan.name == "deploy")
     }
 
     pub(crate) fn voters(&self) -> Voters {
@@ -550,7 +553,7 @@ pub(crate) mod tests {
                 status.pods.iter_mut().for_each(|pod| pod.healthy = false);
                 service_waits(status, "users_are_on", "etcd rejects the scheduler");
             },
-            "Etcd rejects the scheduler",
+            "etcd rejects the scheduler",
         );
         check(
             |status| {

@@ -252,7 +252,10 @@ impl Condition {
             Subject::Pod(pod) => format!("Pod {pod}: {}", self.cause),
             _ => {
                 let mut text = self.labelled_cause();
-                if let Some(first) = text.get_mut(..1) {
+                // etcd and its pods have no capital letter.
+                if !text.starts_with("etcd")
+                    && let Some(first) = text.get_mut(..1)
+                {
                     first.make_ascii_uppercase();
                 }
                 text

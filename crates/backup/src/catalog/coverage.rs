@@ -110,8 +110,9 @@ pub(super) fn describe_gap(timeline: &Timeline<'_>, range: &Range) -> Option<Str
         "Revisions {} to {}, from {} to {}, cannot be recovered: {cause}",
         cost.first,
         cost.last,
-        utc(cost.from_ms),
-        utc(cost.until_ms)
+        // A segment is seen later than its writes were made, so it can end after the next one begins.
+        utc(cost.from_ms.min(cost.until_ms)),
+        utc(cost.from_ms.max(cost.until_ms))
     ))
 }
 

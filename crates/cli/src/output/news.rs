@@ -55,10 +55,11 @@ fn is_number(word: &str) -> bool {
     !word.is_empty() && word.bytes().all(|letter| letter.is_ascii_digit())
 }
 
-/// The plan with only the reasons of parts that wait for an operator or have failed.
+/// The plan with only the reasons of parts that wait for an operator or a suitable offer, or have failed.
 pub(crate) fn without_routine_reasons(mut plan: PlanInfo) -> PlanInfo {
     let filter = |status: &str, reason: &mut Option<String>| {
-        reason.take_if(|_| !matches!(status, "WAITING" | "ERROR" | "DELAYED"));
+        reason
+            .take_if(|_| !matches!(status, "WAITING" | "ERROR" | "DELAYED" | "PREPARED"));
     };
     for step in plan.phases.iter_mut().flat_map(|phase| &mut phase.steps) {
         filter(&step.status, &mut step.waiting);

@@ -65,8 +65,12 @@ pub(crate) fn status(
 
     // The rows and the first line show the progress of the others.
     let is_shown = |plan: &&PlanSummary| {
-        let is_elsewhere =
-            plan.name == "recovery" || first_line.plan.as_ref() == Some(&plan.name);
+        let is_growth = plan.name == "deploy"
+            && plan.status != "WAITING"
+            && first_line.plan.as_deref() == Some("update");
+        let is_elsewhere = plan.name == "recovery"
+            || is_growth
+            || first_line.plan.as_ref() == Some(&plan.name);
         verbose || plan.status == "ERROR" || plan.has_work() && !is_elsewhere
     };
     text.push_str(&plans(status.plans.iter().filter(is_shown), paint));

@@ -532,7 +532,7 @@ pub enum CommandRefusal {
     #[error("Cannot cancel the replacement of {0}: {1}")]
     CancelReplace(PodIndex, #[source] CancelRefusal),
     /// A member that cannot be paused.
-    #[error("Cannot pause {0}: {1}")]
+    #[error("Cannot pause {0}: {1}{hint}", hint = shutdown_hint(.1))]
     Pause(PodIndex, #[source] PauseRefusal),
     /// A member that cannot be restarted.
     #[error("Cannot restart {0}: {1}")]
@@ -567,4 +567,14 @@ pub enum CommandRefusal {
         .0.0
     )]
     OtherTarget(TargetId),
+}
+
+/// Whoever pauses a second member may want to stop them all.
+fn shutdown_hint(refusal: &PauseRefusal) -> &'static str {
+    match refusal {
+        PauseRefusal::WouldLoseQuorum(_) => {
+            ". To stop all members, see operations/shut-down.md in the manual"
+        }
+        PauseRefusal::NotFormed | PauseRefusal::Leaving => "",
+    }
 }

@@ -31,7 +31,7 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
 
     let cancel = format!(
         "To undo the last change, run {}, or set the changed options back with `update start`. After a change of \
-         binaries, go back to the previous package version or etcd.uri instead",
+         binaries, go back to the previous package version, etcd.uri or scheduler.etcd_dir instead",
         Action::CancelUpdate
     );
     let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);

@@ -67,6 +67,10 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<Str
     if model.availability(pod) == Availability::ServesExecutor {
         return Some("its executor sees it serve".to_owned());
     }
+    // A new member logs errors until its peers know it. If it gets stuck, it has another symptom.
+    if model.status(pod).symptom() == Some(Symptom::Recovering(Operation::Join)) {
+        return None;
+    }
     // What etcd logged before the fault is not its cause.
     let (reported_at, report) = links::report(model, pod)?;
     let since = model.history(pod).unavailable_since;

@@ -207,6 +207,7 @@ impl fmt::Display for Symptom {
             Symptom::NoReads => "does not confirm reads",
             Symptom::Corrupt => "has corrupt data",
             Symptom::WrongIdentity => "answers with the IDs of another member",
+            Symptom::Recovering(Operation::Join) => "is joining after a failure",
             Symptom::Recovering(operation) => {
                 return write!(formatter, "has failed, and {operation}");
             }

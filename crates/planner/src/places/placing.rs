@@ -324,9 +324,10 @@ pub fn impossible(model: &Model) -> Option<String> {
     let wanted = usize::from(target.members);
     (room < wanted).then(|| {
         let members = if room == 1 { "member" } else { "members" };
+        let noun = if agents.len() == 1 { "agent" } else { "agents" };
         format!(
             "{wanted} members are wanted, and {} allows {room} {members} on the {} \
-             agents of this cluster",
+             {noun} of this cluster",
             if target.placement.constraints().is_empty() {
                 "one member per agent".to_owned()
             } else {

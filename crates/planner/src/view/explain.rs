@@ -211,7 +211,10 @@ fn not_healthy(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
         ),
         Some(Err(silent)) => Cause::Silent(silent.why.clone()),
         Some(Ok(answer)) if answer.is_learner && answer.leader.is_some() => {
-            cause!("the member is a learner")
+            return waits!(
+                NotHealthy,
+                "the member is joining, and still answers as a learner"
+            );
         }
         Some(Ok(answer)) => {
             let symptom = member_status::symptom_of_answer(draft.model, index, answer);

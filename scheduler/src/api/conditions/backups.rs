@@ -97,6 +97,10 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
             Warning::Unrestorable { .. } => {
                 Condition::of_service(Code::BackupsFail, warning.to_string())
             }
+            // Its text ends with the command.
+            Warning::RequestsSuspended(_) => {
+                Condition::of_service(Code::BackupsFail, warning.to_string())
+            }
             _ if warning.is_failure() => {
                 Condition::of_service(Code::BackupsFail, warning.to_string())
                     .with([new_backup.clone()])

@@ -93,7 +93,7 @@ pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
         ));
     }
     if target.user == "root" {
-        let cause = "etcd runs as root. Another user replaces every member";
+        let cause = "etcd runs as root. Changing `service.user` replaces the members, one at a time";
         conditions.push(risk(
             Code::RunsAsRoot,
             cause,

@@ -34,7 +34,10 @@ pub(crate) async fn of(
             .any(|member| member.pod == pod && member.is_replaced)
     };
     let retired = addresses(published, replaced);
-    if !retired.is_empty() {
+    let retires_all = changes
+        .iter()
+        .any(|change| change.option == "etcd.client_port");
+    if !retired.is_empty() && !retires_all {
         impact.push(format!(
             "These addresses may go away: {retired}. {UPDATE_LISTS}"
         ));

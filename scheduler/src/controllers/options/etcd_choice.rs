@@ -226,11 +226,22 @@ fn refusals(
     let value = |version: Option<EtcdVersion>| {
         version.map_or(Value::Unset, |version| Value::Text(version.to_string()))
     };
+    let directory = options
+        .scheduler
+        .etcd_dir
+        .as_ref()
+        .filter(|_| options.etcd.version.is_none());
     let refusals = reasons.into_iter().map(|reason| Refusal {
         option: "etcd.version",
         from: present.map(|present| value(present.version)),
         to: value(wanted.version),
-        reason,
+        reason: match directory {
+            Some(directory) => format!(
+                "{reason}. This etcd is from scheduler.etcd_dir, {}",
+                directory.display()
+            ),
+            None => reason,
+        },
     });
     refusals.chain(judge_options(wanted, options)).collect()
 }
@@ -293,7 +304,7 @@ mod tests {
             "Field: 'etcd.version'; Value: '\"3.5.1\"'; Message: 'etcd 3.5.1 can lose or \
              corrupt data: etcd#13766, a member that crashes under load can come back \
              with other data than its peers and serve it. Use etcd 3.5.5 or \
-             later'; Fatal: false",
+             later. This etcd is from scheduler.etcd_dir, /opt/etcd'; Fatal: false",
         );
         check(Some("3.5.4"), 3, false, "taken");
         check(Some("3.5.4"), 1, false, "etcd#14370");
@@ -349,6 +360,12 @@ mod tests {
             Some("3.6.14"),
             "Field: 'etcd.version'; Transition: '\"3.4.23\"' => '\"3.6.14\"'; Message: 'etcd upgrades \
              one minor version at a time",
+        );
+        check(
+            &old,
+            "3.4.23",
+            Some("3.6.14"),
+            "from scheduler.etcd_dir, /opt/etcd",
         );
         check(&old, "3.4.23", None, "Set etcd.version");
         let new = ["3.5.30"; 3];

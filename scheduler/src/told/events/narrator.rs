@@ -7,6 +7,7 @@ use etcd_api::tls::LATE_DAYS;
 use etcd_conditions::Code;
 use etcd_launch::{MemberId, Phase, PodIndex};
 use etcd_planner::alarms::megabytes;
+use etcd_planner::observed::TaskState;
 use etcd_planner::observed::{MesosLink, TaskSeen};
 use etcd_planner::quorum;
 use etcd_planner::record::{
@@ -497,7 +498,10 @@ impl PodChange<'_> {
         let what = What::TaskStatus {
             task_id: seen.task_id.0.clone(),
             state: state.to_owned(),
-            reported,
+            // The executor's last report is from before its agent was lost.
+            reported: reported.filter(|_| {
+                !matches!(seen.state, TaskState::Unreachable | TaskState::Unknown)
+            }),
         };
         Some(self.event(what).because(why))
     }

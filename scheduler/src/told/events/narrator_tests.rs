@@ -238,7 +238,7 @@ fn tasks() {
         ),
         &[
             "etcd-1: TASK_UNREACHABLE because REASON_SLAVE_REMOVED",
-            "etcd-1 has a fault (agent_unreachable, warning) because agent agent-1.example is unreachable. Its etcd may still run",
+            "etcd-1 has a fault (agent_unreachable, warning) because agent agent-1.example is unreachable. Its etcd serves",
         ],
     );
     // Mesos repeats itself, with other reasons.
