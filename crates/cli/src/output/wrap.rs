@@ -43,7 +43,7 @@ fn hanging_indent(line: &str, columns: usize) -> usize {
 fn rows(line: &str, columns: usize) -> Vec<String> {
     let indent = hanging_indent(line, columns);
     let (mut rows, mut row) = (Vec::new(), String::new());
-    for word in words(line, columns.saturating_sub(indent)) {
+    for word in words(line) {
         let width = measure_text_width(word.trim_end());
         if width > 0 && measure_text_width(&row) + width > columns {
             rows.extend(Some(row.trim_end().to_owned()).filter(|row| !row.is_empty()));
@@ -55,16 +55,16 @@ fn rows(line: &str, columns: usize) -> Vec<String> {
     rows
 }
 
-/// A command in backticks counts as one word if it fits, so that nobody copies half of it.
-fn words(line: &str, longest: usize) -> impl Iterator<Item = &str> {
-    let mut is_quoted = false;
-    let spans = line.split_inclusive(move |letter| {
-        is_quoted ^= letter == '`';
-        letter == ' ' && !is_quoted
-    });
-    spans.flat_map(move |span| {
-        let is_too_long = measure_text_width(span.trim_end()) > longest;
-        span.split_inclusive(move |letter| is_too_long && letter == ' ')
+/// A command in backticks counts as one word, so that nobody copies half of it. One that is wider than the terminal gets a
+/// row of its own, which the terminal continues without a line break.
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    // A backtick without a partner begins no command.
+    let mut paired = line.matches('`').count() / 2 * 2;
+    line.split_inclusive(move |letter| {
+        if letter == '`' {
+            paired = paired.saturating_sub(1);
+        }
+        letter == ' ' && paired.is_multiple_of(2)
     })
 }
 
@@ -89,6 +89,7 @@ mod tests {
 
     #[test]
     fn every_word_stays_whole_at_any_width() {
+        const COMMAND: &str = "`a quoted  command that is long`";
         let text = "\x1b[31mSERIOUS\x1b[0m  größer als `a quoted  command that is long` http://10.0.0.1:2379 and `unbalanced to the end";
         for columns in 0..120 {
             let wrapped = wrap(text, columns, "");
@@ -99,9 +100,11 @@ mod tests {
             assert!(
                 wrapped
                     .lines()
+                    .filter(|row| row.trim() != COMMAND)
                     .all(|row| measure_text_width(row) <= columns.max(20)),
                 "{wrapped}"
             );
+            assert!(wrapped.contains(COMMAND), "{wrapped}");
         }
     }
 }
