@@ -23,7 +23,7 @@ pub(super) async fn show(
     let now = clock::now().0;
     let content = html! {
         h1 { "Backups" }
-        (button(scope, "back-up", "", "Back up now"))
+        @if !state.published().healthy.is_empty() { (button(scope, "back-up", "", "Back up now")) }
         @match state.backups.monitor.overview().await {
             Ok(overview) => (table(&overview, scope, now)),
             Err(why) => p.trouble { (why) },
@@ -95,7 +95,8 @@ fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
                 h2 { (backup.id) }
                 p {
                     span class={ "mark " (tone) } { (word) } " "
-                    (since(backup.begun_at_ms, now)) " ago, " (bytes(backup.database_bytes))
+                    (since(backup.begun_at_ms, now)) " ago, "
+                    @if backup.database_bytes < 1 << 20 { "under 1 MB" } @else { (bytes(backup.database_bytes)) }
                     @if let Some(keys) = backup.content.as_ref().and_then(|it| it.keys) { ", " (keys) @if keys == 1 { " key" } @else { " keys" } }
                     ", by " (backup.by)
                 }

@@ -11,7 +11,7 @@ use maud::{Markup, html};
 
 use super::actions::button;
 use super::quantities::{bytes, moment};
-use super::remedies::cause_only;
+use super::remedies::unlisted_reason;
 use crate::api::agents::agents;
 use crate::state::published::Published;
 
@@ -150,13 +150,19 @@ pub(super) fn certificate_days(published: &Published, pod: &PodStatus) -> Option
 
 fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Markup {
     let (tone, _) = health_of(pod);
+    let why = pod.waiting.as_ref().and_then(|waiting| {
+        unlisted_reason(
+            &published.conditions,
+            &pod.name,
+            waiting.condition_code(),
+            &waiting.text,
+        )
+    });
     html! {
         article class={ "member " (tone) } {
             h4 { a href={ "pod?name=" (pod.name) } { (pod.name) } }
             p { (role(pod)) " " (health(pod)) }
-            @if let Some(waiting) = &pod.waiting {
-                p.why { (cause_only(&published.conditions, &pod.name, waiting.condition_code(), &waiting.text)) }
-            }
+            @if let Some(why) = why { p.why { (why) } }
             dl {
                 @if let Some(version) = &pod.etcd_version { dt { "etcd" } dd { (version) } }
                 @if let Some(size) = pod.db_size_bytes {

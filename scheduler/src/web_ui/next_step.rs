@@ -2,12 +2,13 @@
 
 use etcd_api::asks::{CommandId, Given};
 use etcd_api::routes::Who;
-use etcd_conditions::{Action, Candidate, Code, Condition, PlanCommand, Subject};
+use etcd_conditions::{
+    Action, Candidate, Code, Condition, PlanCommand, Subject, accepted,
+};
 use etcd_planner::overrides::PlanName;
 use maud::{Markup, html};
 
 use super::actions::button;
-use super::quantities::with_code;
 use super::remedies::Remedies;
 
 /// If these plans continue, they shut out clients or delete a volume.
@@ -22,17 +23,14 @@ pub(super) fn is_headline(condition: &Condition) -> bool {
     condition.code == Code::NoQuorum && condition.subject == Subject::Service
 }
 
+/// The accepted remedies of a condition. Its cause is in the headline or in the list of conditions.
 pub(super) fn shown(condition: &Condition, advice: &mut Remedies, scope: Who) -> Markup {
-    let remedies = condition
-        .remedies
-        .iter()
-        .take_while(|remedy| remedy.refused.is_none());
-    let actions = remedies.flat_map(|remedy| &remedy.actions);
+    let remedies = accepted(&condition.remedies);
+    let actions = remedies.iter().flat_map(|remedy| &remedy.actions);
     html! {
         div #next-step.next {
             div {
-                p.advice { strong { "Next step: " } (advice.render(condition).unwrap_or_default()) }
-                @if !is_headline(condition) { p.faint { (with_code(&condition.statement())) } }
+                p.advice { strong { "Next step: " } (advice.render(remedies).unwrap_or_default()) }
                 (candidates(&condition.candidates))
             }
             @for way in actions.filter_map(|action| way_to(action, scope)) { (way) }

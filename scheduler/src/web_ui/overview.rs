@@ -11,7 +11,7 @@ use etcd_api::next_step::most_urgent;
 use etcd_api::routes::Who;
 use etcd_api::summary::{Safety, Summary, notice_text};
 use etcd_api::{Event, ServiceStatus};
-use etcd_conditions::{Condition, Severity, Subject, Verdict};
+use etcd_conditions::{Code, Condition, Severity, Subject, Verdict};
 use maud::{Markup, html};
 
 use super::actions::button;
@@ -38,12 +38,17 @@ pub(super) async fn show(
     let status = status::whole(&state);
     let mut summary = status.summary();
     let mut conditions = status.all_conditions().into_owned();
-    if let Some(outage) = conditions
+    let first_line = status.first_line();
+    let outage = conditions
         .iter()
-        .find(|condition| next_step::is_headline(condition))
-    {
-        summary.health = outage.statement();
+        .find(|condition| next_step::is_headline(condition));
+    let in_headline = outage.cloned().or(first_line.condition);
+    if let Some(condition) = &in_headline {
+        summary.health = condition.statement();
+    } else if !first_line.reason.is_empty() {
+        summary.health = capitalized(first_line.reason);
     }
+    summary.activity = first_line.activity;
     // The faults are under "Now".
     conditions.retain(|condition| !condition.is_current());
     let report = DoctorReport::of(conditions, doctor::CLI);
@@ -56,14 +61,14 @@ pub(super) async fn show(
         (hangs(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
-            (under_way(&summary, &status, &events, &mut remedies))
+            (under_way(&summary, in_headline.as_ref(), &status, &events, &mut remedies))
         }
         section aria-labelledby="members" {
             h2 #members { "Members" }
             (members::all(&published, &status, scope))
             div.actions {
-                (button(scope, "back-up", "", "Back up"))
                 @if members::can_stop_members(&status) {
+                    (button(scope, "back-up", "", "Back up"))
                     (button(scope, "defragment", "", "Defragment all"))
                     (button(scope, "start", "rolling-restart", "Restart all"))
                 }
@@ -91,6 +96,16 @@ pub(super) async fn show(
         seen_ms: Some(status.at_ms),
     };
     frame.around(&asked, &content)
+}
+
+/// etcd and its pods keep their small letter.
+fn capitalized(mut text: String) -> String {
+    if !text.starts_with("etcd")
+        && let Some(first) = text.get_mut(..1)
+    {
+        first.make_ascii_uppercase();
+    }
+    text
 }
 
 /// The sentence on top, and what to do about it.
@@ -158,19 +173,20 @@ fn hangs(published: &Published) -> Markup {
 /// What the scheduler does, and what is waited for since when.
 fn under_way(
     summary: &Summary,
+    in_headline: Option<&Condition>,
     status: &ServiceStatus,
     events: &[Arc<Event>],
     remedies: &mut Remedies,
 ) -> Markup {
-    let (faults, waits) = status.faults_and_waits();
+    let conditions = distinct_conditions(status);
     let warnings = status.notices();
     html! {
         @if let Some(activity) = &summary.activity { p.activity { (activity) } }
-        @if faults.is_empty() && waits.is_empty() && summary.activity.is_none() {
+        @if conditions.is_empty() && summary.activity.is_none() {
             p { "Nothing is in progress, and nothing waits." }
         }
         ul.waiting {
-            @for condition in faults.iter().chain(&waits) { (list_item(condition, status, events, remedies)) }
+            @for condition in &conditions { (list_item(condition, Some(condition) == in_headline, status, events, remedies)) }
         }
         @if !warnings.is_empty() {
             details open {
@@ -185,6 +201,51 @@ fn under_way(
     }
 }
 
+/// The faults and then the waits, without those whose cause another one has.
+fn distinct_conditions(status: &ServiceStatus) -> Vec<Condition> {
+    let (faults, waits) = status.faults_and_waits();
+    let mut all = [faults, waits].concat();
+    // The next step may be about a slow start, which is neither.
+    if let Some(next) = most_urgent(&status.all_conditions())
+        && !all.contains(next)
+    {
+        all.push(next.clone());
+    }
+    let has_probe_error = |condition: &Condition| {
+        let name = condition.subject.to_string();
+        status
+            .pods
+            .iter()
+            .any(|pod| pod.name == name && pod.probe_error.is_some())
+    };
+    let repeats = |condition: &Condition, other: &Condition| match condition.code {
+        // The fault of a member that answers says the same. For a silent one, only the wait has the probe's error.
+        Code::NotHealthy => {
+            other.is_fault()
+                && other.code != condition.code
+                && other.subject == condition.subject
+                && !has_probe_error(condition)
+        }
+        // Each pod that a paused plan holds has the plan's reason.
+        Code::Interrupted => {
+            condition.pod().is_some()
+                && other.pod().is_none()
+                && other.cause == condition.cause
+        }
+        // The plan has the reason of the pod on which it has failed.
+        Code::UpdateFailed => {
+            condition.pod().is_none()
+                && other.pod().is_some()
+                && other.code == condition.code
+        }
+        _ => false,
+    };
+    let distinct = all
+        .iter()
+        .filter(|condition| !all.iter().any(|other| repeats(condition, other)));
+    distinct.cloned().collect()
+}
+
 fn severity(condition: &Condition) -> Markup {
     let tone = match condition.severity {
         Severity::Info => return html! {},
@@ -196,13 +257,15 @@ fn severity(condition: &Condition) -> Markup {
 
 fn list_item(
     condition: &Condition,
+    is_in_headline: bool,
     status: &ServiceStatus,
     events: &[Arc<Event>],
     remedies: &mut Remedies,
 ) -> Markup {
     let now_ms = status.at_ms;
-    let cause = if next_step::is_headline(condition) {
-        "no quorum"
+    let name = condition.code.name().replace('_', " ");
+    let cause = if is_in_headline {
+        &name
     } else {
         condition.cause.trim_end_matches('.')
     };
@@ -217,7 +280,7 @@ fn list_item(
                 (condition.subject) ": "
             }
             (with_code(cause))
-            @if let Some(advice) = remedies.render(condition) { ". " (advice) }
+            @if let Some(advice) = remedies.render(&condition.remedies) { ". " (advice) }
             @if let Some(at) = events::waits_since(events, pod.as_deref(), condition.code.name()) {
                 span.faint { " since " (moment(at, now_ms)) " (" (since(at, now_ms)) ")" }
             }

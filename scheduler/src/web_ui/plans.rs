@@ -1,12 +1,15 @@
 //! Plans with their phases and steps.
 
 use etcd_api::routes::Who;
+use etcd_conditions::{Code, Subject};
+use etcd_planner::WaitingReason;
+use etcd_planner::overrides::PlanName;
 use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
 use maud::{Markup, html};
 
 use super::actions::button;
 use super::quantities::with_code;
-use super::remedies::cause_only;
+use super::remedies::unlisted_reason;
 use crate::state::published::Published;
 
 /// Those that have something to do, and below them the others in short.
@@ -37,16 +40,37 @@ fn reason(plan: &PlanView) -> Markup {
     }
 }
 
+fn unlisted(
+    published: &Published,
+    subject: impl Into<Subject>,
+    reason: Option<&WaitingReason>,
+) -> Option<Markup> {
+    let (subject, reason) = (subject.into().to_string(), reason?);
+    unlisted_reason(
+        &published.conditions,
+        &subject,
+        reason.condition_code(),
+        &reason.to_string(),
+    )
+}
+
 fn one(published: &Published, plan: &PlanView, scope: Who) -> Markup {
     let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
+    let subject = Subject::Plan(plan.name.to_owned());
+    let is_failure_listed = plan.name == PlanName::Update.as_str()
+        && published
+            .conditions
+            .iter()
+            .any(|condition| condition.code == Code::UpdateFailed);
     let label = format!("Plan {}", plan.name);
     html! {
         section.plan aria-label=(label) {
             h3 { (plan.name) " " span.faint { (done) " of " (all) " " (unit) " complete" } }
             progress max=(all) value=(done) aria-label=(label) {}
-            (reason(plan))
-            @for error in &plan.errors { p.trouble { (error) } }
-            @for phase in &plan.phases { (phase_of(published, phase)) }
+            @if let Some(reason) = unlisted(published, subject.clone(), plan.waiting.as_ref()) { span.faint { (reason) } }
+            @if is_failure_listed { p.trouble { "The update has failed." } }
+            @else { @for error in &plan.errors { p.trouble { (error) } } }
+            @for phase in &plan.phases { (phase_of(published, &subject, phase)) }
             @match waits_for_operator(plan) {
                 true => (button(scope, "continue", plan.name, "Continue")),
                 false => (button(scope, "interrupt", plan.name, "Pause")),
@@ -65,11 +89,11 @@ fn waits_for_operator(plan: &PlanView) -> bool {
         || plan.waiting.iter().chain(phases).next().is_some()
 }
 
-fn phase_of(published: &Published, phase: &PhaseView) -> Markup {
+fn phase_of(published: &Published, plan: &Subject, phase: &PhaseView) -> Markup {
     html! {
         div.phase {
             @if phase.steps.len() > 1 { h4 { (phase.name) } }
-            @if let Some(reason) = &phase.waiting { p { (with_code(&reason.to_string())) } }
+            @if let Some(reason) = unlisted(published, plan.clone(), phase.waiting.as_ref()) { p { (reason) } }
             ol.steps { @for step in &phase.steps { (step_of(published, step)) } }
         }
     }
@@ -83,9 +107,7 @@ fn step_of(published: &Published, step: &StepView) -> Markup {
         li {
             @if is_blocked { span.mark.bad { "blocked" } } @else { (mark(step.status)) }
             " " (step.pod)
-            @if let Some(reason) = &step.waiting {
-                ": " (cause_only(&published.conditions, &step.pod.to_string(), reason.condition_code(), &reason.to_string()))
-            }
+            @if let Some(reason) = unlisted(published, step.pod, step.waiting.as_ref()) { ": " (reason) }
         }
     }
 }

@@ -16,9 +16,9 @@ pub(super) struct Remedies {
 
 impl Remedies {
     /// As [`etcd_conditions::advice`], without what was rendered before. `None` if nothing is left.
-    pub(super) fn render(&mut self, condition: &Condition) -> Option<Markup> {
+    pub(super) fn render(&mut self, remedies: &[Remedy]) -> Option<Markup> {
         let mut sentences = Vec::new();
-        for remedy in &condition.remedies {
+        for remedy in remedies {
             if let Some(refusal) = &remedy.refused {
                 sentences.extend(
                     self.shown
@@ -51,15 +51,17 @@ fn with_command_lines(remedy: &Remedy) -> Markup {
     })
 }
 
-/// A pod's waiting reason, without its advice if the list of conditions has that.
-pub(super) fn cause_only(
+/// A waiting reason of a pod or plan, unless the list of conditions shows it.
+pub(super) fn unlisted_reason(
     conditions: &[Condition],
-    pod: &str,
+    subject: &str,
     code: Code,
     reason: &str,
-) -> Markup {
-    let listed = conditions
-        .iter()
-        .find(|condition| condition.code == code && condition.subject.to_string() == pod);
-    with_code(listed.map_or(reason, |condition| &condition.cause))
+) -> Option<Markup> {
+    let is_listed = conditions.iter().any(|condition| {
+        condition.code == code
+            && condition.is_current()
+            && condition.subject.to_string() == subject
+    });
+    (!is_listed).then(|| with_code(reason))
 }

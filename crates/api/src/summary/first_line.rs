@@ -13,6 +13,10 @@ use crate::status::{ClusterState, ServiceStatus};
 pub struct FirstLine {
     /// The verdict and its reason. For a healthy service, [`ServiceStatus::headline`].
     pub text: String,
+    /// The reason alone. Empty for a healthy service.
+    pub reason: String,
+    /// What is in progress, without the causes that it waits for.
+    pub activity: Option<String>,
     /// The condition whose whole cause is in the text.
     pub condition: Option<Condition>,
     /// The plan whose progress is in the text.
@@ -34,8 +38,19 @@ impl ServiceStatus {
         let plan = self
             .moving_plan()
             .filter(|_| activity.is_some() && replaced.is_none());
+        // The summary's text for a replacement has causes, which belong to the rows.
+        let activity = activity.map(|activity| match replaced {
+            Some((pod, _)) => {
+                let name = pod.name.trim_end_matches(LEAVING);
+                let step = self.replacement_step(name);
+                format!("{name} is being replaced (step {step} of 4)")
+            }
+            None => activity,
+        });
         let mut line = FirstLine {
             text: String::new(),
+            reason: String::new(),
+            activity,
             condition: None,
             plan: plan.map(|plan| plan.name.clone()),
         };
@@ -76,17 +91,11 @@ impl ServiceStatus {
             }
             health
         };
-        line.text = format!("{word}: {reason}");
-
-        if let Some(activity) = activity {
-            // The summary's text for a replacement has causes, which belong to the rows.
-            let activity = replaced.map_or(activity, |(pod, _)| {
-                let name = pod.name.trim_end_matches(LEAVING);
-                let step = self.replacement_step(name);
-                format!("{name} is being replaced (step {step} of 4)")
-            });
-            line.text = format!("{}. {activity}", line.text);
-        }
+        line.text = match &line.activity {
+            Some(activity) => format!("{word}: {reason}. {activity}"),
+            None => format!("{word}: {reason}"),
+        };
+        line.reason = reason;
         line
     }
 }

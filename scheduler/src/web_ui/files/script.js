@@ -59,10 +59,12 @@ async function follow(main) {
   const seen = document.getElementById('seen');
   let heard = Date.now();
   let tag = '';
+  let title = document.title;
 
   const tell = () => {
     lost.hidden = Date.now() - heard < lostAfter;
     document.body.classList.toggle('lost', !lost.hidden);
+    document.title = lost.hidden ? title : 'The scheduler does not answer';
     const text = `The scheduler has not answered since ${clock(heard)}. What follows is from then.`;
     if (!lost.hidden && lost.textContent !== text) lost.textContent = text;
   };
@@ -75,7 +77,7 @@ async function follow(main) {
     if (answer.ok) {
       const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
       update(main, page.querySelector('main'));
-      document.title = page.title;
+      title = page.title;
       tag = answer.headers.get('ETag');
     }
     heard = Date.now();

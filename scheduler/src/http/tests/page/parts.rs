@@ -42,12 +42,44 @@ async fn without_a_quorum_nothing_is_in_sync_or_offered_to_stop() {
     }
     let with_quorum = writer(&healthy()).get("/page/").await.body;
     let without = writer(&Service::of(&model)).get("/page/").await.body;
-    for part in ["in sync", "Restart all", ">Drain<"] {
+    for part in ["in sync", "Restart all", ">Drain<", ">Back up<"] {
         assert!(
             with_quorum.contains(part) && !without.contains(part),
             "{part}: {without}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_cause_is_shown_once() {
+    let mut model = samples::healthy_model();
+    model.see(PodIndex(1), |seen| {
+        seen.task.as_mut().unwrap().state = TaskState::Unreachable;
+        seen.probe.as_mut().unwrap().answer = Err("no answer".into());
+    });
+    let page = overview_after_a_pass(&model).await;
+    assert!(page.contains("Next step"), "{page}");
+    assert_eq!(page.matches("is unreachable").count(), 1, "{page}");
+}
+
+async fn overview_after_a_pass(model: &etcd_planner::Model) -> String {
+    let turn = etcd_planner::Turn {
+        now: samples::NOW,
+        entropy: Default::default(),
+        identify_founders: crate::simulation::world::identify,
+    };
+    let decision = etcd_planner::plan(model, &turn);
+    let published = Published::of(
+        model,
+        decision.waiting,
+        decision.service_waiting,
+        samples::NOW,
+    );
+    let page = writer(&Service::showing(published))
+        .get("/page/")
+        .await
+        .body;
+    between(&page, "<body", "</body>").to_owned()
 }
 
 #[tokio::test]
@@ -63,23 +95,7 @@ async fn an_outage_has_one_count_of_voters_and_each_remedy_once() {
         let answer = seen.probe.as_mut().unwrap().answer.as_mut().unwrap();
         (answer.leader, answer.linearizable) = (None, false);
     });
-    let turn = etcd_planner::Turn {
-        now: samples::NOW,
-        entropy: Default::default(),
-        identify_founders: crate::simulation::world::identify,
-    };
-    let decision = etcd_planner::plan(&model, &turn);
-    let published = Published::of(
-        &model,
-        decision.waiting,
-        decision.service_waiting,
-        samples::NOW,
-    );
-    let page = writer(&Service::showing(published))
-        .get("/page/")
-        .await
-        .body;
-    let page = between(&page, "<body", "</body>");
+    let page = overview_after_a_pass(&model).await;
     assert!(page.contains("No quorum: 1 of 3 voters are up"), "{page}");
     assert_eq!(page.matches(" of 3 voters").count(), 1, "{page}");
     assert_eq!(page.matches("Bring back 1 of").count(), 1, "{page}");
