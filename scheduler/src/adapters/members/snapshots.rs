@@ -54,8 +54,28 @@ fn are_left(published: &Published, donors: Donors) -> bool {
     donors == Donors::Left && published.healthy.is_empty()
 }
 
+/// How many members serve their executors, but do not answer the scheduler. If all followers do, the cluster would survive
+/// a leader that fails under a snapshot.
+fn serves_out_of_reach(published: &Published) -> usize {
+    let voters = published.record.seats.iter().filter(|(_, seat)| {
+        matches!(
+            seat.membership,
+            Membership::Founder(_) | Membership::Voter(_)
+        )
+    });
+    voters
+        .filter(|(pod, _)| {
+            matches!(
+                published.serving.get(pod),
+                Some(Serving::Seen(Witness::Executor))
+            )
+        })
+        .count()
+}
+
 /// Members that can provide a snapshot, best first: healthy followers, the most
-/// up-to-date one first. The leader is asked only if it is the only voter.
+/// up-to-date one first. The leader is asked only if it is the only voter, or [the only one within
+/// reach](serves_out_of_reach).
 fn sources(published: &Published, donors: Donors) -> Vec<Source> {
     let Cluster::Formed(cluster) = &published.record.cluster else {
         return Vec::new();
@@ -68,7 +88,9 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
         };
         Some(enrolled.member_id)
     });
-    let leader_is_alone = voters.count() == 1;
+    let voters = voters.count();
+    let leader_is_alone =
+        voters == 1 || voters >= 3 && serves_out_of_reach(published) + 1 == voters;
     let applied = |pod: PodIndex| {
         let answer = published.probes.get(&pod)?.answer.as_ref().ok()?;
         Some((answer.member_id, answer.raft_applied_index))
@@ -333,10 +355,17 @@ mod tests {
         check(&published, &["etcd-0", "etcd-1"]);
         published.healthy.remove(&PodIndex(0));
         check(&published, &["etcd-1"]);
-        // The leader of three is spared, whatever the others are.
+        // The leader of three is spared, unless both others are known to serve.
         published.healthy.remove(&PodIndex(1));
-        check(&published, &[]);
+        for follower in [PodIndex(0), PodIndex(1)] {
+            check(&published, &[]);
+            published
+                .serving
+                .insert(follower, Serving::Seen(Witness::Executor));
+        }
+        check(&published, &["etcd-2"]);
         published.record.seats.remove(PodIndex(0));
+        check(&published, &[]);
         published.record.seats.remove(PodIndex(1));
         check(&published, &["etcd-2"]);
         published.probes.clear();
