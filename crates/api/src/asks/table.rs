@@ -332,10 +332,10 @@ pub static ASKS: &[Ask] = {
             parameter("cluster-id", Text, "The cluster of that dry run."),
             option("unchanged-since", "REVISION", "Leave alone the keys that have changed after this revision, which \
                 a dry run prints.").of(Count).local().excludes("revision"),
-            AT, AT_REVISION, DRY_RUN, YES])
+            AT, AT_REVISION, DRY_RUN, YES, WAIT])
         .answers(&[KEY_LINES, gives::<PartialRestore>("202", "Without `dry_run`: the restore that has begun."),
             NO_BACKUP, refuses("409", "Another restore is in progress, or this is another cluster."),
-            NO_STORE]),
+            NO_STORE]).follows("restore"),
     ask("migrate", "Replace this service's data with a copy of another etcd cluster's.\n\n\
             Keys, revisions, leases, users and roles of etcd 3.3 and later are copied, and compared afterwards. The \
             source is not changed. Exit code 1 if its members differ or cannot be read, or if it took a write \

@@ -136,15 +136,17 @@ pub(crate) async fn restore(
         output,
     )
     .await?;
-    output.data(&told, |_| {
-        let hint = if given.is_set(arg::WAIT) {
-            ""
-        } else {
-            " See the progress with `plan watch restore`."
-        };
-        format!("The members are being restored from backup {id}.{hint}")
-    })?;
-    if given.is_set(arg::WAIT) {
+    let begun = format!("The members are being restored from backup {id}.");
+    let waits = given.is_set(arg::WAIT);
+    if waits && !output.json {
+        // A pipe such as `| tail` would show stdout after the result.
+        eprintln!("{begun}");
+    } else {
+        output.data(&told, |_| {
+            format!("{begun} See the progress with `plan watch restore`.")
+        })?;
+    }
+    if waits {
         wait::until_complete(client, &waiting).await?;
         let status: ServiceStatus = client.read(&status_request()).await?;
         for unsaved in status
@@ -153,6 +155,9 @@ pub(crate) async fn restore(
             .filter(|condition| condition.code == etcd_conditions::Code::UnsavedData)
         {
             eprintln!("warning: {unsaved}");
+        }
+        if !output.json {
+            output.prose(&format!("The cluster was restored from backup {id}."))?;
         }
     }
     Ok(())
