@@ -42,13 +42,21 @@ pub struct BackupOverview {
     /// The backups that retention must not delete yet. Absent if there are none, and before 1.6.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pins: Vec<BackupPin>,
+    /// The IDs of the backups that `backup delete` refuses now, since they are being restored or verified. Absent if there are
+    /// none, and before 1.6.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub in_use: Vec<String>,
 }
 
 impl BackupOverview {
     /// Adds the pins to a list.
     #[must_use]
     pub fn new(list: BackupList, pins: Vec<BackupPin>) -> Self {
-        BackupOverview { list, pins }
+        BackupOverview {
+            list,
+            pins,
+            in_use: Vec::new(),
+        }
     }
 }
 

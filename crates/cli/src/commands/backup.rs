@@ -93,7 +93,15 @@ pub(crate) async fn delete(
         let backup: Backup = client
             .read(&Request::get(&path(given.required(arg::ID))))
             .await?;
-        let pins = pins_of(client, &backup.id).await;
+        let overview = overview(client).await;
+        if overview.in_use.contains(&backup.id) {
+            let why = format!(
+                "backup {} is being restored or verified, and would not be deleted",
+                backup.id
+            );
+            return Err(Failure::NotDone(why));
+        }
+        let pins = pins_of(&overview, &backup.id);
         return output.data(&backup, |backup| {
             let cost = backup
                 .deletion_cost
@@ -111,7 +119,7 @@ pub(crate) async fn delete(
         let backup: Backup = client
             .read(&Request::get(&path(given.required(arg::ID))))
             .await?;
-        let mut reasons = pins_of(client, &backup.id).await;
+        let mut reasons = pins_of(&overview(client).await, &backup.id);
         if let Some(cost) = backup.deletion_cost {
             reasons += &format!("These will no longer be restorable: {cost}.");
         }
@@ -128,12 +136,15 @@ pub(crate) async fn delete(
     })
 }
 
-/// One line for each pin of a backup. A store that cannot be listed must not prevent a deletion, which may be its repair.
-async fn pins_of(client: &Client, id: &str) -> String {
-    let overview: Result<BackupOverview, _> =
-        client.read(&Request::get(&["v1", "backups"])).await;
-    let pins = overview.unwrap_or_default().pins;
-    let pins = pins.iter().filter(|pin| pin.backup == id);
+/// A store that cannot be listed must not prevent a deletion, which may be its repair.
+async fn overview(client: &Client) -> BackupOverview {
+    let overview = client.read(&Request::get(&["v1", "backups"])).await;
+    overview.unwrap_or_default()
+}
+
+/// One line for each pin of a backup.
+fn pins_of(overview: &BackupOverview, id: &str) -> String {
+    let pins = overview.pins.iter().filter(|pin| pin.backup == id);
     pins.map(|pin| pin.describe(utc::text) + "\n").collect()
 }
 

@@ -94,7 +94,7 @@ impl InUse {
         self.is_any_needed || self.restored.contains(id)
     }
 
-    fn contains(&self, id: &str) -> bool {
+    pub(crate) fn contains(&self, id: &str) -> bool {
         self.is_restored(id) || self.verified.as_deref() == Some(id)
     }
 }

@@ -90,6 +90,7 @@ impl Monitor {
         let later_at_ms = later.take(2).collect();
         let retention = self.repository.dry_run(config.keep);
         let pins = self.repository.pins().listed(&catalog);
+        let in_use = self.retention.in_use();
         let mut sandbox_notes = self.repository.left_behind_notes("");
         sandbox_notes.extend(self.repository.restart_cost());
         let list = move |catalog: &Catalog| {
@@ -113,7 +114,10 @@ impl Monitor {
                     .collect(),
                 backups,
             };
-            BackupOverview::new(list, pins)
+            let mut overview = BackupOverview::new(list, pins);
+            let ids = overview.list.backups.iter().map(|backup| backup.id.clone());
+            overview.in_use = ids.filter(|id| in_use.contains(id)).collect();
+            overview
         };
         self.repository.query(list).await
     }

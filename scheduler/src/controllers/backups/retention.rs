@@ -37,7 +37,7 @@ impl Retention {
         }
     }
 
-    fn in_use(&self) -> InUse {
+    pub(crate) fn in_use(&self) -> InUse {
         InUse {
             verified: self.verifier.being_verified(),
             ..self.repository.in_use()
