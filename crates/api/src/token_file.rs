@@ -9,12 +9,16 @@ pub fn best_token(text: &str) -> Option<&str> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let word = line.split_whitespace().next()?;
-        match word.split_once(':') {
-            Some(("read", token)) => reads = reads.or(Some(token)),
-            Some(("operate", token)) => operates = operates.or(Some(token)),
-            Some(("write", token)) => return Some(token),
-            _ => return Some(word),
+        // The scheduler accepts a space after the scope.
+        let (scope, rest) = match line.split_once(':') {
+            Some((scope @ ("read" | "operate" | "write"), rest)) => (scope, rest),
+            _ => ("write", line),
+        };
+        let token = rest.split_whitespace().next();
+        match scope {
+            "read" => reads = reads.or(token),
+            "operate" => operates = operates.or(token),
+            _ => return token,
         }
     }
     operates.or(reads)
@@ -32,6 +36,7 @@ mod tests {
         }
         check("abc\n", Some("abc"));
         check("# who\n\nread:r bob\nwrite:w alice\n", Some("w"));
+        check("write: w alice\n", Some("w"));
         check("read:r bob\n", Some("r"));
         check("read:r\nbare\n", Some("bare"));
         check("read:r\noperate:o\n", Some("o"));

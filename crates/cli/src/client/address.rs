@@ -230,12 +230,18 @@ fn token_in(file: &Path) -> Result<String, Failure> {
         let file = file.display();
         Failure::Usage(format!("cannot read the token file {file}: {error}"))
     })?;
-    best_token(&text).map(str::to_owned).ok_or_else(|| {
-        Failure::Usage(format!(
-            "the token file {} contains no token",
-            file.display()
-        ))
-    })
+    let file = file.display();
+    let token = best_token(&text).ok_or_else(|| {
+        Failure::Usage(format!("the token file {file} contains no token"))
+    })?;
+    // The scheduler has only ASCII tokens. Word processors add quotes and invisible characters.
+    match token.chars().find(|letter| !letter.is_ascii_graphic()) {
+        Some(letter) => Err(Failure::Usage(format!(
+            "the token in {file} has the character U+{:04X}. Delete it",
+            u32::from(letter)
+        ))),
+        None => Ok(token.to_owned()),
+    }
 }
 
 #[cfg(test)]

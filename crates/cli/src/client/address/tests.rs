@@ -172,3 +172,17 @@ fn a_token_is_never_printed() {
     let address = found("dcos-etcd health --url h --token s3cret", "").unwrap();
     assert!(!format!("{address:?}").contains("s3cret"));
 }
+
+#[test]
+fn a_character_that_no_token_has_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("token");
+    for (text, character) in [
+        ("write:abc\u{200b}", "U+200B"),
+        ("\u{201c}abc\u{201d}", "U+201C"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        let failure = token_in(&file).unwrap_err().to_string();
+        assert!(failure.contains(character), "{failure}");
+    }
+}
