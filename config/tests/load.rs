@@ -170,9 +170,13 @@ fn a_constraint_may_be_json_or_text_with_json() {
 fn single_values_are_refused_with_what_is_allowed() {
     let from = "(options file options.json)";
     let counts = "allowed: 1, 3, 5, 7 or 9";
-    for count in [
-        "0", "2", "-3", "11", "3.5", "\"two\"", "null", "[3]", "true",
-    ] {
+    check(
+        r#"{"node": {"count": 0}}"#,
+        &format!(
+            "node.count = 0 is refused {from}; {counts}. To stop all members, see operations/shut-down.md in the manual"
+        ),
+    );
+    for count in ["2", "-3", "11", "3.5", "\"two\"", "null", "[3]", "true"] {
         check(
             &format!(r#"{{"node": {{"count": {count}}}}}"#),
             &format!("node.count = {count} is refused {from}; {counts}"),

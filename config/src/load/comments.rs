@@ -1,6 +1,7 @@
 //! Options files may have comments and trailing commas.
 
 use super::duplicate_warnings;
+use super::json_text::BrokenJson;
 use crate::text_file;
 
 const NOT_FOR_DCOS: &str = "note: the options file has comments or trailing commas. They are ignored here, \
@@ -23,6 +24,25 @@ pub(super) fn strip(text: &str) -> String {
         bytes[line_end] = b'\n';
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// A cron pattern such as `0 */2 * * *` ends a block comment, and the parser then stops at the number.
+pub(super) fn explain_early_end(text: &str, error: BrokenJson) -> BrokenJson {
+    let line = text
+        .lines()
+        .nth(error.line.saturating_sub(1))
+        .unwrap_or_default();
+    let before: String = line.chars().take(error.column.saturating_sub(1)).collect();
+    let is_at_number =
+        line[before.len()..].starts_with(|letter: char| letter.is_ascii_digit());
+    if !before.ends_with("*/") || !is_at_number {
+        return error;
+    }
+    BrokenJson {
+        column: error.column - 2,
+        reason: "the comment ends at this `*/`. Use `//` for this line".to_owned(),
+        ..error
+    }
 }
 
 /// The lines for stderr about an options file that was accepted.

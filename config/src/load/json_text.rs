@@ -5,6 +5,7 @@
 
 use serde_json::Value as Json;
 
+use super::invisible::INVISIBLE;
 use super::layers::text_of;
 use super::suggest::nearest_word;
 
@@ -24,8 +25,6 @@ const COMMENTS: [&str; 3] = ["//", "/*", "#"];
 /// Of word processors, and of other languages.
 const OTHER_QUOTES: &str =
     "'`\u{2018}\u{2019}\u{201a}\u{201c}\u{201d}\u{201e}\u{ab}\u{bb}";
-/// Invisible characters that do not count as spaces.
-const INVISIBLE: &str = "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
 
 /// Parses JSON.
 ///

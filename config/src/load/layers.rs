@@ -10,6 +10,7 @@ use serde_json::{Value as Json, json};
 
 use super::errors::{LoadError, Origin, did_you_mean};
 use super::given_twice::{count_entries, given_twice};
+use super::invisible;
 use super::limits::{MAX_QUOTED_CHARS, abbreviate};
 use super::suggest::{in_unit, nearest_option, nearest_word};
 use super::{
@@ -117,7 +118,7 @@ pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), Lo
         origin: origin.clone(),
         reason: why.to_string(),
     })?;
-    let text = super::comments::strip(&text);
+    let (original, text) = (&text, super::comments::strip(&text));
     match json_text::parse(&text) {
         Ok(json) if count_keys(&json).max(count_entries(&text)) > KEY_LIMIT => {
             Err(too_large(format!("{KEY_LIMIT} keys")))
@@ -128,7 +129,7 @@ pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), Lo
                 Origin::File(path) => path.display().to_string(),
                 origin => origin.to_string(),
             },
-            why,
+            why: super::comments::explain_early_end(original, why),
         }),
     }
 }
@@ -189,7 +190,10 @@ impl Reading {
                 self.errors.push(LoadError::Unknown {
                     option: abbreviate(&section, MAX_QUOTED_CHARS),
                     origin,
-                    suggestion: nested.or(of_etcd).or(meant),
+                    suggestion: invisible::hint(&section)
+                        .or(nested)
+                        .or(of_etcd)
+                        .or(meant),
                 });
             } else if let Json::Object(options) = options {
                 for (key, value) in options {
@@ -244,7 +248,8 @@ impl Reading {
             let near = || Some(did_you_mean(&spell_like(&origin, nearest_option(name)?)));
             return self.errors.push(LoadError::Unknown {
                 option: abbreviate(name, MAX_QUOTED_CHARS),
-                suggestion: of_etcd::meant(name, json)
+                suggestion: invisible::hint(name)
+                    .or_else(|| of_etcd::meant(name, json))
                     .or_else(|| of_backup_tools(name))
                     .or_else(near),
                 origin,
@@ -264,7 +269,14 @@ impl Reading {
         let hint = match in_unit(&row.kind, json) {
             _ if read(Spelling::Text).is_some() => ", without quotes".to_owned(),
             Some(number) => format!("; did you mean {number}?"),
-            None => String::new(),
+            None if name == "node.count" && text_of(json).as_deref() == Some("0") => {
+                ". To stop all members, see operations/shut-down.md in the manual"
+                    .to_owned()
+            }
+            None => {
+                let hint = json.as_str().and_then(invisible::hint);
+                hint.map(|hint| format!("; {hint}")).unwrap_or_default()
+            }
         };
         let allowed = || format!("allowed: {}{hint}", row.kind.allowed());
         self.errors.push(LoadError::Refused {

@@ -8,6 +8,7 @@ mod comments;
 mod environment_limit;
 mod errors;
 mod given_twice;
+mod invisible;
 pub mod json_text;
 pub(crate) mod layers;
 mod limits;

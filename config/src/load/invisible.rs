@@ -1,0 +1,57 @@
+//! Names the characters that make a wrong name or value look right.
+
+/// Invisible characters that do not count as spaces.
+pub(super) const INVISIBLE: &str =
+    "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
+
+/// Advice for a text that has an invisible character, or a space at one of its ends.
+pub(super) fn hint(text: &str) -> Option<String> {
+    let is_invisible = |letter: &char| {
+        INVISIBLE.contains(*letter) || letter.is_whitespace() && !letter.is_ascii()
+    };
+    if let Some(letter) = text.chars().find(is_invisible) {
+        return Some(format!(
+            "delete the invisible character U+{:04X}",
+            u32::from(letter)
+        ));
+    }
+    let end = if text.starts_with(' ') {
+        "start"
+    } else if text.ends_with(' ') {
+        "end"
+    } else {
+        return None;
+    };
+    Some(format!("delete the space at its {end}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::GivenOptions;
+    use crate::load::Origin;
+
+    #[test]
+    fn the_mistake_that_nobody_sees_is_named() {
+        for (file, expected) in [
+            (
+                r#"{"backup": {"store": "s3://b/f "}}"#,
+                "the space at its end",
+            ),
+            (
+                r#"{"backup": {"store ": "s3://b/f"}}"#,
+                "the space at its end",
+            ),
+            ("{\"etcd\u{200b}\": {\"quota\": 100}}", "U+200B"),
+            ("{\"etcd\": {\"quo\u{200b}ta\": 100}}", "U+200B"),
+            (r#"{"node": {"count": 0}}"#, "operations/shut-down.md"),
+            (
+                r#"{/* "schedule": "0 */2 * * *" */ "node": {}}"#,
+                "the comment ends at this `*/`",
+            ),
+        ] {
+            let error =
+                GivenOptions::parse(file.as_bytes(), &Origin::Request).unwrap_err();
+            assert!(error.to_string().contains(expected), "{file}: {error}");
+        }
+    }
+}
