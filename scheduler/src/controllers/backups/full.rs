@@ -3,6 +3,7 @@
 pub(crate) mod importing;
 mod replaced_data;
 mod taking;
+mod upload_format;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,7 +20,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::FullBackups;
+use super::{FullBackups, upload_format};
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::spawn_parser;
@@ -72,6 +72,9 @@ const BUSY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 impl Source {
     /// Reads on until the length of the snapshot is known.
     async fn open(mut upload: Upload, is_plain_copy: bool) -> Result<Self, NoBackup> {
+        upload.data = upload_format::decompress_zstd(upload.data)
+            .await
+            .map_err(broken)?;
         let (mut unpacker, mut first) = (Some(Unpacker::default()), Vec::new());
         while let Some(packed) = &mut unpacker
             && packed.length().is_none()
@@ -89,6 +92,11 @@ impl Source {
             return Err(broken("it is empty"));
         }
         let database = pages::database_length(&first);
+        if database.is_none()
+            && let Some(mistake) = upload_format::describe_mistake(&first)
+        {
+            return Err(broken(format!("it is not an etcd snapshot: {mistake}")));
+        }
         let told = unpacker.as_ref().and_then(Unpacker::length);
         let with_sum = database.map(|length| length + SUM_LENGTH as u64);
         let length = match (is_plain_copy, database) {
@@ -403,10 +411,12 @@ mod tests {
             backups.import(upload(data, length), "alice", false).await
         };
         let length = snapshot.len() as u64;
+        let compressed = zstd::bulk::compress(&snapshot, 0).unwrap();
         let forms = [
             (&snapshot, Some(length)),
             (&snapshot, None),
             (&archive, None),
+            (&compressed, Some(compressed.len() as u64)),
         ];
         for (data, length) in forms {
             let backup = import(data, length).await.unwrap();
@@ -425,7 +435,21 @@ mod tests {
             assert!(import(data, length).await.is_err(), "{length:?}");
         }
         assert!(import(&archive[..archive.len() / 2], None).await.is_err());
-        assert_eq!(backups.list().await.unwrap().backups.len(), 3);
+        assert!(
+            import(&compressed[..compressed.len() / 2], None)
+                .await
+                .is_err()
+        );
+        for (saved, what) in [
+            (&br#"{"code":"unauthorized"}"#[..], "it is JSON"),
+            (b"Unauthorized\n", "it is text"),
+            (b"\n<!DOCTYPE html>", "HTML"),
+            (b"\xff\xfe\x00\x00", "UTF-16"),
+        ] {
+            let why = import(saved, Some(saved.len() as u64)).await.unwrap_err();
+            assert!(why.to_string().contains(what), "{why}");
+        }
+        assert_eq!(backups.list().await.unwrap().backups.len(), 4);
     }
 
     /// Such a file is easily torn or cut, so it is taken only if somebody says what it is.

@@ -1,0 +1,117 @@
+//! What an upload is, if it is neither a snapshot nor an archive: `db.zst` from the API, or something that was saved by mistake.
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use zstd::stream::raw::{Decoder, Operation};
+
+type Pieces = BoxStream<'static, Result<Bytes, String>>;
+
+/// RFC 8878, 3.1.1.
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// A few bytes of input can yield megabytes, so the output comes in pieces of this size.
+const OUTPUT_BYTES: usize = 128 << 10;
+
+/// Decompresses data that begins with a zstd frame, and passes on any other. The snapshot's checksum reveals a cut frame.
+pub(super) async fn decompress_zstd(mut data: Pieces) -> Result<Pieces, String> {
+    let mut head = Vec::new();
+    while head.len() < ZSTD_MAGIC.len() {
+        let Some(piece) = data.try_next().await? else {
+            return Ok(stream::iter([Ok(head.into())]).boxed());
+        };
+        head.extend_from_slice(&piece);
+    }
+    if !head.starts_with(&ZSTD_MAGIC) {
+        return Ok(stream::iter([Ok(head.into())]).chain(data).boxed());
+    }
+    let reader = ZstdReader {
+        decoder: Decoder::new().map_err(|error| error.to_string())?,
+        input: head.into(),
+        rest: data,
+    };
+    let pieces = stream::try_unfold(reader, async |mut reader| {
+        Ok(reader.next().await?.map(|piece| (piece, reader)))
+    });
+    Ok(pieces.boxed())
+}
+
+struct ZstdReader {
+    decoder: Decoder<'static>,
+    input: Bytes,
+    rest: Pieces,
+}
+
+impl ZstdReader {
+    async fn next(&mut self) -> Result<Option<Bytes>, String> {
+        let mut output = vec![0; OUTPUT_BYTES];
+        loop {
+            let status = self
+                .decoder
+                .run_on_buffers(&self.input, &mut output)
+                .map_err(|error| format!("its zstd compression is damaged: {error}"))?;
+            self.input = self.input.slice(status.bytes_read..);
+            if status.bytes_written > 0 {
+                output.truncate(status.bytes_written);
+                return Ok(Some(output.into()));
+            }
+            if self.input.is_empty() {
+                match self.rest.try_next().await? {
+                    Some(piece) => self.input = piece,
+                    None => return Ok(None),
+                }
+            }
+        }
+    }
+}
+
+/// What a file with this beginning is, if that shows how it has come to be mistaken for a snapshot.
+pub(super) fn describe_mistake(head: &[u8]) -> Option<&'static str> {
+    let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
+    Some(match head.trim_ascii_start() {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+            "it is UTF-16 text, as PowerShell's `>` writes it. Download the snapshot again without a redirection"
+        }
+        [b'<', ..] => {
+            "it is an HTML or XML page, perhaps an error or a login page of the server that it came from"
+        }
+        [b'{', ..] => {
+            "it is JSON, perhaps an error of the server that it came from. `curl -f` saves no error"
+        }
+        text if !text.is_empty() && text.iter().all(is_text) => {
+            "it is text, perhaps an error of the server that it came from. `curl -f` saves no error"
+        }
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn read(data: &[u8], piece_bytes: usize) -> Result<Vec<Bytes>, String> {
+        let pieces: Vec<_> = data
+            .chunks(piece_bytes)
+            .map(|piece| Ok(Bytes::copy_from_slice(piece)))
+            .collect();
+        decompress_zstd(stream::iter(pieces).boxed())
+            .await?
+            .try_collect()
+            .await
+    }
+
+    #[tokio::test]
+    async fn zstd_is_decompressed_in_small_pieces_and_other_data_is_unchanged() {
+        let data = vec![7; 3 * OUTPUT_BYTES + 5];
+        let compressed = zstd::bulk::compress(&data, 0).unwrap();
+        for piece_bytes in [1, 3, 1 << 20] {
+            let pieces = read(&compressed, piece_bytes).await.unwrap();
+            assert!(pieces.iter().all(|piece| piece.len() <= OUTPUT_BYTES));
+            assert!(pieces.concat() == data);
+            for plain in [&b""[..], b"ab", b"a snapshot"] {
+                assert_eq!(read(plain, piece_bytes).await.unwrap().concat(), plain);
+            }
+        }
+        let damaged = [&ZSTD_MAGIC[..], &[0xff; 30]].concat();
+        assert!(read(&damaged, 7).await.unwrap_err().contains("damaged"));
+    }
+}
