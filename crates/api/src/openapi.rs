@@ -234,6 +234,8 @@ fn contents(bodies: &[Content], generator: &mut SchemaGenerator) -> Value {
     }
     let content = |(media_type, alternatives): (&str, Vec<Value>)| {
         let schema = match alternatives.as_slice() {
+            // Some validators refuse the boolean form of the schema that allows anything.
+            [Value::Bool(true)] => json!({}),
             [only] => only.clone(),
             all => json!({"anyOf": all}),
         };

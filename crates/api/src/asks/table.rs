@@ -255,6 +255,7 @@ pub static ASKS: &[Ask] = {
         .answers(&[answer("200", "A tar file with `etcd_snapshot.db`, compressed with gzip.", BYTES),
             answer("206", "The rest of it, for the header `Range: bytes=N-`. With `latest`, a time, another format or \
                 an `If-Range` that is not its `ETag`, the whole file is sent instead.", BYTES),
+            refuses("409", "The backup is damaged, or cannot be built."),
             refuses("416", "The range starts after the end of the archive."),
             NO_BACKUP, NO_STORE]),
     ask("backup save", "Take a backup, and download it.").with(&[FILE, OVERWRITE]),
@@ -380,7 +381,9 @@ pub static ASKS: &[Ask] = {
     ask("snapshot save", "Take a snapshot from a follower, check it and save it to a file.\n\n\
             The file appears only when the snapshot is complete and correct. It contains all data of the \
             cluster, so only its owner may read it.")
-        .at(Get, "/v1/snapshot", Writers).answers(SNAPSHOT).with(&[FILE, OVERWRITE]),
+        .at(Get, "/v1/snapshot", Writers).with(&[FILE, OVERWRITE]),
+    api("Stream a snapshot from a follower.\n\nIts last 32 bytes are the SHA-256 of the others. Compare them, since a \
+            transfer can end early.").at(Get, "/v1/snapshot", Writers).answers(SNAPSHOT),
 
     ask("config", "Show current and earlier configurations of the service.").alias("configs"),
     ask("config list", "List the ids of all configurations.").reads("/v1/configurations", NAMES),
