@@ -6,8 +6,7 @@
 //! | dead by SIGKILL, for so long that Mesos and etcd know | a spare host, there for long |
 //! | healthy, on one of exactly three hosts | the same place: the old member leaves first |
 //!
-//! With the small database both clusters are there at the same time, by turns; with the
-//! large one they come one after the other, since every copy takes its room on the disk.
+//! Both clusters run at the same time, and their replacements alternate.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -95,14 +94,13 @@ pub(crate) async fn large(way: Way) -> Result<Vec<Row>> {
     let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
     let mut bare = ByHand::founded(&service, LARGE_QUOTA_MB).await?;
     fill(&bare.urls(), Values::Json, LARGE_MB).await?;
-    for _ in 0..LARGE_ROUNDS {
-        by_hand.push(bare.replace_a_follower(way).await?);
-        told("large", &ours, &by_hand);
-    }
-    drop(bare);
     start_large(&mut service, Values::Json).await?;
     wait_until_idle(&service).await?;
     for _ in 0..LARGE_ROUNDS {
+        // What the other side has written would be flushed during this run.
+        rustix::fs::sync();
+        by_hand.push(bare.replace_a_follower(way).await?);
+        rustix::fs::sync();
         ours.push(replace_by_service(&mut service, way).await?);
         told("large", &ours, &by_hand);
     }
