@@ -24,6 +24,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for values in Values::ALL {
         let (mut service, leader, follower) = large_service(build, values).await?;
+        // A verification of one run's backups would run beside the next.
+        service
+            .command_line()?
+            .succeed("update start --set backup.verify=false")
+            .await?;
         rows.extend(Box::pin(restore(&service, leader, &follower, values)).await?);
         rows.push(Box::pin(migration::row(&mut service, &follower, values)).await?);
         // The next kind of data takes minutes, and may fail.
@@ -44,9 +49,11 @@ async fn restore(
     let (mut gaps, mut totals) = (Pairs::default(), Pairs::default());
     for _ in 0..pairs::LONG {
         operator.succeed("backup create").await?;
+        rustix::fs::sync();
         let (gap, total) =
             restore_and_go_back(service, &operator, leader.clone()).await?;
         let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
+        rustix::fs::sync();
         let by_hand = longest_gap(bare.urls(), bare.restore(&file)).await?;
         gaps.push(gap, by_hand);
         totals.push(total, by_hand);
