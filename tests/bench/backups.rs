@@ -11,12 +11,13 @@ use etcd_client::Client;
 use etcd_local::cluster::{ClusterOptions, Host};
 use etcd_tests::{Service, programs};
 
+use crate::Build;
 use crate::data::Values;
 use crate::footprint::{resident, resident_at_most};
 use crate::gaps::at_rest;
+use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
 use crate::scheduler::spent_during;
-use crate::{Build, Goal, Row, median, shown};
 
 /// One round differs from the next by a fifth.
 const ROUNDS: usize = 5;
@@ -54,7 +55,7 @@ pub(crate) async fn wait_until_idle(service: &Service) -> Result<()> {
     bail!("the scheduler does not become idle")
 }
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let (mut service, leader, follower) = large_service(build, Values::Json).await?;
     let operator = service.command_line()?;
 
@@ -88,43 +89,29 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let [idle, busy] = [idle, busy].map(p99);
 
     let encrypted = encrypted_backups(&mut service).await?;
-    let slowdown = median(encrypted.clone()).div_duration_f64(median(stored.clone()));
-    let throughput = |times: &[Duration]| {
-        let of = |times: &[Duration]| median(times.iter().copied()).as_secs_f64();
-        of(&by_hand) / of(times)
-    };
-
-    let speed = |figure: &str, times: &[Duration]| Row {
-        figure: format!("{figure} of 1 GB, {}", build.name),
-        measured: format!(
-            "{}: {:.2} times the throughput of etcdctl",
-            shown(times),
-            throughput(times)
-        ),
-        goal: Some(Goal::near(1.1, throughput(times).recip())),
+    let against_etcdctl = |figure: &str, times: &[Duration]| {
+        Measurement::times(figure, times)
+            .against("`etcdctl snapshot save`", seconds(&by_hand))
+            .near(1.1)
     };
     Ok(vec![
-        speed("a snapshot", &read),
-        speed("a backup", &stored),
-        Row {
-            figure: "an encrypted backup of 1 GB".to_owned(),
-            measured: format!(
-                "{}: {slowdown:.2} times as long as a plain one",
-                shown(&encrypted)
-            ),
-            goal: Some(Goal::near(1.1, slowdown)),
-        },
-        Row {
-            figure: "scheduler's memory meanwhile, above rest".to_owned(),
-            measured: format!("{most:.1} MB"),
-            goal: Some(Goal::near(9.0, most)),
-        },
-        Row {
-            figure: "p99 of writes at the leader during a backup, against none"
-                .to_owned(),
-            measured: format!("{:.2} times", busy.as_secs_f64() / idle.as_secs_f64()),
-            goal: None,
-        },
+        against_etcdctl("Snapshot through the API", &read),
+        against_etcdctl("Backup", &stored),
+        Measurement::times("Encrypted backup", &encrypted)
+            .against("unencrypted", seconds(&stored))
+            .near(1.1),
+        Measurement::new(
+            "Scheduler's peak memory during a backup, above rest",
+            Unit::Megabytes,
+            [most],
+        )
+        .near(9.0),
+        Measurement::new(
+            "Write latency (p99) during a backup",
+            Unit::Milliseconds,
+            milliseconds(&[busy]),
+        )
+        .against("without a backup", milliseconds(&[idle])),
     ])
 }
 

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, bail};
 use etcd_tests::{Service, service};
 
+use crate::measurement::{Measurement, seconds};
 use crate::spent::{Spent, Stopwatch};
 use crate::timeline::{self, Timeline};
-use crate::{Build, Goal, Row, bare_etcd, median, shown};
+use crate::{Build, bare_etcd};
 
 /// Enough for a median that one slow election does not move.
 const ROUNDS: usize = 10;
@@ -87,39 +88,29 @@ pub(crate) async fn birth(service: &mut Service) -> Result<(Spent, Timeline)> {
 }
 
 /// Medians, the ratio of ours to the bare ones, and where the time goes.
-pub(crate) async fn rows(builds: &[Build]) -> Result<Vec<Row>> {
+pub(crate) async fn rows(builds: &[Build]) -> Result<Vec<Measurement>> {
     let births = measure(builds).await?;
     let (bare, ours) = births.split_at(bare_etcd::WAYS.len());
-    let mut rows: Vec<Row> = births
-        .iter()
-        .map(|births| Row {
-            figure: format!("start to three healthy voters: {}", births.name),
-            measured: births.shown(),
-            goal: None,
-        })
-        .collect();
+    let mut rows = Vec::new();
     for ours in ours {
         for bare in bare {
-            let ratio = ours.median().as_secs_f64() / bare.median().as_secs_f64();
-            rows.push(Row {
-                figure: format!("the same: {} against {}", ours.name, bare.name),
-                measured: format!("{ratio:.2} times"),
-                goal: Some(Goal::near(6.7, ratio)),
-            });
+            let start = Measurement::times(
+                "From the scheduler's start to three healthy voters",
+                &ours.durations(),
+            );
+            rows.push(
+                start
+                    .against(bare.name, seconds(&bare.durations()))
+                    .near(6.7),
+            );
         }
+        rows.extend(timeline::rows(ours));
     }
-    rows.extend(timeline::rows(ours));
     Ok(rows)
 }
 
 impl Births {
-    fn shown(&self) -> String {
-        let times: Vec<Duration> = self.times.iter().map(|it| it.time).collect();
-        let cpu = median(self.times.iter().map(|it| it.cpu));
-        format!("{}, {:.2} s of CPU", shown(&times), cpu.as_secs_f64())
-    }
-
-    fn median(&self) -> Duration {
-        median(self.times.iter().map(|it| it.time))
+    fn durations(&self) -> Vec<Duration> {
+        self.times.iter().map(|spent| spent.time).collect()
     }
 }

@@ -13,10 +13,11 @@ use etcd_tests::{Service, programs};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
+use crate::Build;
 use crate::backups::{large_service, p99};
 use crate::data::Values;
 use crate::footprint::{resident, resident_at_most};
-use crate::{Build, Goal, Row, median};
+use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 
 /// The p99 of equal rounds varies by more than the goal allows, so many short ones alternate.
 const ROUNDS: usize = 11;
@@ -27,7 +28,7 @@ const REPLAYED: usize = 50_000;
 const WRITERS: usize = 200;
 const SEGMENTS_PER_WEEK: u64 = 60_000;
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let (mut service, leader, _) = large_service(build, Values::Json).await?;
     let client = Client::connect([leader], None).await?.kv_client();
     let store = service.root().join("store");
@@ -50,8 +51,6 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         with.push(steady_p99(&client).await?);
         eprintln!("p99 with {with:.1?}, without {without:.1?}");
     }
-    let (with, without) = (median(with), median(without));
-    let slowdown = with.div_duration_f64(without);
 
     let away = store.with_extension("away");
     fs::rename(&store, &away)?;
@@ -81,7 +80,6 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let replayed_in = replay(&service)
         .await?
         .mul_f64(CHANGES as f64 / REPLAYED as f64);
-    let speedup = replayed_in.div_duration_f64(built_in);
 
     let before = start_and_list(&mut service).await?;
     let folder = store.join("etcd@segments/earlier");
@@ -96,37 +94,40 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let after = start_and_list(&mut service).await?;
     let [start, list] = [0, 1].map(|it| after[it].saturating_sub(before[it]));
 
-    let row = |figure: &str, measured, goal| Row {
-        figure: figure.to_owned(),
-        measured,
-        goal: Some(goal),
+    let added = |what: &str, time: Duration| {
+        Measurement::times(format!("Time that 60,000 segments add to {what}"), &[time])
+            .with_goal("at most 1 s", time <= Duration::from_secs(1))
     };
     Ok(vec![
-        row(
-            "p99 at 1,000 writes a second with a continuous backup",
-            format!("{with:.1?}; without {without:.1?}: {slowdown:.2} times"),
-            Goal::near(1.3, slowdown),
+        Measurement::new(
+            "Write latency (p99) at 1,000 writes per second",
+            Unit::Milliseconds,
+            milliseconds(&with),
+        )
+        .against("without a continuous backup", milliseconds(&without))
+        .near(1.3),
+        Measurement::new(
+            "Scheduler's peak memory while recording, above rest",
+            Unit::Megabytes,
+            [memory],
+        )
+        .near(24.0),
+        Measurement::times(
+            "A recovery point from one million changes, built and read",
+            &[built_in],
+        )
+        .against(
+            "replay into one etcd, extrapolated from 50,000 changes",
+            seconds(&[replayed_in]),
+        )
+        .near(42.0 / 1076.0),
+        Measurement::new(
+            "Scheduler's peak memory for that point, above rest",
+            Unit::Megabytes,
+            [build_memory],
         ),
-        row(
-            "scheduler's memory above rest, also while the store is down",
-            format!("{memory:.1} MB"),
-            Goal::near(24.0, memory),
-        ),
-        row(
-            "a moment from 1 GB and one million changes, built and read",
-            format!(
-                "{built_in:.1?} and {build_memory:.0} MB; replayed {replayed_in:.0?}: {speedup:.1} times as fast"
-            ),
-            Goal::near(42.0 / 1076.0, speedup.recip()),
-        ),
-        row(
-            "60,000 segments add to a start, and to `backup list`",
-            format!("{start:.2?} and {list:.2?}"),
-            Goal {
-                text: "at most 1 s",
-                met: start.max(list) <= Duration::from_secs(1),
-            },
-        ),
+        added("a scheduler's start", start),
+        added("`backup list`", list),
     ])
 }
 

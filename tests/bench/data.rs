@@ -20,6 +20,14 @@ pub(crate) enum Values {
 impl Values {
     pub(crate) const ALL: [Values; 2] = [Values::Json, Values::Random];
 
+    /// As the tables call them.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Values::Json => "JSON",
+            Values::Random => "random values",
+        }
+    }
+
     fn samples(self) -> Result<Vec<Vec<u8>>> {
         let mut samples: Vec<_> = texts()?.into_iter().map(String::into_bytes).collect();
         if matches!(self, Values::Random) {

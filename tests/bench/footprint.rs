@@ -7,33 +7,40 @@ use etcd_tests::Service;
 use etcd_tests::scheduler::memory_kb;
 use rustix::process::Pid;
 
-use crate::{Build, Goal, Row, birth};
+use crate::measurement::{Measurement, Unit};
+use crate::{Build, birth};
 
 /// By then the birth's buffers are freed and nothing is left to be done.
 const REST: Duration = Duration::from_secs(20);
 
 /// Resident memory of the scheduler and of an executor.
-pub(crate) async fn memory_at_rest(build: &Build) -> Result<Vec<Row>> {
+pub(crate) async fn memory_at_rest(build: &Build) -> Result<Vec<Measurement>> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     birth::birth(&mut service).await?;
     tokio::time::sleep(REST).await;
     let scheduler = service.scheduler_pid().context("no scheduler runs")?;
     let executor = service.process_on("etcd-executor", 0)?;
-    let row = |program, pid, published| -> Result<Row> {
+    let mut rows = Vec::new();
+    for (program, pid, published) in
+        [("scheduler", scheduler, 30.0), ("executor", executor, 9.2)]
+    {
         let (all, of_files) = (resident(pid)?, memory(pid, "RssFile:")?);
-        Ok(Row {
-            figure: format!("resident memory at rest, {program}, {}", build.name),
-            measured: format!(
-                "{all:.1} MB, of which {of_files:.1} are pages of the program"
+        rows.extend([
+            Measurement::new(
+                format!("Resident memory of the {program} at rest"),
+                Unit::Megabytes,
+                [all],
+            )
+            .near(published),
+            Measurement::new(
+                format!("Of that, the mapped binary of the {program}"),
+                Unit::Megabytes,
+                [of_files],
             ),
-            goal: Some(Goal::near(published, all)),
-        })
-    };
-    Ok(vec![
-        row("scheduler", scheduler, 30.0)?,
-        row("executor", executor, 9.2)?,
-    ])
+        ]);
+    }
+    Ok(rows)
 }
 
 /// In millions of bytes.
@@ -51,15 +58,15 @@ fn memory(pid: Pid, which: &str) -> Result<f64> {
 }
 
 /// Sizes of the programs as they are shipped: static and stripped.
-pub(crate) fn sizes(release: &Build) -> Result<Vec<Row>> {
-    let row = |program: &str| -> Result<Row> {
+pub(crate) fn sizes(release: &Build) -> Result<Vec<Measurement>> {
+    let row = |program: &str| -> Result<Measurement> {
         let bytes = std::fs::metadata(release.directory.join(program))?.len();
         let megabytes = bytes as f64 / 1e6;
-        Ok(Row {
-            figure: format!("size of {program}, static and stripped"),
-            measured: format!("{megabytes:.1} MB"),
-            goal: None,
-        })
+        Ok(Measurement::new(
+            format!("Size of the static binary `{program}`"),
+            Unit::Megabytes,
+            [megabytes],
+        ))
     };
     ["etcd-scheduler", "etcd-executor", "dcos-etcd"]
         .into_iter()

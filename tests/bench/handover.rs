@@ -10,11 +10,12 @@ use etcd_tests::zookeeper::Release;
 use etcd_tests::{Scheduler, Service, ZooKeeper};
 use serde_json::json;
 
-use crate::{Build, Goal, Row, shown};
+use crate::Build;
+use crate::measurement::Measurement;
 
 const ROUNDS: usize = 6;
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let service = Service::on_agents(3).await?;
     let zookeeper = ZooKeeper::start(Release::Dcos, service.root()).await?;
     let mut schedulers = Vec::new();
@@ -60,12 +61,10 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         schedulers[0].wait_until_scheduler_ends().await?;
         schedulers.swap(0, 1);
     }
-    Ok(vec![Row {
-        figure: "clean stop until the standby is active and subscribed".to_owned(),
-        measured: shown(&times),
-        goal: Some(Goal {
-            text: "at most 2 s",
-            met: times.iter().all(|time| *time <= Duration::from_secs(2)),
-        }),
-    }])
+    let is_quick = times.iter().all(|time| *time <= Duration::from_secs(2));
+    let handover = Measurement::times(
+        "Clean stop of the active scheduler, until the standby is subscribed",
+        &times,
+    );
+    Ok(vec![handover.with_goal("at most 2 s", is_quick)])
 }

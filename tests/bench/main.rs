@@ -1,5 +1,5 @@
-//! `make bench`: the figures of `docs/reference/benchmarks.md`, measured on this machine and printed as a Markdown
-//! table. `make bench B=growth` measures one of the [`GROUPS`]; `B='rolling-update 2'` in so many rounds.
+//! `make bench`: the figures of `docs/reference/benchmarks.md`, measured on this machine, printed as a Markdown
+//! table and [published](report). `make bench B=growth` measures one of the [`GROUPS`]; `B='rolling-update 2'` in so many rounds.
 //!
 //! | figure | file |
 //! |---|---|
@@ -41,12 +41,14 @@ mod gaps;
 mod growth;
 mod handover;
 mod keys;
+mod measurement;
 mod migration;
 mod offers;
 mod package;
 mod pairs;
 mod recovery;
 mod replacement;
+mod report;
 mod requests;
 mod restore;
 mod rolling_update;
@@ -65,7 +67,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use etcd_tests::programs;
 
-use crate::pairs::Pairs;
+use crate::measurement::Measurement;
 use crate::replacement::Way;
 
 /// One build of our programs.
@@ -131,8 +133,16 @@ async fn main() -> Result<()> {
     println!("| figure | measured | goal | |\n|---|---|---|---|");
     let mut missed = Vec::new();
     for group in groups {
-        let rows = Box::pin(measure(group, &builds)).await?;
+        let (rows, measurements) = match Box::pin(sample(group, &builds)).await? {
+            Some(all) => (all.iter().map(Measurement::row).collect(), all),
+            None => (Box::pin(measure(group, &builds)).await?, Vec::new()),
+        };
         rows.iter().for_each(|row| println!("{row}"));
+        if DOCUMENTED.contains(group)
+            && builds.iter().all(|build| build.name == "release")
+        {
+            report::publish(group, measurements)?;
+        }
         missed.extend(
             rows.into_iter()
                 .filter(|row| row.goal.as_ref().is_some_and(|goal| !goal.met))
@@ -144,31 +154,39 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
-    let quickest = builds.last().context("there is no build")?;
-    match group {
+/// `None` for a group that keeps no samples.
+async fn sample(group: &str, builds: &[Build]) -> Result<Option<Vec<Measurement>>> {
+    let build = builds.last().context("there is no build")?;
+    let measurements = match group {
         "start" => birth::rows(builds).await,
-        "handover" => handover::rows(quickest).await,
-        "memory" => of_each(builds, footprint::memory_at_rest).await,
-        "scheduler" => of_each(builds, scheduler::rows).await,
-        "scale" => scale::rows(quickest).await,
-        "sizes" => footprint::sizes(quickest),
-        "package" => package::rows(builds).await,
-        "growth" => growth::rows().await,
+        "handover" => handover::rows(build).await,
+        "memory" => footprint::memory_at_rest(build).await,
+        "scale" => scale::rows(build).await,
+        "sizes" => footprint::sizes(build),
         "replacement" => replacement::rows().await,
         "replacement-small" => replacement::small(Way::DeadToSpare).await,
         "replacement-large" => replacement::large(Way::DeadToSpare).await,
         "in-place-small" => replacement::small(Way::InPlace).await,
         "in-place-large" => replacement::large(Way::InPlace).await,
-        "gaps" => Box::pin(gaps::rows()).await,
         "rolling-update" => Box::pin(rolling_update::rows(rounds()?)).await,
-        "backups" => backups::rows(quickest).await,
-        "recovery" => recovery::rows(quickest).await,
-        "restore" | "migration" => restore::rows(quickest).await,
-        "continuous" => Box::pin(continuous::rows(quickest)).await,
+        "backups" => backups::rows(build).await,
+        "recovery" => recovery::rows(build).await,
+        "restore" | "migration" => restore::rows(build).await,
+        "continuous" => Box::pin(continuous::rows(build)).await,
+        "soak" => Box::pin(soak::rows(build)).await,
+        _ => return Ok(None),
+    };
+    measurements.map(Some)
+}
+
+async fn measure(group: &str, builds: &[Build]) -> Result<Vec<Row>> {
+    match group {
+        "scheduler" => of_each(builds, scheduler::rows).await,
+        "package" => package::rows(builds).await,
+        "growth" => growth::rows().await,
+        "gaps" => Box::pin(gaps::rows()).await,
         "keys" => Box::pin(keys::rows()).await,
         "tls" => Box::pin(secure::rows()).await,
-        "soak" => Box::pin(soak::rows(quickest)).await,
         "simulation" => simulation::rows().await,
         "first-use" => fresh_clone::rows().await,
         other => bail!(
@@ -230,18 +248,8 @@ pub(crate) struct Row {
     pub(crate) goal: Option<Goal>,
 }
 
-impl Row {
-    /// Times beside their baseline. `published` is a ratio, for [`Goal::near`].
-    pub(crate) fn ratio(figure: String, pairs: &Pairs, published: f64) -> Self {
-        Row {
-            figure,
-            measured: pairs.to_string(),
-            goal: Some(Goal::near(published, pairs.ratio())),
-        }
-    }
-}
-
 /// What a figure should be, and whether it is.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Goal {
     pub(crate) text: &'static str,
     pub(crate) met: bool,

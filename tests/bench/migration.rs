@@ -8,31 +8,34 @@ use etcd_tests::Service;
 use crate::backups::save_by_hand;
 use crate::by_hand::ByHand;
 use crate::data::Values;
+use crate::measurement::Measurement;
 use crate::pairs::{self, Pairs};
 use crate::replacement::LARGE_QUOTA_MB;
-use crate::{Row, shown};
 
 pub(crate) async fn row(
     service: &mut Service,
     follower: &str,
     values: Values,
-) -> Result<Row> {
+) -> Result<[Measurement; 2]> {
     let (mut served, mut totals) = (Pairs::default(), Vec::new());
     for _ in 0..pairs::LONG {
         let [ours, by_hand, total] = Box::pin(migrate(service, follower)).await?;
         served.push(ours, by_hand);
         totals.push(total);
     }
-    let mut row = Row::ratio(
-        format!("migration of 1 GB until the new cluster serves, {values:?}"),
-        &served,
-        2.1,
-    );
-    row.measured += &format!(
-        ". With the comparison and a safety backup of 1 GB: {}",
-        shown(&totals)
-    );
-    Ok(row)
+    let values = values.name();
+    Ok([
+        served
+            .measurement(
+                format!("Migration until the new cluster serves, {values}"),
+                "by hand",
+            )
+            .near(2.1),
+        Measurement::times(
+            format!("Migration with the comparison and a safety backup, {values}"),
+            &totals,
+        ),
+    ])
 }
 
 /// Until our cluster serves, the same by hand, and until the command has ended.

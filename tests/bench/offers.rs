@@ -25,15 +25,20 @@ use tokio::net::TcpListener;
 use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 
+use crate::measurement::{Measurement, Unit, milliseconds};
 use crate::scheduler::ticks;
 use crate::spent::TICK;
-use crate::{Build, Goal, Row, footprint, median};
+use crate::{Build, footprint};
 
 const ROUNDS: u32 = 100;
 const FRAMEWORK_ID: &str = "framework";
 
 /// `published_ms` is the CPU time of one round on the benchmarks page.
-pub(crate) async fn row(build: &Build, agents: usize, published_ms: f64) -> Result<Row> {
+pub(crate) async fn row(
+    build: &Build,
+    agents: usize,
+    published_ms: f64,
+) -> Result<[Measurement; 3]> {
     let mut service = Service::on_agents(3).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     service.use_programs_in(&build.directory);
@@ -54,15 +59,21 @@ pub(crate) async fn row(build: &Build, agents: usize, published_ms: f64) -> Resu
         times.push(master.offer_until_declined(agents, round).await?);
     }
     let cpu = TICK.mul_f64(ticks(pid)? - ticks_before) / ROUNDS;
-    Ok(Row {
-        figure: format!("a round of offers from {agents} agents"),
-        measured: format!(
-            "declined after {:.1?}, {cpu:.1?} of CPU; peak memory {:.0} MB",
-            median(times),
-            footprint::resident_at_most(pid)?
+    let figure = |what: &str| format!("A round of offers from {agents} agents: {what}");
+    Ok([
+        Measurement::new(figure("CPU"), Unit::Milliseconds, milliseconds(&[cpu]))
+            .near(published_ms),
+        Measurement::new(
+            figure("until all are declined"),
+            Unit::Milliseconds,
+            milliseconds(&times),
         ),
-        goal: Some(Goal::near(published_ms, cpu.as_secs_f64() * 1000.0)),
-    })
+        Measurement::new(
+            figure("peak memory"),
+            Unit::Megabytes,
+            [footprint::resident_at_most(pid)?],
+        ),
+    ])
 }
 
 struct StandInMaster {

@@ -1,9 +1,9 @@
 //! Runs of ours and of a baseline, in turns, so that the machine's changing speed affects both.
 
-use std::fmt;
 use std::time::Duration;
 
-use crate::{median, shown};
+use crate::measurement::{Measurement, seconds};
+use crate::median;
 
 /// How many pairs an operation of seconds gets.
 pub(crate) const SHORT: usize = 5;
@@ -26,20 +26,16 @@ impl Pairs {
         median(self.by_hand.iter().copied())
     }
 
+    pub(crate) fn measurement(
+        &self,
+        figure: impl Into<String>,
+        baseline: &str,
+    ) -> Measurement {
+        Measurement::times(figure, &self.ours).against(baseline, seconds(&self.by_hand))
+    }
+
     /// Of the medians.
     pub(crate) fn ratio(&self) -> f64 {
         median(self.ours.iter().copied()).div_duration_f64(self.baseline())
-    }
-}
-
-impl fmt::Display for Pairs {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            formatter,
-            "{}; by hand {}: {:.2} times",
-            shown(&self.ours),
-            shown(&self.by_hand),
-            self.ratio()
-        )
     }
 }

@@ -16,11 +16,12 @@ use rustix::process::Signal;
 use crate::backups::{save_by_hand, wait_until_idle};
 use crate::by_hand::ByHand;
 use crate::data::{Values, fill};
+use crate::measurement::{Measurement, Unit, seconds};
 use crate::pairs::{self, Pairs};
 use crate::replacement::{LARGE_QUOTA_MB, LARGE_VOLUME_MB};
 use crate::scheduler::ticks;
 use crate::spent::TICK;
-use crate::{Build, Goal, Row, median};
+use crate::{Build, Goal, median};
 
 const MEGABYTES: u64 = 500;
 const MEMBERS: usize = 3;
@@ -30,7 +31,7 @@ const AGAINST_PYTHON: f64 = 0.35;
 const DOWN_FOR: Duration = Duration::from_secs(15);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let check = Command::new(programs::own_program("etcd-local")?)
         .arg("can-isolate")
         .output()?;
@@ -38,17 +39,13 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     for isolation in [Isolation::Linux, Isolation::Posix] {
         if isolation == Isolation::Linux && !check.status.success() {
             let why = String::from_utf8_lossy(&check.stderr);
-            rows.push(Row {
-                figure: "with the shipped limits".to_owned(),
-                measured: format!("not measured: {}", why.trim()),
-                goal: None,
-            });
+            eprintln!("the shipped limits are not measured: {}", why.trim());
             continue;
         }
         for values in Values::ALL {
             let measured = Box::pin(measure(build, isolation, values)).await?;
             // The next case takes minutes, and may fail.
-            measured.iter().for_each(|row| eprintln!("{row}"));
+            measured.iter().for_each(|row| eprintln!("{}", row.row()));
             rows.extend(measured);
         }
     }
@@ -59,7 +56,7 @@ async fn measure(
     build: &Build,
     isolation: Isolation,
     values: Values,
-) -> Result<Vec<Row>> {
+) -> Result<Vec<Measurement>> {
     let hosts = vec![Host::new().root_disk(2 * LARGE_VOLUME_MB); MEMBERS];
     let mut service = Service::on(ClusterOptions::of(hosts).isolation(isolation)).await?;
     service.use_programs_in(&build.directory);
@@ -123,8 +120,8 @@ async fn measure(
     service.kill_scheduler()?;
 
     let case = format!(
-        "{:.0} MB, {values:?}, {}",
-        gigabytes * 1024.0,
+        "{}, {}",
+        values.name(),
         if is_limited {
             "shipped limits"
         } else {
@@ -137,42 +134,44 @@ async fn measure(
     } else {
         [1.2, 1.2, 1.3, 0.48]
     };
-    let mut against_python = Row::ratio(
-        format!("backup against a snapshot and Python's tarfile, {case}"),
-        &packed,
-        AGAINST_PYTHON,
-    );
-    against_python.measured += &format!(
-        ". Archives: {} MB; by hand {} MB",
-        fs::metadata(archive)?.len() >> 20,
-        packed_bytes >> 20
-    );
-    let cpu_row = |what: &str, cpu: Duration, by_hand: Duration, published: f64| {
-        let ratio = cpu.div_duration_f64(by_hand);
-        let per_gigabyte = cpu.as_secs_f64() / gigabytes;
-        Row {
-            figure: format!("scheduler's CPU for that {what}"),
-            measured: format!(
-                "{per_gigabyte:.1} s per GB: {ratio:.2} of the time by hand"
-            ),
-            goal: Some(Goal::near(published, ratio)),
-        }
+    let megabytes = |bytes: u64| [(bytes >> 20) as f64];
+    let cpu_row = |what: &str, cpu: Vec<Duration>, by_hand: Duration, published: f64| {
+        let per_gigabyte = seconds(&cpu).map(|seconds| seconds / gigabytes);
+        let row = Measurement::new(
+            format!("Scheduler's CPU for a {what}, {case}"),
+            Unit::SecondsPerGigabyte,
+            per_gigabyte,
+        );
+        let goal = Goal::near(published, median(cpu).div_duration_f64(by_hand));
+        row.with_goal(goal.text, goal.met)
     };
     Ok(vec![
-        Row::ratio(format!("backup, {case}"), &backups, backup),
-        against_python,
-        cpu_row("backup", median(cpu), backups.baseline(), backup_cpu),
-        Row::ratio(
-            format!("all members lost, until the first write, {case}"),
-            &recoveries,
-            recovery,
-        ),
-        cpu_row(
-            "restore",
-            median(lost_cpu),
-            recoveries.baseline(),
-            recovery_cpu,
-        ),
+        backups
+            .measurement(
+                format!("Backup of 570 MB, {case}"),
+                "`etcdctl snapshot save`",
+            )
+            .near(backup),
+        packed
+            .measurement(
+                format!("The first three of these backups, {case}"),
+                "snapshot and `tarfile`",
+            )
+            .near(AGAINST_PYTHON),
+        Measurement::new(
+            format!("Size of the archive, {case}"),
+            Unit::Megabytes,
+            megabytes(fs::metadata(archive)?.len()),
+        )
+        .against("`tarfile`", megabytes(packed_bytes)),
+        cpu_row("backup", cpu, backups.baseline(), backup_cpu),
+        recoveries
+            .measurement(
+                format!("All members lost, until the first write, {case}"),
+                "by hand",
+            )
+            .near(recovery),
+        cpu_row("recovery", lost_cpu, recoveries.baseline(), recovery_cpu),
     ])
 }
 

@@ -26,7 +26,8 @@ use crate::birth::LOOK_AGAIN;
 use crate::by_hand::{self, ByHand, Replaced};
 use crate::data::{Values, fill};
 use crate::gaps::{REST, post};
-use crate::{Goal, Row, median, shown};
+use crate::measurement::{Measurement, seconds};
+use crate::median;
 
 /// Which follower is replaced, and where its successor goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub(crate) const LARGE_QUOTA_MB: u64 = 2048;
 pub(crate) const LARGE_VOLUME_MB: u32 = 6000;
 
 /// Both databases, both ways.
-pub(crate) async fn rows() -> Result<Vec<Row>> {
+pub(crate) async fn rows() -> Result<Vec<Measurement>> {
     let mut rows = Vec::new();
     for way in [Way::DeadToSpare, Way::InPlace] {
         rows.extend(small(way).await?);
@@ -71,7 +72,7 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
 }
 
 /// A small database.
-pub(crate) async fn small(way: Way) -> Result<Vec<Row>> {
+pub(crate) async fn small(way: Way) -> Result<Vec<Measurement>> {
     let mut service = Service::on_agents(way.hosts(SMALL_ROUNDS)).await?;
     service.start_scheduler(None)?;
     service.wait_until_healthy().await?;
@@ -87,7 +88,7 @@ pub(crate) async fn small(way: Way) -> Result<Vec<Row>> {
 }
 
 /// A database of 1 GB.
-pub(crate) async fn large(way: Way) -> Result<Vec<Row>> {
+pub(crate) async fn large(way: Way) -> Result<Vec<Measurement>> {
     let host = Host::new().root_disk(LARGE_VOLUME_MB + 2048);
     let hosts = std::iter::repeat_n(host, usize::from(way.hosts(LARGE_ROUNDS)));
     let mut service = Service::on(ClusterOptions::of(hosts)).await?;
@@ -104,7 +105,7 @@ pub(crate) async fn large(way: Way) -> Result<Vec<Row>> {
         ours.push(replace_by_service(&mut service, way).await?);
         told("large", &ours, &by_hand);
     }
-    let what = format!("{}, 1 GB", way.name());
+    let what = format!("{}, 1.2 GB", way.name());
     Ok(rows_of(&what, &ours, &by_hand, LARGE_ALLOWED))
 }
 
@@ -122,8 +123,8 @@ impl Way {
     /// As the table calls it.
     fn name(self) -> &'static str {
         match self {
-            Way::DeadToSpare => "a dead follower replaced",
-            Way::InPlace => "a follower replaced in place",
+            Way::DeadToSpare => "Dead follower replaced",
+            Way::InPlace => "Follower replaced in place",
         }
     }
 
@@ -141,31 +142,20 @@ fn rows_of(
     ours: &[Replaced],
     by_hand: &[Replaced],
     (text, allowed): Allowed,
-) -> Vec<Row> {
+) -> Vec<Measurement> {
     let compared = |until: &str, time: fn(&Replaced) -> Duration| {
         let times = |all: &[Replaced]| all.iter().map(time).collect::<Vec<_>>();
         let (ours, by_hand) = (times(ours), times(by_hand));
         let [our_median, median_by_hand] =
             [&ours, &by_hand].map(|all| median(all.iter().copied()));
-        let ratio = our_median.as_secs_f64() / median_by_hand.as_secs_f64();
-        let ours = Row {
-            figure: format!("{what}, until the new member {until}"),
-            measured: format!("{}: {ratio:.2} times by hand", shown(&ours)),
-            goal: Some(Goal {
-                text,
-                met: our_median <= allowed(median_by_hand),
-            }),
-        };
-        let by_hand = Row {
-            figure: "the same by hand".to_owned(),
-            measured: shown(&by_hand),
-            goal: None,
-        };
-        [ours, by_hand]
+        Measurement::times(format!("{what}, until the new member {until}"), &ours)
+            .against("by hand", seconds(&by_hand))
+            .with_goal(text, our_median <= allowed(median_by_hand))
     };
-    let votes = compared("votes", |it| it.votes);
-    let serves = compared("votes and serves", |it| it.healthy);
-    votes.into_iter().chain(serves).collect()
+    vec![
+        compared("votes", |replaced| replaced.votes),
+        compared("serves", |replaced| replaced.healthy),
+    ]
 }
 
 fn told(what: &str, ours: &[Replaced], by_hand: &[Replaced]) {

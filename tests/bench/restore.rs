@@ -12,15 +12,16 @@ use etcd_tests::witness::client_urls;
 use crate::backups::{large_service, save_by_hand};
 use crate::by_hand::ByHand;
 use crate::data::Values;
+use crate::measurement::Measurement;
 use crate::pairs::{self, Pairs};
 use crate::replacement::LARGE_QUOTA_MB;
 use crate::writer::Writer;
-use crate::{Build, Row, migration};
+use crate::{Build, migration};
 
 const COUNTED: &str = "counted";
 const WRITES_BEFORE_AND_AFTER: Duration = Duration::from_secs(2);
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let mut rows = Vec::new();
     for values in Values::ALL {
         let (mut service, leader, follower) = large_service(build, values).await?;
@@ -30,9 +31,9 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
             .succeed("update start --set backup.verify=false")
             .await?;
         rows.extend(Box::pin(restore(&service, leader, &follower, values)).await?);
-        rows.push(Box::pin(migration::row(&mut service, &follower, values)).await?);
+        rows.extend(Box::pin(migration::row(&mut service, &follower, values)).await?);
         // The next kind of data takes minutes, and may fail.
-        rows.iter().for_each(|row| eprintln!("{row}"));
+        rows.iter().for_each(|row| eprintln!("{}", row.row()));
     }
     Ok(rows)
 }
@@ -42,7 +43,7 @@ async fn restore(
     leader: String,
     follower: &str,
     values: Values,
-) -> Result<[Row; 2]> {
+) -> Result<[Measurement; 2]> {
     let operator = service.command_line()?;
     let file = service.root().join("snapshot.db");
     save_by_hand(follower, &file)?;
@@ -58,17 +59,19 @@ async fn restore(
         gaps.push(gap, by_hand);
         totals.push(total, by_hand);
     }
+    let values = values.name();
     Ok([
-        Row::ratio(
-            format!("longest time without a write during a restore of 1 GB, {values:?}"),
-            &gaps,
-            0.24,
-        ),
-        Row::ratio(
-            format!("the whole restore with its safety backup, {values:?}"),
-            &totals,
-            4.0,
-        ),
+        gaps.measurement(
+            format!("Clients' outage in a restore of 1.2 GB, {values}"),
+            "by hand",
+        )
+        .near(0.24),
+        totals
+            .measurement(
+                format!("Whole restore of 1.2 GB, {values}"),
+                "by hand, without a safety backup",
+            )
+            .near(4.0),
     ])
 }
 

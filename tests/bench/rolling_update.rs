@@ -19,10 +19,11 @@ use crate::bare_etcd::{HEARTBEAT_MS, SMALL_QUOTA_MB};
 use crate::birth::LOOK_AGAIN;
 use crate::by_hand::ByHand;
 use crate::gaps::{AT_MOST, Clients, at_rest};
+use crate::measurement::{Measurement, Unit};
+use crate::median;
 use crate::pairs::Pairs;
 use crate::requests::{Asked, Requests};
 use crate::writer::Writer;
-use crate::{Goal, Row, median};
 
 /// A member counts as back once it has been well for so long: etcd's own number.
 const STABLE_FOR: Duration = Duration::from_secs(5);
@@ -55,7 +56,7 @@ impl std::fmt::Display for Update {
 }
 
 /// Measures both by turns, on one service and one cluster beside it.
-pub(crate) async fn rows(rounds: usize) -> Result<Vec<Row>> {
+pub(crate) async fn rows(rounds: usize) -> Result<Vec<Measurement>> {
     let mut service = Service::on_agents(3).await?;
     service.start_scheduler(None)?;
     service.wait_until_healthy().await?;
@@ -80,7 +81,7 @@ pub(crate) async fn rows(rounds: usize) -> Result<Vec<Row>> {
     Ok(rows_of(&updates))
 }
 
-fn rows_of(updates: &[(Update, Update)]) -> Vec<Row> {
+fn rows_of(updates: &[(Update, Update)]) -> Vec<Measurement> {
     let [mut took, mut gaps, mut away] = <[Pairs; 3]>::default();
     let [mut requests, mut by_hand] = <[Asked; 2]>::default();
     for (ours, bare) in updates {
@@ -90,31 +91,25 @@ fn rows_of(updates: &[(Update, Update)]) -> Vec<Row> {
         requests += ours.asked;
         by_hand += bare.asked;
     }
-    let row = |figure: &str, measured, text, met| Row {
-        figure: figure.to_owned(),
-        measured,
-        goal: Some(Goal { text, met }),
+    let count = |figure: &str, of: fn(Asked) -> usize| {
+        Measurement::new(figure, Unit::Count, [of(requests) as f64])
+            .against("by hand", [of(by_hand) as f64])
     };
+    let are_gaps_short =
+        gaps.ratio() <= 3.0 && updates.iter().all(|(ours, _)| ours.gap < AT_MOST);
     vec![
-        Row::ratio("rolling update of three members".to_owned(), &took, 1.3),
-        row(
-            "a restarted member takes no write",
-            away.to_string(),
-            "at most 2 times",
-            away.ratio() <= 2.0,
-        ),
-        row(
-            "longest gap between two writes",
-            gaps.to_string(),
-            "at most 3 times, and every run under 1 s",
-            gaps.ratio() <= 3.0 && updates.iter().all(|(ours, _)| ours.gap < AT_MOST),
-        ),
-        row(
-            "requests that failed although retried for 1 s",
-            format!("{requests}; by hand {by_hand}"),
-            "none",
-            requests.failed == 0,
-        ),
+        took.measurement("Rolling update of three members", "by hand")
+            .near(1.3),
+        away.measurement("A restarted member takes no write", "by hand")
+            .with_goal("at most 2 times", away.ratio() <= 2.0),
+        gaps.measurement("Longest gap between two writes", "by hand")
+            .with_goal("at most 3 times, and every run under 1 s", are_gaps_short),
+        count("Requests in all updates", |asked| asked.requests),
+        count("Requests that were retried", |asked| asked.again),
+        count("Requests that failed after 1 s of retries", |asked| {
+            asked.failed
+        })
+        .with_goal("none", requests.failed == 0),
     ]
 }
 

@@ -11,8 +11,9 @@ use etcd_tests::{Service, etcd, tls};
 use serde_json::json;
 use tokio::time::sleep;
 
+use crate::Build;
 use crate::footprint::resident;
-use crate::{Build, Goal, Row};
+use crate::measurement::{Measurement, Unit};
 
 const DURATION: Duration = Duration::from_secs(30 * 60);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,17 +26,17 @@ const POLLED: [&str; 5] = ["/v1/status", "/v1/health", "/v1/events", "/v1/doctor
 /// A backup may fail while its member restarts, but a soak without its load proves nothing.
 const LEAST_BACKUPS: usize = 25;
 
-const FIGURES: [&str; 4] = [
-    "resident memory in MB",
-    "file descriptors",
-    "async tasks",
-    "threads",
+const FIGURES: [(&str, Unit); 4] = [
+    ("Resident memory", Unit::Megabytes),
+    ("File descriptors", Unit::Count),
+    ("Async tasks", Unit::Count),
+    ("Threads", Unit::Count),
 ];
 
 /// In the order of [`FIGURES`].
 type Sample = [f64; 4];
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     tls::switch_on(&mut service);
@@ -64,29 +65,22 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         backups.len()
     );
 
-    let rows = FIGURES.into_iter().enumerate().map(|(index, figure)| {
-        let [first, second, last] = [0, 1, 2].map(|third| median(&thirds[third], index));
-        Row {
-            figure: format!(
-                "scheduler in a soak with {} backups, {figure}",
-                backups.len()
-            ),
-            measured: format!(
-                "{first:.1}, {second:.1} and {last:.1} (medians of the thirds)"
-            ),
-            goal: Some(Goal {
-                text: "the last within 10 % of the second",
-                met: (last - second).abs() <= 0.1 * second,
-            }),
-        }
-    });
+    let rows = FIGURES
+        .into_iter()
+        .enumerate()
+        .map(|(index, (figure, unit))| {
+            let of_third =
+                |third: usize| thirds[third].iter().map(move |sample| sample[index]);
+            let row = Measurement::new(
+                format!("{figure} in the last 10 minutes"),
+                unit,
+                of_third(2),
+            )
+            .against("the 10 minutes before", of_third(1));
+            let is_steady = row.ratio().is_some_and(|ratio| (ratio - 1.0).abs() <= 0.1);
+            row.with_goal("within 10 %", is_steady)
+        });
     Ok(rows.collect())
-}
-
-fn median(samples: &[Sample], index: usize) -> f64 {
-    let mut values: Vec<f64> = samples.iter().map(|sample| sample[index]).collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 async fn sample_thirds(service: &Service) -> Result<Vec<Vec<Sample>>> {

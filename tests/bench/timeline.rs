@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::birth::Births;
-use crate::{Row, median};
+use crate::measurement::Measurement;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -78,18 +78,15 @@ fn since(start: Duration, time_of_day: Duration) -> Option<Duration> {
 }
 
 /// The medians of each step, for each build.
-pub(crate) fn rows(builds: &[Births]) -> Vec<Row> {
+pub(crate) fn rows(births: &Births) -> Vec<Measurement> {
     let names = STEPS.iter().map(|(name, _)| *name).chain([LAST_STEP]);
     let row = |(number, name): (usize, &str)| {
-        let of_build = |build: &Births| {
-            let step = median(build.timelines.iter().map(|timeline| timeline[number]));
-            format!("{}: {} ms", build.name, step.as_millis())
-        };
-        Row {
-            figure: format!("step of that start: {name}"),
-            measured: builds.iter().map(of_build).collect::<Vec<_>>().join("; "),
-            goal: None,
-        }
+        let times: Vec<Duration> = births
+            .timelines
+            .iter()
+            .map(|timeline| timeline[number])
+            .collect();
+        Measurement::times(format!("Step of that start: {name}"), &times)
     };
     names.enumerate().map(row).collect()
 }

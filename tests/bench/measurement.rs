@@ -1,0 +1,203 @@
+//! The samples of one figure, beside those of its baseline.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Goal, Row};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Unit {
+    Seconds,
+    Milliseconds,
+    Megabytes,
+    SecondsPerGigabyte,
+    PercentOfCore,
+    Count,
+}
+
+impl Unit {
+    fn suffix(self) -> &'static str {
+        match self {
+            Unit::Seconds => " s",
+            Unit::Milliseconds => " ms",
+            Unit::Megabytes => " MB",
+            Unit::SecondsPerGigabyte => " s per GB",
+            Unit::PercentOfCore => "% of a core",
+            Unit::Count => "",
+        }
+    }
+
+    fn number(self, value: f64) -> String {
+        let decimals = match value.abs() {
+            _ if self == Unit::Count => 0,
+            ..0.1 => 3,
+            ..1.0 => 2,
+            ..100.0 => 1,
+            _ => 0,
+        };
+        format!("{value:.decimals$}")
+    }
+
+    /// The median, and for several samples their number and range.
+    fn summary(self, samples: &[f64]) -> String {
+        let middle = format!("{}{}", self.number(median(samples)), self.suffix());
+        if samples.len() == 1 {
+            return middle;
+        }
+        let least = samples.iter().copied().fold(f64::INFINITY, f64::min);
+        let most = samples.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        format!(
+            "{middle} ({} to {}, n = {})",
+            self.number(least),
+            self.number(most),
+            samples.len()
+        )
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Baseline {
+    name: String,
+    samples: Vec<f64>,
+}
+
+/// A row of the benchmarks page.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Measurement {
+    pub(crate) figure: String,
+    unit: Unit,
+    samples: Vec<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    baseline: Option<Baseline>,
+    /// The page shows no limits.
+    #[serde(skip)]
+    goal: Option<Goal>,
+}
+
+impl Measurement {
+    pub(crate) fn new(
+        figure: impl Into<String>,
+        unit: Unit,
+        samples: impl IntoIterator<Item = f64>,
+    ) -> Self {
+        Measurement {
+            figure: figure.into(),
+            unit,
+            samples: rounded(samples),
+            baseline: None,
+            goal: None,
+        }
+    }
+
+    pub(crate) fn times(figure: impl Into<String>, times: &[Duration]) -> Self {
+        Measurement::new(figure, Unit::Seconds, seconds(times))
+    }
+
+    /// Adds a baseline with the same unit.
+    pub(crate) fn against(
+        mut self,
+        name: &str,
+        samples: impl IntoIterator<Item = f64>,
+    ) -> Self {
+        self.baseline = Some(Baseline {
+            name: name.to_owned(),
+            samples: rounded(samples),
+        });
+        self
+    }
+
+    pub(crate) fn with_goal(mut self, text: &'static str, met: bool) -> Self {
+        self.goal = Some(Goal { text, met });
+        self
+    }
+
+    /// Sets the limit of [`Goal::near`], for the ratio if there is a baseline, and otherwise for the median.
+    pub(crate) fn near(mut self, published: f64) -> Self {
+        self.goal = Some(Goal::near(
+            published,
+            self.ratio().unwrap_or(median(&self.samples)),
+        ));
+        self
+    }
+
+    /// The ratio of the medians.
+    pub(crate) fn ratio(&self) -> Option<f64> {
+        let baseline = self.baseline.as_ref()?;
+        Some(median(&self.samples) / median(&baseline.samples))
+    }
+
+    /// What was measured, the baseline, and the ratio.
+    pub(crate) fn cells(&self) -> [String; 3] {
+        let baseline = self.baseline.as_ref().map(|baseline| {
+            format!(
+                "{}: {}",
+                baseline.name,
+                self.unit.summary(&baseline.samples)
+            )
+        });
+        let ratio = self.ratio().filter(|ratio| ratio.is_finite());
+        [
+            self.unit.summary(&self.samples),
+            baseline.unwrap_or_default(),
+            ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default(),
+        ]
+    }
+
+    pub(crate) fn row(&self) -> Row {
+        let cells = self.cells().into_iter().filter(|cell| !cell.is_empty());
+        Row {
+            figure: self.figure.clone(),
+            measured: cells.collect::<Vec<_>>().join("; "),
+            goal: self.goal,
+        }
+    }
+}
+
+pub(crate) fn seconds(times: &[Duration]) -> impl Iterator<Item = f64> {
+    times.iter().map(Duration::as_secs_f64)
+}
+
+pub(crate) fn milliseconds(times: &[Duration]) -> impl Iterator<Item = f64> {
+    seconds(times).map(|seconds| seconds * 1000.0)
+}
+
+/// Three decimals keep the file of samples readable.
+fn rounded(samples: impl IntoIterator<Item = f64>) -> Vec<f64> {
+    samples
+        .into_iter()
+        .map(|sample| (sample * 1000.0).round() / 1000.0)
+        .collect()
+}
+
+/// Of an even number of samples, the mean of the middle two. Without any it is NaN, which meets no limit.
+fn median(samples: &[f64]) -> f64 {
+    let mut sorted = samples.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    match sorted.len() {
+        0 => f64::NAN,
+        count => sorted[(count - 1) / 2].midpoint(sorted[count / 2]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_can_be_missed() {
+        let alone =
+            |samples: &[f64]| Measurement::new("", Unit::Megabytes, samples.to_vec());
+        for (measurement, is_met) in [
+            (alone(&[1.0, 3.0, 90.0]), true),
+            (alone(&[3.1]), false),
+            (alone(&[]), false),
+            (alone(&[30.0]).against("", [10.0]), true),
+            (alone(&[1.0]).against("", [0.3]), false),
+        ] {
+            let row = measurement.near(2.0).row();
+            assert_eq!(row.goal.unwrap().met, is_met, "{row}");
+        }
+    }
+}
