@@ -43,11 +43,11 @@ async fn restore(
     leader: String,
     follower: &str,
     values: Values,
-) -> Result<[Measurement; 2]> {
+) -> Result<[Measurement; 3]> {
     let operator = service.command_line()?;
     let file = service.root().join("snapshot.db");
     save_by_hand(follower, &file)?;
-    let (mut gaps, mut totals) = (Pairs::default(), Pairs::default());
+    let [mut gaps, mut totals, mut with_backup] = <[Pairs; 3]>::default();
     for _ in 0..pairs::LONG {
         operator.succeed("backup create").await?;
         rustix::fs::sync();
@@ -58,6 +58,13 @@ async fn restore(
         let by_hand = longest_gap(bare.urls(), bare.restore(&file)).await?;
         gaps.push(gap, by_hand);
         totals.push(total, by_hand);
+        // The script would save before it restores, but only now has its cluster data of that size.
+        let safety_backup = service.root().join("safety.db");
+        with_backup.push(
+            total,
+            by_hand + save_by_hand(&bare.urls()[0], &safety_backup)?,
+        );
+        std::fs::remove_file(safety_backup)?;
     }
     let values = values.name();
     Ok([
@@ -66,9 +73,15 @@ async fn restore(
             "by hand",
         )
         .near(0.24),
-        totals
+        with_backup
             .measurement(
                 format!("Whole restore of 1.2 GB, {values}"),
+                "by hand, with a safety backup",
+            )
+            .near(1.9),
+        totals
+            .measurement(
+                format!("The same restores, {values}"),
                 "by hand, without a safety backup",
             )
             .near(4.0),
