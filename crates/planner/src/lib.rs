@@ -6,8 +6,8 @@
 //! crate uses no clock, random numbers, files or logs. The event loop in `scheduler`
 //! does, and so does the simulated world in this crate's tests.
 //!
-//! `plan.rs` has the order of one turn. The other files are in rooms. A file uses only
-//! its own room and the rooms below: `commands`, `view`, `changes`, `procedure`, `members`,
+//! `plan.rs` has the order of one turn. The other files are in layers. A file uses only
+//! its own layer and the layers below: `commands`, `view`, `changes`, `procedure`, `members`,
 //! `places`, `floor`, `copies`, `health`, `turn`, `words`, `model`.
 
 #![forbid(unsafe_code)]

@@ -1,6 +1,6 @@
 //! The only way from the scheduler to a member.
 //!
-//! * Every answer is compared with the cluster ID of the persisted state. Until that has one, the first answer on
+//! * Each gRPC answer with a header is compared with the cluster ID of the persisted state. Until that has one, the first answer on
 //!   a connection names the cluster. A mismatch is an error, and reaches the planner as a probe.
 //! * A request that changes something, or whose cost grows with the data, is sent only on a connection whose member
 //!   has identified itself, and only if its row in [`requests`] allows it.

@@ -70,7 +70,8 @@ pub struct DataCopy {
     /// As in [`KeptData`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_wal: bool,
-    /// Whether an operator has discarded it in case that it cannot be saved.
+    /// Whether it may be deleted if it cannot be saved: the restore has `--without-saving-present-data`, and the
+    /// copy's position or damage was known when the members stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_expendable: bool,
 }
