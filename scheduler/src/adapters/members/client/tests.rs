@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::*;
 use crate::adapters::store::fence::tests::StandInLock;
@@ -74,12 +74,15 @@ impl Etcd {
             .spawn()
             .expect("no etcd: run `make setup`, and set ETCD_TEST_BIN_DIR");
         let client = MemberClient::connect(&url, None).await.unwrap();
-        let serves = async {
-            while client.serves().await.is_err() {
-                sleep(Duration::from_millis(50)).await;
-            }
-        };
-        timeout(Duration::from_secs(600), serves).await.unwrap();
+        // etcd starts in real time, also while a test runs tokio's clock fast.
+        let started = std::time::Instant::now();
+        while let Err(error) = client.serves().await {
+            assert!(
+                started.elapsed() < Duration::from_secs(120),
+                "etcd does not serve: {error}"
+            );
+            sleep(Duration::from_millis(50)).await;
+        }
         (process, client)
     }
 
