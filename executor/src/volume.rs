@@ -43,7 +43,15 @@ pub fn read_guard(data: &Path) -> io::Result<Option<Guard>> {
         Err(error) => return Err(error),
     };
     let guard: Guard = serde_json::from_slice(&text)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+        .map_err(|error| {
+            // Valid JSON may be the guard of a later release, which must stay.
+            let why = if error.is_data() {
+                error.to_string()
+            } else {
+                format!("{error}. Delete this damaged file, and the data is identified by its WAL")
+            };
+            io::Error::new(io::ErrorKind::InvalidData, why)
+        })
         .with_path("parse", &path)?;
     if guard.format > FORMAT {
         let why = format!(

@@ -278,6 +278,10 @@ fn an_unreadable_guard_is_no_permission() {
         matches!(refusal, Refusal::VolumeUnusable { .. }),
         "{refusal:?}"
     );
+    assert!(
+        refusal.to_string().contains("Delete this damaged file"),
+        "{refusal}"
+    );
 }
 
 #[test]
