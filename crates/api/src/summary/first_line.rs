@@ -5,6 +5,7 @@ use std::slice;
 use etcd_conditions::{Code, Condition, Subject, Verdict};
 
 use super::{LEAVING, LONGEST_REASON, SAYS_ALL, Summary, shortened};
+use crate::next_step::most_urgent;
 use crate::status::{ClusterState, ServiceStatus};
 
 /// The first line of `status`, and what it covers.
@@ -82,6 +83,7 @@ impl ServiceStatus {
         } else if self.has_quorum()
             && voters.healthy == voters.all
             && let Some(fault) = deciding_fault(&conditions, verdict)
+                .or(most_urgent(&conditions).filter(|_| verdict == Verdict::Attention))
         {
             format!("{}; {health}", brief(fault))
         } else {
@@ -115,10 +117,14 @@ fn deciding_fault(conditions: &[Condition], verdict: Verdict) -> Option<&Conditi
         .min_by_key(|fault| fault.code == Code::Degraded)
 }
 
-/// A fault's name and subject. The lines below the first have its cause.
+/// A condition's name and subject. The lines below the first have its cause.
 fn brief(fault: &Condition) -> String {
-    if fault.code == Code::Degraded {
-        return shortened(&fault.labelled_cause());
+    match (fault.code, &fault.subject) {
+        (Code::Degraded, _) => return shortened(&fault.labelled_cause()),
+        (Code::Interrupted, plan @ Subject::Plan(_)) => {
+            return format!("{plan} is paused");
+        }
+        _ => {}
     }
     let name = fault.code.name().replace('_', " ");
     match &fault.subject {
@@ -140,7 +146,7 @@ fn outage(conditions: &[Condition]) -> Option<&Condition> {
 
 #[cfg(test)]
 mod tests {
-    use etcd_conditions::Pod;
+    use etcd_conditions::{Pod, Remedy};
 
     use super::*;
     use crate::status::{Role, Waiting};
@@ -214,7 +220,11 @@ mod tests {
         let symptom = of_pod(Code::Degraded, Verdict::Degraded);
         let flapping = of_pod(Code::Flapping, Verdict::Degraded);
         let deleted = Condition::of_service(Code::StateDeleted, "it is gone");
+        let paused =
+            Condition::new(Code::Interrupted, Subject::Plan("recovery".to_owned()), "")
+                .with([Remedy::manual("Resume it")]);
         for (conditions, start) in [
+            (vec![paused], "Needs attention: plan recovery is paused"),
             (vec![deleted.clone()], "Needs attention: state deleted"),
             (
                 vec![deleted, symptom.clone(), flapping],

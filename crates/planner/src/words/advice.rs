@@ -41,7 +41,7 @@ impl WaitingReason {
             }
             WaitingReason::Interrupted { part, by } => (
                 format!("{by} has paused {part}"),
-                vec![Remedy::command("Resume it with", part.resume_action())],
+                vec![Remedy::command("Resume the plan with", part.resume_action())],
             ),
             WaitingReason::NotStarted { plan: PlanName::Restore } => (
                 "not started".to_owned(),

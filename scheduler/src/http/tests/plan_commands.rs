@@ -179,7 +179,7 @@ async fn a_step_again_paused_resumed_and_forced() {
     assert_eq!(plan["status"], "WAITING");
     assert_eq!(
         plan["waiting"],
-        "alice has paused plan deploy. Resume it with `plan resume deploy`"
+        "alice has paused plan deploy. Resume the plan with `plan resume deploy`"
     );
     assert_eq!(plan["phases"][0]["status"], "WAITING");
     assert_eq!(plan["phases"][0]["steps"][0]["status"], "PENDING");

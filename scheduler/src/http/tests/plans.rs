@@ -97,7 +97,7 @@ async fn a_paused_plan_says_who_paused_it() {
     assert_eq!(plan["status"], "WAITING");
     assert_eq!(
         plan["waiting"],
-        "alice has paused plan recovery. Resume it with `plan resume recovery`"
+        "alice has paused plan recovery. Resume the plan with `plan resume recovery`"
     );
     assert_eq!(plan["phases"][0]["status"], "PENDING");
     assert_eq!(plan["phases"][0]["waiting"], Value::Null);

@@ -63,7 +63,8 @@ pub(super) async fn paused(desk: &mut Desk) -> Result<()> {
     let update = desk.update(&json!({"etcd": {"heartbeat_interval": 120}}))?;
     desk.types(&update).await?;
     desk.types("update pause").await?;
-    desk.types_until("update status", "Resume it with").await?;
+    desk.types_until("update status", "Resume the plan with")
+        .await?;
     desk.types("update resume").await?;
     desk.types("plan watch update --for 300").await?;
     Ok(())
