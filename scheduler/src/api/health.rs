@@ -16,6 +16,7 @@ use etcd_planner::plans::{PlanView, Status};
 use etcd_planner::record::Cluster;
 
 use super::{ApiState, answer, conditions, status};
+use crate::state::freshness;
 use crate::state::published::Published;
 
 /// The event loop turns at least every five seconds. After this long it hangs, and only
@@ -47,6 +48,8 @@ pub(crate) async fn health(
 }
 
 pub(crate) async fn quorum(State(state): State<ApiState>) -> Response {
+    // On DC/OS, each update restarts the scheduler, which must not raise an alarm.
+    freshness::wait_for_probes(&state.published).await;
     let status = status::whole(&state);
     let code = if status.has_quorum() {
         StatusCode::OK
