@@ -286,7 +286,8 @@ pub static ASKS: &[Ask] = {
     api("Save the retained volumes of a pod as safety backups, and start no member on them.")
         .at(Post, "/v1/pod/{pod}/retained-volumes/save", Operators).with(&[POD])
         .answers(&[gives::<Message>("200", "They are being saved. The status has the progress."),
-            refuses("404", "The pod has no retained volume."), refuses("409", "They cannot be saved now.")]),
+            says("400", "That is no pod's name."), says("404", "The pod has no retained volume."),
+            says_or_refuses("409", "They cannot be saved now.")]),
     ask("backup discard-kept-data", "Delete the data from before a restore, which could not be saved as a backup.\n\n\
             `status` names such data, and why it is not saved.")
         .at(Delete, "/v1/kept-data", Writers).with(&[YES])
