@@ -266,9 +266,11 @@ impl TargetChange {
     }
 }
 
+const ADDED_IN_1_5_0: &[&str] = &["replaced", "restart_rounds", "waits_for"];
+
 /// `PUT /v1/configurations/target`, when it was accepted or would be.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "TargetChange", transform = crate::openapi::optional(&["replaced", "restart_rounds", "waits_for"]))]
+#[schemars(rename = "TargetChange", transform = crate::openapi::optional(ADDED_IN_1_5_0))]
 #[non_exhaustive]
 pub struct ChangePreview {
     /// What every release answers.
