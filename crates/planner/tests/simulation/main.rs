@@ -126,11 +126,12 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
-const REGRESSIONS: [(&str, u64); 11] = [
+const REGRESSIONS: [(&str, u64); 12] = [
     ("members_do_not_meet", 36),
     ("every_plan_is_told_everything", 992),
     ("the_framework_is_torn_down", 666),
     ("restores_meet_unmounted_disks", 799),
+    ("restores_meet_unmounted_disks", 839),
     ("the_scheduler_stalls_in_a_restore", 591),
     ("backups_are_restored", 573),
     ("the_state_store_is_lost", 392),

@@ -15,7 +15,8 @@ const SLACK: u64 = 30;
 /// What has not changed since a tick, under one scheduler.
 #[derive(Default)]
 pub(super) struct Standstill {
-    state: (u64, Vec<Code>, Vec<TaskId>),
+    /// The scheduler's epoch, the conditions, the tasks, and the number of replaced copies that are not saved.
+    state: (u64, Vec<Code>, Vec<TaskId>, usize),
     since: u64,
 }
 
@@ -37,7 +38,19 @@ impl World {
             .max()
             .map_or(SILENT_FOR_AT_MOST, |deadline| deadline.as_secs() + SLACK);
 
-        let state = (self.epoch, codes, self.tasks.keys().cloned().collect());
+        let copies = self
+            .model
+            .record
+            .replaced
+            .iter()
+            .map(|data| data.copies.len())
+            .sum();
+        let state = (
+            self.epoch,
+            codes,
+            self.tasks.keys().cloned().collect(),
+            copies,
+        );
         let is_explained = conditions.iter().any(|condition| {
             let awaits_operator = condition.code.declaration().deadline
                 == Some(etcd_conditions::Deadline::Operator);
