@@ -11,6 +11,7 @@ use crate::changes::{
     verification,
 };
 use crate::commands::{client_impact, plan_commands};
+use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
 use crate::health::{answers, history, quorum};
 use crate::members::reached;
 use crate::model::Model;
@@ -305,11 +306,19 @@ impl Model {
     }
 
     /// Forgets requests to move the leadership away from members that no longer lead. If
-    /// they lead again, they can be asked again.
+    /// they lead again, they can be asked again. So can a leader that is not being stopped, before its defragmentation is retried.
     fn forget_leader_moves(&mut self) {
-        for index in self.seen_of_all(|seen| seen.leader_move).into_keys() {
-            if quorum::leader(self).is_some() && !quorum::leads(self, &self.record, index)
-            {
+        for (index, asked) in self.seen_of_all(|seen| seen.leader_move) {
+            let has_moved = quorum::leader(self).is_some()
+                && !quorum::leads(self, &self.record, index);
+            let is_stopping = self
+                .record
+                .seats
+                .get(index)
+                .is_some_and(crate::model::record::Seat::is_told_to_stop);
+            let has_expired =
+                !is_stopping && self.clock.since(asked) >= DEFRAGMENT_AGAIN_AFTER;
+            if has_moved || has_expired {
                 self.see(index, |seen| seen.leader_move = None);
             }
         }

@@ -228,3 +228,21 @@ fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
     end_task(&mut service, ONE);
     assert_eq!(first_two_remedies(&mut service), [true, false]);
 }
+
+#[test]
+fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
+    let mut service = Service::healthy(3);
+    let defragment = Command::Maintain {
+        pod: Some(PodIndex(0)),
+        keep_revisions: None,
+    };
+    let (asked, _) = defragment.judge(&service.model, "alice".into()).unwrap();
+    service.apply(asked);
+    // The leadership never moves.
+    service.pass(200, |_, _| {});
+    let transfers = service
+        .effects
+        .iter()
+        .filter(|effect| matches!(effect, etcd_planner::Effect::MoveLeader { .. }));
+    assert_eq!(transfers.count(), 3);
+}

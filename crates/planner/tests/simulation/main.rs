@@ -126,7 +126,7 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
-const REGRESSIONS: [(&str, u64); 12] = [
+const REGRESSIONS: [(&str, u64); 13] = [
     ("members_do_not_meet", 36),
     ("every_plan_is_told_everything", 992),
     ("the_framework_is_torn_down", 666),
@@ -139,6 +139,7 @@ const REGRESSIONS: [(&str, u64); 12] = [
     ("hosts_die_while_members_leave", 607),
     ("volumes_fail", 476),
     ("faults_without_a_name", 235),
+    ("faults_without_a_name", 324),
 ];
 
 fn check_seeds(name: &str, count: u64, each: impl Fn(u64) -> Result<Ending, String>) {
