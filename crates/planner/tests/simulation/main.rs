@@ -126,7 +126,7 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
-const REGRESSIONS: [(&str, u64); 13] = [
+const REGRESSIONS: [(&str, u64); 14] = [
     ("members_do_not_meet", 36),
     ("every_plan_is_told_everything", 992),
     ("the_framework_is_torn_down", 666),
@@ -138,6 +138,7 @@ const REGRESSIONS: [(&str, u64); 13] = [
     ("the_scheduler_is_shut_out", 240),
     ("hosts_die_while_members_leave", 607),
     ("volumes_fail", 476),
+    ("faults_without_a_name", 132),
     ("faults_without_a_name", 235),
     ("faults_without_a_name", 324),
 ];

@@ -480,7 +480,11 @@ impl World {
         let started_at = cluster.members.get(&id).map(|member| member.started_at);
         let is_stable =
             cluster.leader.is_some() && self.hidden.is_seen(started_at, self.tick);
+        // No client is served either if no voter applies entries, and a restart is then the repair.
+        let mut voting = cluster.members.values().filter(|member| !member.is_learner);
+        let is_all_stuck = voting.all(|member| member.is_stuck_at.is_some());
         if self.faults.breakage != u64::MAX
+            || is_all_stuck
             || self.faults.hidden > 0 && !is_stable
             || !is_formed
             || self.killed_without_cluster.contains(task_id)
