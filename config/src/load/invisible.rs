@@ -1,19 +1,20 @@
 //! Names the characters that make a wrong name or value look right.
 
 /// Invisible characters that do not count as spaces.
-pub(super) const INVISIBLE: &str =
-    "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
+const INVISIBLE: &str = "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
+
+/// Advice for a character that is invisible, or that looks like an ASCII space.
+pub(super) fn character_hint(letter: char) -> Option<String> {
+    let is_invisible =
+        INVISIBLE.contains(letter) || letter.is_whitespace() && !letter.is_ascii();
+    let code = u32::from(letter);
+    is_invisible.then(|| format!("delete the invisible character U+{code:04X}"))
+}
 
 /// Advice for a text that has an invisible character, or a space at one of its ends.
 pub(super) fn hint(text: &str) -> Option<String> {
-    let is_invisible = |letter: &char| {
-        INVISIBLE.contains(*letter) || letter.is_whitespace() && !letter.is_ascii()
-    };
-    if let Some(letter) = text.chars().find(is_invisible) {
-        return Some(format!(
-            "delete the invisible character U+{:04X}",
-            u32::from(letter)
-        ));
+    if let Some(hint) = text.chars().find_map(character_hint) {
+        return Some(hint);
     }
     let end = if text.starts_with(' ') {
         "start"

@@ -5,7 +5,7 @@
 
 use serde_json::Value as Json;
 
-use super::invisible::INVISIBLE;
+use super::invisible::character_hint;
 use super::layers::text_of;
 use super::suggest::nearest_word;
 
@@ -151,12 +151,8 @@ fn meant(before: &str, rest: &str, said: &str) -> Option<(bool, String)> {
     if OTHER_QUOTES.contains(next) {
         return here("write \" for quotes");
     }
-    if INVISIBLE.contains(next) || next.is_whitespace() && !next.is_ascii() {
-        let code = u32::from(next);
-        return Some((
-            false,
-            format!("delete the invisible character U+{code:04X}"),
-        ));
+    if let Some(hint) = character_hint(next) {
+        return Some((false, hint));
     }
     let word = rest.split(|c: char| !c.is_alphanumeric()).next();
     match word.unwrap_or_default() {
