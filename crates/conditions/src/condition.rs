@@ -250,16 +250,7 @@ impl Condition {
         match &self.subject {
             _ if !self.is_current() || self.names_its_subject() => self.cause.clone(),
             Subject::Pod(pod) => format!("Pod {pod}: {}", self.cause),
-            _ => {
-                let mut text = self.labelled_cause();
-                // etcd and its pods have no capital letter.
-                if !text.starts_with("etcd")
-                    && let Some(first) = text.get_mut(..1)
-                {
-                    first.make_ascii_uppercase();
-                }
-                text
-            }
+            _ => capitalized(self.labelled_cause()),
         }
     }
 
@@ -283,6 +274,17 @@ impl fmt::Display for Condition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&explanation(&self.cause, &self.remedies))
     }
+}
+
+/// The text as the start of a sentence. etcd and its pods keep their small letter.
+#[must_use]
+pub fn capitalized(mut text: String) -> String {
+    if !text.starts_with("etcd")
+        && let Some(first) = text.get_mut(..1)
+    {
+        first.make_ascii_uppercase();
+    }
+    text
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ mod remedy;
 pub use action::{Action, PlanCommand, Report};
 pub use candidate::Candidate;
 pub use code::{Category, Code, Declaration, Progress};
-pub use condition::{Condition, Severity, Subject, Verdict};
+pub use condition::{Condition, Severity, Subject, Verdict, capitalized};
 pub use deadline::Deadline;
 pub use pod::Pod;
 pub use remedy::{Precondition, Remedy, accepted, advice, explanation, refusal};

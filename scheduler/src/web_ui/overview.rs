@@ -11,7 +11,7 @@ use etcd_api::next_step::most_urgent;
 use etcd_api::routes::Who;
 use etcd_api::summary::{Safety, Summary, notice_text};
 use etcd_api::{Event, ServiceStatus};
-use etcd_conditions::{Code, Condition, Severity, Subject, Verdict};
+use etcd_conditions::{Code, Condition, Severity, Subject, Verdict, capitalized};
 use maud::{Markup, html};
 
 use super::actions::button;
@@ -96,16 +96,6 @@ pub(super) async fn show(
         seen_ms: Some(status.at_ms),
     };
     frame.around(&asked, &content)
-}
-
-/// etcd and its pods keep their small letter.
-fn capitalized(mut text: String) -> String {
-    if !text.starts_with("etcd")
-        && let Some(first) = text.get_mut(..1)
-    {
-        first.make_ascii_uppercase();
-    }
-    text
 }
 
 /// The sentence on top, and what to do about it.
