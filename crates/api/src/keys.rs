@@ -65,6 +65,9 @@ impl PartialRestore {
     pub fn progress(&self) -> String {
         let written = self.keys.writes();
         let count = match (self.state, self.writes) {
+            (PartialState::Complete, _) | (_, None) if written == 1 => {
+                "1 key written".to_owned()
+            }
             (PartialState::Complete, _) | (_, None) => format!("{written} keys written"),
             (_, Some(all)) => format!("{written} of {all} keys written"),
         };

@@ -71,6 +71,11 @@ mod tests {
         store.put(Table::Records, KEY, FIRST.as_bytes()).unwrap();
         let read = store.partial_restore().unwrap().unwrap();
         assert_eq!(read.progress(), "1 of 3 keys written");
+        let uncounted = PartialRestore {
+            writes: None,
+            ..read.clone()
+        };
+        assert_eq!(uncounted.progress(), "1 key written");
         assert_eq!((read.order.revision, read.order.delete_new), (7, true));
         let second = FIRST.replace(r#""format": 1"#, r#""format": 2"#).replace(
             r#""delete_new": true"#,
