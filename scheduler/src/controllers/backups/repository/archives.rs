@@ -18,9 +18,10 @@ use futures_util::TryStreamExt;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::Repository;
+use super::{ANSWERED_WITHIN, Repository};
 use crate::controllers::errors::NoBackup;
 use crate::controllers::errors::NoKeys;
 use crate::controllers::jobs::Job;
@@ -144,8 +145,8 @@ impl Repository {
         self.state()
             .unsaved_results
             .insert(id.clone(), result.clone());
-        let updated = self.update(manifest, |manifest| {
-            manifest.verified = Some(result);
+        let updated = self.update(vec![manifest], |manifest| {
+            manifest.verified = Some(result.clone());
             manifest.is_archive_incomplete = false;
         });
         match updated.await {
@@ -175,24 +176,38 @@ impl Repository {
                 .doubted_against(&doubt.better)
                 .cloned()
                 .collect();
-            for manifest in doubted {
-                self.update(manifest, |manifest| manifest.doubt = None)
-                    .await?;
-            }
-            // A listing that began earlier brings the doubt back. One that fails is reported by itself.
-            let _ = self.listed().await;
+            self.update(doubted, |manifest| manifest.doubt = None)
+                .await?;
             self.pins()
                 .remove(|pin| pin.reason == PinReason::BeforeKeyLoss);
         }
         Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
     }
 
-    /// Edits the newest known state of a manifest, which may have changed since the caller read it.
+    /// Edits manifests in the catalog and in the store.
     async fn update(
+        &self,
+        manifests: Vec<Manifest>,
+        edit: impl Fn(&mut Manifest),
+    ) -> Result<(), NoBackup> {
+        for manifest in &manifests {
+            let edited = self.edit_in_catalog(manifest.clone(), &edit);
+            self.store().await?.update(&edited).await?;
+        }
+        // A listing that began before the writes brings the old manifests back.
+        let _listing = timeout(ANSWERED_WITHIN, self.listing_backups.lock()).await;
+        for manifest in manifests {
+            self.edit_in_catalog(manifest, &edit);
+        }
+        Ok(())
+    }
+
+    /// Edits the newest known state of a manifest, which may have changed since the caller read it.
+    fn edit_in_catalog(
         &self,
         mut manifest: Manifest,
         edit: impl FnOnce(&mut Manifest),
-    ) -> Result<(), NoBackup> {
+    ) -> Manifest {
         match Arc::make_mut(&mut self.state().listing.backups)
             .iter_mut()
             .find(|entry| *entry.id == manifest.id)
@@ -204,7 +219,7 @@ impl Repository {
             None => edit(&mut manifest),
         }
         self.notify();
-        Ok(self.store().await?.update(&manifest).await?)
+        manifest
     }
 
     /// The database of a full backup, in an unnamed temporary file. Blocks.

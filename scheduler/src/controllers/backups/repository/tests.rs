@@ -82,6 +82,39 @@ async fn an_earlier_listing_does_not_undo_an_acceptance() {
     assert!(!is_doubted());
 }
 
+#[tokio::test]
+async fn an_earlier_listing_does_not_undo_a_verification() {
+    for error in [None, Some("its keys differ".to_owned())] {
+        let state = tempfile::tempdir().unwrap();
+        let published = samples::published(&samples::healthy_model());
+        let backups = backups(state.path(), published);
+        let repository = &backups.repository;
+        let manifest = Manifest {
+            cluster_id: repository.context.cluster_id(),
+            ..Manifest::default()
+        };
+        write(&repository.store().await.unwrap(), 0, manifest).await;
+        let stale = repository.manifests().await;
+        let verification = repository.note_verified(stale[0].clone(), error.clone());
+
+        let listing = repository.listing_backups.lock().await;
+        let end_listing = async {
+            while repository.catalog().last_verification().is_none() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            repository.state().set_backups(stale, samples::NOW.0);
+            drop(listing);
+        };
+        let end_listing = timeout(Duration::from_secs(30), end_listing);
+        let ((), ended) = tokio::join!(verification, end_listing);
+        ended.unwrap();
+        assert_eq!(
+            repository.catalog().last_verification(),
+            Some(error.is_none())
+        );
+    }
+}
+
 /// A scheduler after this one reads them from its own disk.
 #[tokio::test]
 async fn manifests_are_read_once() {
