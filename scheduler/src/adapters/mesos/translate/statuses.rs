@@ -86,7 +86,7 @@ fn words(status: &v1::TaskStatus, state: v1::TaskState) -> String {
         && reason != Some(v1::task_status::Reason::TaskUnauthorized)
     {
         words.push_str(": ");
-        words.push_str(message);
+        words.push_str(&without_reservations(message));
     }
     words.push_str(match reason {
         Some(v1::task_status::Reason::TaskUnauthorized) => {
@@ -98,6 +98,19 @@ fn words(status: &v1::TaskStatus, state: v1::TaskState) -> String {
         _ => "",
     });
     words
+}
+
+/// Mesos prints each resource with all labels of its reservation, which hides the cause in over 1,000 characters.
+fn without_reservations(message: &str) -> String {
+    let mut kept = String::new();
+    let mut rest = message;
+    while let Some((before, reservations)) = rest.split_once("(reservations: [")
+        && let Some((_, after)) = reservations.split_once(")])")
+    {
+        kept.push_str(before);
+        rest = after;
+    }
+    kept + rest
 }
 
 fn beyond_memory(message: &str) -> String {
@@ -157,6 +170,32 @@ fn report(status: &v1::TaskStatus) -> Option<Report> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_launch_names_resources_without_their_reservations() {
+        let reserved = "(reservations: [(DYNAMIC,r,p,{resource_id: 1, pod: etcd-0})])";
+        for (message, expected) in [
+            (
+                format!(
+                    "cpus(allocated: r){reserved}:1; disk{reserved}[v:data]:600 is too much"
+                ),
+                "cpus(allocated: r):1; disk[v:data]:600 is too much",
+            ),
+            (
+                "cpus(reservations: [(DYN".to_owned(),
+                "cpus(reservations: [(DYN",
+            ),
+        ] {
+            let status = v1::TaskStatus {
+                message: Some(message),
+                ..v1::TaskStatus::default()
+            };
+            assert_eq!(
+                words(&status, v1::TaskState::TaskError),
+                format!("TASK_ERROR: {expected}")
+            );
+        }
+    }
 
     #[test]
     fn a_member_beyond_its_memory_is_told_in_a_sentence() {
