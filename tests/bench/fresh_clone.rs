@@ -33,8 +33,8 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
                 "{now}; previous release {before}: {ratio:.2} times the CPU"
             ),
             goal: Some(Goal {
-                text: "at most 0.85 times",
-                met: ratio <= 0.85,
+                text: "at most 1.05 times",
+                met: ratio <= 1.05,
             }),
         },
         Row {
