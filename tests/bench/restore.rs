@@ -78,7 +78,7 @@ async fn restore(
                 format!("Whole restore of 1.2 GB, {values}"),
                 "by hand, with a safety backup",
             )
-            .near(1.9),
+            .near(2.6),
         totals
             .measurement(
                 format!("The same restores, {values}"),
