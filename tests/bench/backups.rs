@@ -13,7 +13,7 @@ use etcd_tests::{Service, programs};
 
 use crate::Build;
 use crate::data::Values;
-use crate::footprint::{resident, resident_at_most};
+use crate::footprint::resident_at_most;
 use crate::gaps::at_rest;
 use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
@@ -60,7 +60,6 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let operator = service.command_line()?;
 
     let pid = service.scheduler_pid().context("no scheduler runs")?;
-    let at_rest = resident(pid)?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
     let file = service.root().join("snapshot.db");
     let (mut by_hand, mut read, mut stored) = (vec![], vec![], vec![]);
@@ -72,7 +71,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         stored.push(started.elapsed());
         eprintln!("snapshots: {by_hand:?} {read:?} {stored:?}");
     }
-    let most = resident_at_most(pid)? - at_rest;
+    let most = resident_at_most(pid)?;
 
     let (mut idle, mut busy) = (vec![], vec![]);
     for _ in 0..ROUNDS_UNDER_WRITES {
@@ -101,11 +100,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             .against("unencrypted", seconds(&stored))
             .near(1.1),
         Measurement::new(
-            "Scheduler's peak memory during a backup, above rest",
+            "Scheduler's peak memory during a backup",
             Unit::Megabytes,
             [most],
         )
-        .near(9.0),
+        .near(40.0),
         Measurement::new(
             "Write latency (p99) during a backup",
             Unit::Milliseconds,
