@@ -13,7 +13,7 @@ use etcd_tests::{Service, programs};
 
 use crate::Build;
 use crate::data::Values;
-use crate::footprint::resident_at_most;
+use crate::footprint::{resident, resident_at_most};
 use crate::gaps::at_rest;
 use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 use crate::replacement::{LARGE_VOLUME_MB, start_large};
@@ -60,6 +60,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let operator = service.command_line()?;
 
     let pid = service.scheduler_pid().context("no scheduler runs")?;
+    let at_rest = resident(pid)?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
     let file = service.root().join("snapshot.db");
     let (mut by_hand, mut read, mut stored) = (vec![], vec![], vec![]);
@@ -71,7 +72,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         stored.push(started.elapsed());
         eprintln!("snapshots: {by_hand:?} {read:?} {stored:?}");
     }
-    let most = resident_at_most(pid)?;
+    let most = resident_at_most(pid)? - at_rest;
 
     let (mut idle, mut busy) = (vec![], vec![]);
     for _ in 0..ROUNDS_UNDER_WRITES {
@@ -100,11 +101,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             .against("unencrypted", seconds(&stored))
             .near(1.1),
         Measurement::new(
-            "Scheduler's peak memory during a backup",
+            "Scheduler's peak memory during a backup, above rest",
             Unit::Megabytes,
             [most],
         )
-        .near(40.0),
+        .near(9.0),
         Measurement::new(
             "Write latency (p99) during a backup",
             Unit::Milliseconds,

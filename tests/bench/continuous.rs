@@ -16,7 +16,7 @@ use tokio::time::{interval, sleep};
 use crate::Build;
 use crate::backups::{large_service, p99};
 use crate::data::Values;
-use crate::footprint::resident_at_most;
+use crate::footprint::{resident, resident_at_most};
 use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 
 /// The p99 of equal rounds varies by more than the goal allows, so many short ones alternate.
@@ -34,6 +34,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let store = service.root().join("store");
     fs::create_dir(&store)?;
     let pid = service.scheduler_pid().context("no scheduler runs")?;
+    let at_rest = resident(pid)?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
     set(
         &service,
@@ -62,8 +63,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     sleep(Duration::from_secs(10)).await;
     fs::rename(&away, &store)?;
     stored(&service, &client).await?;
-    let memory = resident_at_most(pid)?;
-    eprintln!("{memory:.1} MB at the peak");
+    let memory = resident_at_most(pid)? - at_rest;
+    eprintln!("{memory:.1} MB above rest");
 
     service.command_line()?.succeed("backup create").await?;
     write_changes(&client).await?;
@@ -74,7 +75,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         .command_line()?
         .succeed(&format!("backup keys --revision {revision} --limit 0"))
         .await?;
-    let (built_in, build_memory) = (started.elapsed(), resident_at_most(pid)?);
+    let (built_in, build_memory) = (started.elapsed(), resident_at_most(pid)? - at_rest);
     ensure!(built.contains(&format!("Revision: {revision}.")), "{built}");
     let replayed_in = replay(&service)
         .await?
@@ -106,11 +107,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         .against("without a continuous backup", milliseconds(&without))
         .near(1.3),
         Measurement::new(
-            "Scheduler's peak memory while recording",
+            "Scheduler's peak memory while recording, above rest",
             Unit::Megabytes,
             [memory],
         )
-        .near(55.0),
+        .near(24.0),
         Measurement::times(
             "A recovery point from one million changes, built and read",
             &[built_in],
@@ -121,7 +122,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         )
         .near(42.0 / 1076.0),
         Measurement::new(
-            "Scheduler's peak memory for that point",
+            "Scheduler's peak memory for that point, above rest",
             Unit::Megabytes,
             [build_memory],
         ),
