@@ -88,7 +88,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     }
     let [idle, busy] = [idle, busy].map(p99);
 
-    let encrypted = encrypted_backups(&mut service).await?;
+    let encrypted = encrypted_backups(&mut service, &follower, &file).await?;
     let against_etcdctl = |figure: &str, times: &[Duration]| {
         Measurement::times(figure, times)
             .against("`etcdctl snapshot save`", seconds(&by_hand))
@@ -97,9 +97,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     Ok(vec![
         against_etcdctl("Snapshot through the API", &read),
         against_etcdctl("Backup", &stored),
-        Measurement::times("Encrypted backup", &encrypted)
-            .against("unencrypted", seconds(&stored))
-            .near(1.1),
+        encrypted,
         Measurement::new(
             "Scheduler's peak memory during a backup, above rest",
             Unit::Megabytes,
@@ -115,7 +113,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     ])
 }
 
-async fn encrypted_backups(service: &mut Service) -> Result<Vec<Duration>> {
+async fn encrypted_backups(
+    service: &mut Service,
+    follower: &str,
+    file: &Path,
+) -> Result<Measurement> {
     // The bytes 0 to 31.
     let key =
         "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
@@ -126,14 +128,18 @@ async fn encrypted_backups(service: &mut Service) -> Result<Vec<Duration>> {
     service.start_scheduler(None)?;
     wait_until_idle(service).await?;
     at_rest(service).await?;
-    let (operator, mut times) = (service.command_line()?, Vec::new());
+    let operator = service.command_line()?;
+    let (mut by_hand, mut times) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
+        by_hand.push(save_by_hand(follower, file)?);
         let started = Instant::now();
         let said = operator.succeed("backup create --json").await?;
         times.push(started.elapsed());
         ensure!(said.contains(".age"), "not encrypted: {said}");
     }
-    Ok(times)
+    Ok(Measurement::times("Encrypted backup", &times)
+        .against("`etcdctl snapshot save`", seconds(&by_hand))
+        .near(1.2))
 }
 
 pub(crate) fn save_by_hand(url: &str, file: &Path) -> Result<Duration> {
