@@ -108,6 +108,7 @@ fn without_reservations(message: &str) -> String {
         && let Some((_, after)) = reservations.split_once(")])")
     {
         kept.push_str(before);
+        kept.push_str("(reserved)");
         rest = after;
     }
     kept + rest
@@ -179,7 +180,7 @@ mod tests {
                 format!(
                     "cpus(allocated: r){reserved}:1; disk{reserved}[v:data]:600 is too much"
                 ),
-                "cpus(allocated: r):1; disk[v:data]:600 is too much",
+                "cpus(allocated: r)(reserved):1; disk(reserved)[v:data]:600 is too much",
             ),
             (
                 "cpus(reservations: [(DYN".to_owned(),
