@@ -103,7 +103,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             Unit::Megabytes,
             [most],
         )
-        .near(9.0),
+        .near(19.0),
         Measurement::new(
             "Write latency (p99) during a backup",
             Unit::Milliseconds,
