@@ -273,17 +273,18 @@ async fn patroni_and_go_clients_stay_up_through_all_operations() {
     };
     site.shell.healthy(3);
     site.configure_patroni("");
-    let mut running = vec![
-        site.shell.start(
-            "haproxy",
-            &format!(
-                "echo LISTEN={}:23790 >balancer; '{}' balancer",
-                site.address,
-                crate::load_balancer::BALANCER
-            ),
+    let mut running = vec![site.shell.start(
+        "haproxy",
+        &format!(
+            "echo LISTEN={}:23790 >balancer; '{}' balancer",
+            site.address,
+            crate::load_balancer::BALANCER
         ),
-        site.start_node(1),
-    ];
+    )];
+    // The balancer listens before it knows the members, and Patroni exits if its first request is dropped.
+    site.shell
+        .wait_for("etcdctl put /balancer up", |output| output == "OK\n");
+    running.push(site.start_node(1));
     site.shell
         .wait_for("patronictl -c patroni.yml list -f tsv", |it| {
             it.contains("Leader\trunning")
