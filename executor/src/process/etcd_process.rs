@@ -63,8 +63,19 @@ impl EtcdProcess {
         links: watch::Sender<PeerLinks>,
         findings: LogFindings,
     ) -> io::Result<Self> {
+        let command = command(program, arguments, sandbox);
+        Self::spawn(command, program, arguments, links, findings)
+    }
+
+    fn spawn(
+        mut command: Command,
+        program: &Path,
+        arguments: &[String],
+        links: watch::Sender<PeerLinks>,
+        findings: LogFindings,
+    ) -> io::Result<Self> {
         tracing::info!(command = %arguments.join(" "), "starting {}", program.file_name().unwrap_or_default().display());
-        let mut child = command(program, arguments, sandbox).spawn()?;
+        let mut child = command.spawn()?;
         let stderr = child
             .stderr
             .take()
