@@ -4,6 +4,7 @@ pub mod container_limits;
 pub mod etcd_arguments;
 pub mod etcd_process;
 pub mod log_in_memory;
+pub(crate) mod notify_socket;
 pub(crate) mod process_state;
 pub mod program_check;
 pub(crate) mod reuse;

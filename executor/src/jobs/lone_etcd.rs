@@ -7,11 +7,14 @@ use std::time::Duration;
 use anyhow::anyhow;
 
 use super::error::JobError;
-use crate::process::etcd_process::EtcdProcess;
+use crate::process::etcd_process::{EtcdEnd, EtcdProcess};
+use crate::process::notify_socket::NotifySocket;
 
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 const READY_WITHIN: Duration = Duration::from_secs(1800);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+/// etcd notifies as soon as it serves. A program that wraps it may never do so.
+const NOTIFIES_WITHIN: Duration = Duration::from_secs(10);
 
 /// Another process can take a free port before etcd binds it.
 const PORT_ATTEMPTS: u32 = 3;
@@ -22,6 +25,7 @@ const PORT_IN_USE: &str = "address already in use";
 pub(crate) struct LoneEtcd {
     pub(crate) process: EtcdProcess,
     pub(crate) url: String,
+    notify_socket: Option<NotifySocket>,
 }
 
 impl LoneEtcd {
@@ -59,8 +63,32 @@ impl LoneEtcd {
             format!("--advertise-client-urls={url}"),
             "--listen-peer-urls=http://127.0.0.1:0".to_owned(),
         ]);
-        let process = EtcdProcess::start(&programs.join("etcd"), &arguments, sandbox)?;
-        Ok(LoneEtcd { process, url })
+        let notify_socket = NotifySocket::bind(port)
+            .inspect_err(|error| tracing::warn!(%error, "cannot bind the socket for etcd's readiness notification"))
+            .ok();
+        let program = programs.join("etcd");
+        let process = EtcdProcess::start_notifying(
+            &program,
+            &arguments,
+            sandbox,
+            notify_socket.as_ref(),
+        )?;
+        Ok(LoneEtcd {
+            process,
+            url,
+            notify_socket,
+        })
+    }
+
+    /// Sends SIGTERM once etcd handles it, so that it commits its database, and waits for its end.
+    pub(crate) async fn stop(&mut self) -> EtcdEnd {
+        if let Some(socket) = &self.notify_socket
+            && let Err(error) = socket.wait(NOTIFIES_WITHIN).await
+        {
+            tracing::warn!(%error, "the temporary etcd sent no readiness notification; stopping it anyway");
+        }
+        self.process.terminate();
+        self.process.ended().await
     }
 
     /// Waits until etcd has applied its whole log, which ends at this index or later, and returns the

@@ -266,8 +266,7 @@ pub(crate) async fn finish(
     let end = log.commit.min(log.index);
     let (mut etcd, revision) =
         LoneEtcd::start(programs, &arguments, sandbox, end).await?;
-    etcd.process.terminate();
-    let exit = etcd.process.ended().await.exit;
+    let exit = etcd.stop().await.exit;
     let contents = read_contents(former.join(volume::DATABASE)).await?;
     let applied = contents.map(|contents| contents.applied_index);
     let version = etcd_admin::program::version_of(&programs.join("etcd")).await;

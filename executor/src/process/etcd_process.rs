@@ -18,6 +18,7 @@ use crate::log::log_level::{self, is_for_etcd};
 use crate::log::log_tail::LogTail;
 use crate::log::pipeline;
 use crate::process::container_limits::ContainerLimits;
+use crate::process::notify_socket::NotifySocket;
 
 /// The executor's own program, even after its file was moved or deleted.
 const THIS_PROGRAM: &str = "/proc/self/exe";
@@ -64,6 +65,19 @@ impl EtcdProcess {
         findings: LogFindings,
     ) -> io::Result<Self> {
         let command = command(program, arguments, sandbox);
+        Self::spawn(command, program, arguments, links, findings)
+    }
+
+    /// Like [`Self::start`]. etcd reports to the socket when it handles signals.
+    pub(crate) fn start_notifying(
+        program: &Path,
+        arguments: &[String],
+        sandbox: &Path,
+        socket: Option<&NotifySocket>,
+    ) -> io::Result<Self> {
+        let mut command = command(program, arguments, sandbox);
+        command.envs(socket.map(NotifySocket::variable));
+        let (links, findings) = Default::default();
         Self::spawn(command, program, arguments, links, findings)
     }
 

@@ -1,7 +1,11 @@
 //! A new cluster that begins with a snapshot.
 
 use std::fs;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::thread::sleep;
+use std::time::Duration;
 
 use etcd_launch::{Refusal, SNAPSHOT_FILE};
 
@@ -89,6 +93,8 @@ fn a_rollback_needs_no_space_for_a_copy() {
         assert_eq!(sandbox.get("round"), round.to_string());
         assert!((0..12).all(|number| sandbox.get(&format!("key-{number}")) == value));
         assert!(sandbox.revision() > round * etcd_launch::NEW_REVISIONS);
+        let log = fs::read_to_string(sandbox.path().join("stderr")).unwrap();
+        assert!(!log.contains("readiness notification"), "{log}");
         old = new;
     }
     executor.stop();
@@ -131,6 +137,55 @@ fn a_reseed_deletes_no_log_that_the_database_lacks() {
 
     sandbox.replace_program("etcd", format!("#!/bin/sh\nexec {etcd} \"$@\"").as_bytes());
     let executor = Executor::answering(&sandbox, &new);
+    assert_eq!(sandbox.get("owner"), "alice");
+    executor.stop();
+}
+
+/// A stand-in around the real etcd widens the moment in which it serves, and has no handler for SIGTERM yet.
+#[test]
+fn a_reseed_stops_its_temporary_etcd_only_once_that_handles_sigterm() {
+    let sandbox = Sandbox::new();
+    let old = sandbox.spec("late-handler-1");
+    Executor::answering(&sandbox, &old).stop();
+
+    let relay = UnixDatagram::bind(sandbox.path().join("relay")).unwrap();
+    relay
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    let etcd = etcd_directory().join("etcd");
+    let (etcd, directory) = (etcd.display(), sandbox.path().display());
+    let has_a_late_handler = format!(
+        r#"#!/bin/sh
+        case "$*" in
+        --version) exec {etcd} "$@" ;;
+        *--force-new-cluster*)
+            printf %s "$NOTIFY_SOCKET" >{directory}/notify-socket
+            trap 'if [ -e {directory}/handler ]; then kill $!; else kill -9 $!; fi; wait' TERM
+            NOTIFY_SOCKET={directory}/relay {etcd} "$@" --backend-batch-interval=1h &
+            wait ;;
+        *) exec {etcd} "$@" --backend-batch-interval=1h ;;
+        esac"#
+    );
+    sandbox.replace_program("etcd", has_a_late_handler.as_bytes());
+    let executor = Executor::answering(&sandbox, &old);
+    sandbox.put("owner", "alice");
+    executor.kill();
+
+    let mut new = sandbox.spec("late-handler-2");
+    let former = superseded(&old.identity);
+    (new.history.superseded, new.reseed_from) = (vec![former], Some(former));
+    let mut executor = Executor::start(&sandbox, &new);
+    let mut notification = [0; 64];
+    let length = relay.recv(&mut notification).unwrap();
+    // The length of the injected delay: the executor reads etcd's metrics every 100 ms.
+    sleep(Duration::from_secs(1));
+    fs::write(sandbox.path().join("handler"), "").unwrap();
+    let socket = fs::read_to_string(sandbox.path().join("notify-socket")).unwrap();
+    let relayed = SocketAddr::from_abstract_name(socket.trim_start_matches('@'))
+        .and_then(|address| relay.send_to_addr(&notification[..length], &address));
+
+    executor.wait_until_answering();
+    relayed.unwrap();
     assert_eq!(sandbox.get("owner"), "alice");
     executor.stop();
 }
