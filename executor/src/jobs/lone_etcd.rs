@@ -81,11 +81,15 @@ impl LoneEtcd {
     }
 
     /// Sends SIGTERM once etcd handles it, so that it commits its database, and waits for its end.
+    /// Without a notification, etcd gets [`NOTIFIES_WITHIN`] to install its handler.
     pub(crate) async fn stop(&mut self) -> EtcdEnd {
-        if let Some(socket) = &self.notify_socket
-            && let Err(error) = socket.wait(NOTIFIES_WITHIN).await
-        {
-            tracing::warn!(%error, "the temporary etcd sent no readiness notification; stopping it anyway");
+        match &self.notify_socket {
+            Some(socket) => {
+                if let Err(error) = socket.wait(NOTIFIES_WITHIN).await {
+                    tracing::warn!(%error, "the temporary etcd sent no readiness notification; stopping it anyway");
+                }
+            }
+            None => tokio::time::sleep(NOTIFIES_WITHIN).await,
         }
         self.process.terminate();
         self.process.ended().await
