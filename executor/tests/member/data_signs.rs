@@ -124,8 +124,10 @@ fn an_older_copy_of_the_present_run() {
     executor.etcd().thaw();
     sandbox.put("a", "1");
     let before = sandbox.reads();
-    wait_until("the executor has asked etcd again", || {
-        sandbox.reads() > before
+    // Each probe is a status request and then a read. The first may have its status from before the write.
+    // The third shows that the executor has recorded the second.
+    wait_until("the executor has finished a probe after the write", || {
+        sandbox.reads() >= before + 3.0
     });
     executor.etcd().kill();
     executor.wait_for("etcd has crashed", |phase| {
