@@ -9,19 +9,22 @@ use super::faults::{DROP_PEER_TRAFFIC, Fault};
 use super::hosts::Site;
 
 const REPORTED_WITHIN: Duration = Duration::from_secs(50);
+/// A member that does not work gets a next step after this time: see `docs/reference/health.md`.
+const ADVISED_AFTER: Duration = Duration::from_secs(30);
 const OBSERVED_FOR: Duration = Duration::from_secs(30);
 
 /// `disturb` is called once a second.
-async fn run(disturb: impl Fn(&Site, u64)) {
+async fn run(advised_within: Duration, disturb: impl Fn(&Site, u64)) {
     let mut site = Site::deploy(Fault::PeerTrafficStops).await;
     let began = Instant::now();
-    for second in (0..).take_while(|_| began.elapsed() < REPORTED_WITHIN + OBSERVED_FOR) {
+    for second in (0..).take_while(|_| began.elapsed() < advised_within + OBSERVED_FOR) {
         disturb(&site, second);
         let status = site.service.status().await.unwrap();
-        let is_reported =
-            status.verdict >= Some(Verdict::Degraded) && status.next_step().is_some();
+        let is_reported = status.verdict >= Some(Verdict::Degraded);
+        let is_advised = status.next_step().is_some();
         assert!(
-            is_reported || began.elapsed() < REPORTED_WITHIN,
+            (is_reported || began.elapsed() < REPORTED_WITHIN)
+                && (is_advised || began.elapsed() < advised_within),
             "{}",
             site.shell.run("dcos-etcd status; dcos-etcd events")
         );
@@ -37,7 +40,7 @@ async fn run(disturb: impl Fn(&Site, u64)) {
 
 #[tokio::test]
 async fn peer_traffic_stops_half_of_the_time() {
-    Box::pin(run(|site, second| match second % 10 {
+    Box::pin(run(REPORTED_WITHIN, |site, second| match second % 10 {
         0 => site
             .agents
             .iter()
@@ -50,7 +53,8 @@ async fn peer_traffic_stops_half_of_the_time() {
 
 #[tokio::test]
 async fn half_of_a_members_peer_packets_are_lost() {
-    Box::pin(run(|site, second| {
+    // The loss is random, so the member may work for a while and then fail without a break.
+    Box::pin(run(REPORTED_WITHIN + ADVISED_AFTER, |site, second| {
         if second == 0 {
             let rule = DROP_PEER_TRAFFIC.replace("drop", "numgen random mod 2 == 0 drop");
             site.filter(site.agents[1], &rule);
