@@ -93,7 +93,7 @@ fn a_rollback_needs_no_space_for_a_copy() {
         assert_eq!(sandbox.get("round"), round.to_string());
         assert!((0..12).all(|number| sandbox.get(&format!("key-{number}")) == value));
         assert!(sandbox.revision() > round * etcd_launch::NEW_REVISIONS);
-        let log = fs::read_to_string(sandbox.path().join("stderr")).unwrap();
+        let log = executor.log();
         assert!(!log.contains("readiness notification"), "{log}");
         old = new;
     }
