@@ -178,7 +178,8 @@ section! {
 
         /// After how many seconds a member that is down is replaced automatically: 0 for
         /// never, or at least 60. A member is not replaced if the cluster could lose
-        /// quorum. The old volume is deleted once the new member is a voter.
+        /// quorum. The old volume is deleted once the new member is a voter, and all voters
+        /// have been healthy for 10 s.
         replace_after: Seconds = Seconds(0),
             Kind::Whole { unit: "seconds", min: 0, max: 31_536_000 }, FREE;
 
@@ -212,9 +213,8 @@ section! {
         /// about 0.5 KB for the index. The database need not fit. If it does not, a start of the member
         /// takes from half a minute to two minutes for each gigabyte.
         ///
-        /// The default is enough for a full database of 2048 MB with values of any size. With
-        /// 256 MB, the default of the original package, members were killed while clients wrote
-        /// values of 1 MB. They came back within 10 s.
+        /// The default is enough for a full database of 2048 MB with values of any size.
+        /// 256 MB is too little for values of 1 MB.
         mem: Megabytes = Megabytes(1_024), megabytes(128), RESIZE;
 
         /// Size of each member's volume in MB (2^20 bytes). It must be at least
@@ -431,7 +431,8 @@ section! {
         /// Where backups are stored: `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`,
         /// `az://CONTAINER/FOLDER` or `file:///DIRECTORY`. For WebDAV, SFTP and all others,
         /// `rclone://REMOTE:FOLDER` uses the `rclone` binary on the scheduler's host. Without
-        /// this option, backups are in `scheduler.state_dir`, and only the newest three are kept.
+        /// this option, backups are in `scheduler.state_dir`, and the newest three of each kind
+        /// (regular backups, safety backups and imports) are kept.
         store: Option<String> = None, Kind::OptionalText(text::BACKUP_STORE), BACKUP;
 
         /// Whether each new backup is restored into a temporary etcd, to see whether that is
