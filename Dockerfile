@@ -1,4 +1,4 @@
-# For `make up` and `make test` on other systems: see docs/getting-started/container.md.
+# For `make up` and `make test` on other systems: see docs/getting-started/quickstart.md#try-it-in-a-container.
 FROM debian:13
 
 COPY crates/local/install-packages crates/local/packages.txt /tmp/packages/

@@ -48,7 +48,7 @@ mod tests {
         let mut page = "# Conditions\n\n\
             <!-- Generated from crates/conditions/src/code.rs: run `UPDATE_EXPECT=1 make test`. -->\n\n\
             `status --json` and `doctor --json` list all that hold in `conditions`, the most urgent first.\n\
-            [Monitoring](../operations/monitoring.md#conditions) explains severities and verdicts, and\n\
+            [Monitoring](../operations/monitoring.md#severities-and-verdicts) explains severities and verdicts, and\n\
             [Troubleshooting](../recovery/troubleshooting.md#waiting-reasons) says what to do.\n\
             `doctor` shows all but those with the severity `info`, and calls `no_store` `no_state_store`.\n"
             .to_owned();

@@ -10,7 +10,7 @@ use tokio::process::Child;
 
 use crate::shell::Shell;
 
-const GUIDE: &str = include_str!("../../../docs/operations/applications.md");
+const GUIDE: &str = include_str!("../../../docs/operations/connect.md");
 const PRIMARY_WITHIN: Duration = Duration::from_secs(60);
 
 /// What the guide leaves to Patroni's own manual. Its timeouts are the defaults.

@@ -107,7 +107,6 @@ impl Recording {
         self.shell.run("dcos etcd plan watch deploy");
         self.shell.healthy(3);
         self.screen("status", "dcos-etcd status", "3 of 3 voters healthy");
-        self.screen("doctor", "dcos-etcd doctor", "SERIOUS");
         self.screen(
             "put-get",
             "etcdctl put hello world && etcdctl get hello",
@@ -154,7 +153,7 @@ impl Recording {
             "Dry run",
         );
         no_word_is_broken(&self.shell);
-        self.with_progress("restore", "dcos-etcd restore latest --yes --wait");
+        self.shell.run("dcos-etcd restore latest --yes --wait");
         dcos_shows_the_question_and_live_rows(&self.shell);
     }
 

@@ -1,4 +1,4 @@
-//! The repair recipe of `pause.md`, typed through the real `dcos task exec` on a cluster
+//! The repair recipe of `replace.md`, typed through the real `dcos task exec` on a cluster
 //! with a spare agent.
 
 use std::fs;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::shell::Shell;
 
-const MANUAL: &str = include_str!("../../../docs/operations/pause.md");
+const MANUAL: &str = include_str!("../../../docs/operations/replace.md");
 
 /// The block of the manual that is typed inside the container.
 fn repair_commands() -> &'static str {

@@ -17,7 +17,7 @@ use crate::stores::{self, Server};
 use host::Host;
 
 const INSTALLATION: &str = include_str!("../../../docs/getting-started/mesos.md");
-const APPLICATIONS: &str = include_str!("../../../docs/operations/applications.md");
+const APPLICATIONS: &str = include_str!("../../../docs/operations/connect.md");
 const ROTATION: &str = include_str!("../../../docs/security/rotation.md");
 const READ_TOKEN: &str = "read-token-0123456789";
 const IS_SETTLED: &str = "dcos-etcd status >/tmp/status && grep ', ready$' /tmp/status && ! grep -A 9 Warnings /tmp/status";

@@ -19,8 +19,7 @@ use cli::Cli;
 use keys::{Keys, PREFIX};
 use steps::Steps;
 
-const CLEANUP_HINT: &str =
-    "To clean up after an interrupted test, see docs/getting-started/test-cluster.md";
+const CLEANUP_HINT: &str = "To clean up after an interrupted test, see docs/getting-started/production-checklist.md#an-installed-service";
 
 struct Run {
     steps: Steps,

@@ -137,7 +137,7 @@ fn the_first_hour() {
         (many, "too many operations"),
     ] {
         shell.tries(&format!("! {line}"), refusal);
-        assert!(page("docs/recovery/etcd-logs.md").contains(refusal));
+        assert!(page("docs/recovery/troubleshooting.md").contains(refusal));
     }
     let larger = "dcos-etcd update start --set etcd.max_request_bytes=10485760 \
                   --set etcd.max_txn_ops=10240 --wait";
@@ -146,7 +146,7 @@ fn the_first_hour() {
     shell.tries(&format!("{many} | uniq | sed -n 1p"), "SUCCESS");
 
     shell.types(
-        "docs/recovery/etcd-logs.md",
+        "docs/recovery/troubleshooting.md",
         "dcos-etcd logs etcd-1",
         "\"msg\":",
     );

@@ -9,7 +9,7 @@ use super::faults::{DROP_PEER_TRAFFIC, Fault};
 use super::hosts::Site;
 
 const REPORTED_WITHIN: Duration = Duration::from_secs(50);
-/// A member that does not work gets a next step after this time: see `docs/reference/health.md`.
+/// A member that does not work gets a next step after this time: see `docs/operations/monitoring.md`.
 const ADVISED_AFTER: Duration = Duration::from_secs(30);
 const OBSERVED_FOR: Duration = Duration::from_secs(30);
 
