@@ -8,7 +8,7 @@
 //! * For other members, it keeps as many as fit by the size of entries in the log. If clients begin to
 //!   write larger ones, etcd is started again.
 //!
-//! `docs/development/design/memory.md` says what these numbers cannot prevent.
+//! `docs/development/design/member-slots.md#memory` says what these numbers cannot prevent.
 
 use std::collections::VecDeque;
 use std::path::Path;
