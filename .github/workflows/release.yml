@@ -29,6 +29,12 @@ jobs:
         with:
           name: macos
           path: target/macos
+      - name: Take the notes from this release's section of the changelog
+        run: |
+          files=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME
+          awk -v version="${GITHUB_REF_NAME#v}" '/^## / { inside = ($2 == version); next } inside' CHANGELOG.md |
+            sed "s|](docs/|]($files/docs/|g" >target/notes.md
+          test -s target/notes.md
       - run: |
           archive=etcd-v$ETCD_VERSION-linux-amd64.tar.gz
           curl -fsSL -o "target/$archive" "https://github.com/etcd-io/etcd/releases/download/v$ETCD_VERSION/$archive"
@@ -37,7 +43,7 @@ jobs:
           ETCD_VERSION: ${{ vars.ETCD_VERSION }}
           ETCD_SHA256: ${{ vars.ETCD_SHA256 }}
           URL: ${{ vars.DCOS_REPOSITORY_URL }}
-      - run: apt-get install -y gh && gh release create --draft --notes-file CHANGELOG.md "$GITHUB_REF_NAME" target/dist/*
+      - run: apt-get install -y gh && gh release create --draft --notes-file target/notes.md "$GITHUB_REF_NAME" target/dist/*
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
