@@ -1,5 +1,6 @@
-//! The whole mission once, on what `make up` gives: the README's commands as printed, through the
-//! real `dcos` client, in a directory with a space in its name, while a client writes.
+//! The whole mission once, on what `make up` gives: the README's commands and the manual's local
+//! examples as printed, through the real `dcos` client, in a directory with a space in its name,
+//! while a client writes.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +16,8 @@ use etcd_tests::mission::Operator;
 use crate::shell::Shell;
 
 const README: &str = include_str!("../../../README.md");
+const TLS_PAGE: &str = include_str!("../../../docs/security/tls.md");
+const BACKUP_PAGE: &str = include_str!("../../../docs/operations/backup.md");
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Shell {
@@ -85,17 +88,16 @@ fn replace_and_update(shell: &Shell) {
     );
 }
 
-/// The README's block of commands that has this text.
-fn readme_block(text: &str) -> &'static str {
-    let mut blocks = README
-        .split("```")
-        .filter_map(|block| block.strip_prefix("sh\n"));
-    blocks.find(|block| block.contains(text)).unwrap()
+/// The first block of commands below a heading of the page.
+fn block_below(heading: &str, page: &'static str) -> &'static str {
+    let (_, section) = page.split_once(&format!("# {heading}\n")).expect(heading);
+    let (_, rest) = section.split_once("```sh\n").unwrap();
+    rest.split_once("```").unwrap().0
 }
 
 fn enable_tls(machine: &Machine, shell: &Shell) {
     // The checkout's `make up` would use the default addresses.
-    let (before, after) = readme_block("tls_enabled")
+    let (before, after) = block_below("Try TLS on the local cluster", TLS_PAGE)
         .split_once("make up && ")
         .unwrap();
     shell.run(before);
@@ -114,7 +116,8 @@ fn enable_tls(machine: &Machine, shell: &Shell) {
 
 fn back_up_with_curl(shell: &Shell) {
     shell.run("etcdctl put /curl saved");
-    let started: Backup = serde_json::from_str(&shell.run(readme_block("curl"))).unwrap();
+    let requests = block_below("Try curl on the local cluster", BACKUP_PAGE);
+    let started: Backup = serde_json::from_str(&shell.run(requests)).unwrap();
     assert!(
         shell
             .run("dcos-etcd backup get etcd.db /curl")
@@ -138,6 +141,7 @@ pub(crate) fn run_on(machine: &Machine) {
 
     // Two of the agents have no member.
     shell.run("etcdctl endpoint health");
+    shell.run_from_readme("etcdctl put hello world");
     back_up_with_curl(&shell);
     let acknowledged = [
         shell.under_writer("update", || replace_and_update(&shell)),
