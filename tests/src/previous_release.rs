@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Release 1.5.0.
-pub const COMMIT: &str = "40f0a964";
+/// Release 1.6.0.
+pub const COMMIT: &str = "41b2ab45";
 
 /// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
 /// dependencies of this checkout: it takes our profiles, and naming a test gives them the same features.
