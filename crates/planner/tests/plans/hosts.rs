@@ -116,6 +116,8 @@ pub(super) struct Hosts {
     pub(super) second_slot_launches: usize,
     /// Whether the executor is that of 1.5.0, which knows no readers.
     pub(super) has_old_executor: bool,
+    /// Why the backup store refuses uploads, if it does.
+    pub(super) store_error: Option<&'static str>,
     pub(super) conditions: Vec<Condition>,
 }
 
@@ -166,6 +168,7 @@ impl Hosts {
             exported: BTreeSet::new(),
             second_slot_launches: 0,
             has_old_executor: false,
+            store_error: None,
             conditions: Vec::new(),
         }
     }
@@ -354,7 +357,7 @@ impl Hosts {
             self.apply(Event::ReplacedDataReceived {
                 cluster_id: export.owner.cluster_id,
                 secret: export.url.clone(),
-                result: Ok(()),
+                result: self.store_error.map_or(Ok(()), |why| Err(why.to_owned())),
             });
         }
     }

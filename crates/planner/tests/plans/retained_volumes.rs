@@ -137,3 +137,23 @@ fn the_silence_of_an_earlier_executor_does_not_make_a_volume_empty() {
     let unread = hosts.condition(Code::VolumeUnread).to_string();
     assert!(unread.contains("release before 1.6.0"), "{unread}");
 }
+
+/// The CLI of 1.6.0 takes a status without either condition for a success.
+#[test]
+fn a_failed_upload_is_reported_as_soon_as_the_save_ends() {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    hosts.store_error = Some("the store is full");
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    let is_saving = |hosts: &Hosts| {
+        let mut conditions = hosts.conditions.iter();
+        conditions.any(|condition| condition.code == Code::SavingReplacedData)
+    };
+    for _ in 0..200 {
+        hosts.pass(1);
+        if !is_saving(&hosts) {
+            break;
+        }
+    }
+    let unread = hosts.condition(Code::VolumeUnread).to_string();
+    assert!(unread.contains("the store is full"), "{unread}");
+}

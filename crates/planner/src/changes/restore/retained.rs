@@ -137,6 +137,10 @@ pub(crate) fn end_requests(model: &mut Model) {
         if !is_open || failure.is_some() {
             model.inventory.to_save.remove(&volume);
         }
+        if failure.is_some() {
+            // Reading has ended the mark, and the CLI goes by its condition.
+            model.record.mark_unread(&volume);
+        }
         model
             .inventory
             .not_saved
