@@ -282,3 +282,34 @@ fn a_retained_volume_is_saved_without_a_member() {
         Err(SaveError::AlreadySaved(PodIndex(1)))
     );
 }
+
+/// Two hosts have died and their pods were replaced. Mesos still lists the old tasks as unreachable.
+fn after_two_replacements(cluster_of_tasks: u64, has_label: bool) -> [Host; 5] {
+    let dead = |pod| Host {
+        has_label,
+        ..Host::new(pod, cluster_of_tasks, 10).off()
+    };
+    [
+        Host::new(0, NEW, 30),
+        Host::new(1, NEW, 30),
+        Host::new(2, NEW, 30),
+        dead(1),
+        dead(2),
+    ]
+}
+
+#[test]
+fn a_task_of_the_same_or_an_earlier_cluster_holds_no_volume_back() {
+    for cluster in [NEW, OLD] {
+        let hosts = Hosts::adopted(&after_two_replacements(cluster, true));
+        assert_eq!(started(&hosts), [0, 1, 2], "tasks of cluster {cluster}");
+    }
+}
+
+#[test]
+fn an_unlabelled_task_holds_a_volume_back_until_its_host_is_gone() {
+    let mut hosts = Hosts::adopted(&after_two_replacements(NEW, false));
+    assert_eq!(started(&hosts), [0; 0]);
+    hosts.follow(&gone(3));
+    assert_eq!(started(&hosts), [0, 1]);
+}

@@ -137,8 +137,10 @@ fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
         && size.is_some_and(|size| own().count() < quorum::majority(size))
 }
 
-/// Whether Mesos knows a task of the volume's pod on another volume that cannot be read. That task is then the pod's
-/// last member, and this volume is what an earlier one has left.
+/// Whether Mesos knows a task of the volume's pod on another volume, whose cluster is unknown and may be a later one.
+///
+/// A task that names its cluster is in the ranking, where a later cluster holds back all volumes, also after its hosts
+/// were declared gone. One of the same cluster is only that of a member that was replaced.
 fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool {
     let record = &model.record;
     let has_had_task = |other: &Volume| {
@@ -155,11 +157,11 @@ fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool
         }
     };
     ranking.iter().any(|copy| {
-        let is_unread = copy.access != Access::Readable || copy.cluster.is_none();
+        let may_be_later = copy.cluster.is_none() && copy.access != Access::Gone;
         copy.in_place().is_some_and(|other| {
             other.pod.successor() == volume.pod.successor()
                 && other != volume
-                && is_unread
+                && may_be_later
                 && has_had_task(other)
         })
     })
