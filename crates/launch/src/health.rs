@@ -1,6 +1,6 @@
 //! What a member's client port does not show: its links to its peers, and whether its files still exist.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,10 @@ pub struct Diagnostics {
     /// has failed or is late, and from executors before 1.6.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serving_for_ms: Option<u64>,
+    /// The peers that keep failing to answer etcd's requests, whatever the state of their links. Only the leader sends
+    /// such requests. Empty from executors before 1.7.0.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub silent_peers: BTreeSet<MemberId>,
 }
 
 /// A mistake in the files of `etcd.tls_certificate` and `etcd.tls_key`, which etcd reads at each handshake.

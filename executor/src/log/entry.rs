@@ -70,7 +70,13 @@ impl Entry {
         let level = field("level").and_then(|name| Level::parse(&name));
         let message = field("msg").unwrap_or_else(|| line.to_owned());
         let error = without_source_port(&field("error").unwrap_or_default());
-        let peer = field("remote-peer-id").or_else(|| field("removed-remote-peer-id"));
+        let peer = [
+            "remote-peer-id",
+            "removed-remote-peer-id",
+            "remote-member-id",
+        ]
+        .into_iter()
+        .find_map(field);
         Entry {
             line: line.to_owned(),
             level,

@@ -83,6 +83,12 @@ pub(crate) fn is_up(model: &Model, from: PodIndex, to: MemberId) -> bool {
         .is_some_and(|(_, report)| report.links.outgoing.get(&to) == Some(&LinkState::Up))
 }
 
+/// Whether the requests of one pod's etcd to a member keep failing.
+pub(crate) fn is_silent(model: &Model, from: PodIndex, to: MemberId) -> bool {
+    report(model, from)
+        .is_some_and(|(_, report)| report.diagnostics.silent_peers.contains(&to))
+}
+
 /// The state of a link, unless it was reported before `since`.
 fn state(
     model: &Model,

@@ -74,7 +74,8 @@ fn needs_time_to_answer(model: &Model, pod: PodIndex) -> bool {
     has_just_returned || member_status::awaits_first_probe(model, pod)
 }
 
-/// Whether no serving peer has a Raft stream from the member. If none reports its links, Mesos' word has to do.
+/// Whether no serving peer has a Raft stream from the member, or one gets no answers although it has that stream. If
+/// none reports its links, Mesos' word has to do.
 fn is_missed_by_peers(model: &Model, pod: PodIndex) -> bool {
     let Some(member_id) = model.record.seats[pod].membership.member_id() else {
         return true;
@@ -93,9 +94,11 @@ fn is_missed_by_peers(model: &Model, pod: PodIndex) -> bool {
             && !is_master_cut_off
             && !may_be_reported_soon(model);
     }
-    !peers
-        .iter()
-        .any(|peer| links::is_up(model, *peer, member_id))
+    let is_connected = |peer: &PodIndex| links::is_up(model, *peer, member_id);
+    // The kernel of a frozen host keeps its connections open.
+    let finds_it_frozen =
+        |peer: &PodIndex| is_connected(peer) && links::is_silent(model, *peer, member_id);
+    !peers.iter().any(is_connected) || peers.iter().any(finds_it_frozen)
 }
 
 /// Executors need a moment to report to a scheduler that has just subscribed or resumed.

@@ -21,6 +21,7 @@ pub(crate) struct Sources {
     pub(crate) executor: Option<Diagnostics>,
     /// Whether the executor gets a linearizable read.
     pub(crate) serves_executor: Option<bool>,
+    pub(crate) links: PeerLinks,
 }
 
 pub(crate) struct Service {
@@ -141,6 +142,7 @@ impl Service {
             })),
             client_check: Some(Ok(())),
             serves_executor: None,
+            links: PeerLinks::default(),
             executor: Some(diagnostics).filter(|_| !self.is_master_silent),
         };
         for (learner, _) in self
@@ -189,7 +191,7 @@ impl Service {
                 pod,
                 generation: launch
                     .map_or_else(PodGeneration::default, |launch| launch.generation),
-                links: PeerLinks::default(),
+                links: sources.links,
                 is_data_deleted: false,
                 diagnostics,
             }));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_conditions::Code;
+use etcd_launch::health::LinkState;
 use etcd_planner::changes::replace;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -110,4 +111,24 @@ fn a_probe_that_spans_a_pause_is_discarded() {
     assert_eq!(service.faults(), [Code::SchedulerHost]);
     service.pass(50, |_, _| {});
     assert_eq!(service.faults(), []);
+}
+
+/// The kernel of a frozen host keeps the Raft streams open. Only the leader sends it requests that can time out.
+#[test]
+fn an_open_stream_is_no_proof_of_life_if_requests_get_no_answer() {
+    for leader_gets_answers in [true, false] {
+        let mut service = with_policy();
+        set_task_state(&mut service, ONE, TaskState::Unreachable);
+        service.pass(60, |pod, sources| {
+            if pod == ONE {
+                return silent(sources);
+            }
+            sources.links.outgoing.insert(member_id(1), LinkState::Up);
+            if pod == LEADER && !leader_gets_answers {
+                let diagnostics = sources.executor.as_mut().unwrap();
+                diagnostics.silent_peers.insert(member_id(1));
+            }
+        });
+        assert_eq!(service.seat(ONE).is_to_be_replaced(), !leader_gets_answers);
+    }
 }
