@@ -40,7 +40,7 @@ mod web_ui;
 pub use adapters::{artifacts, members, mesos, store};
 pub use controllers::{certificates, options, workers as backups};
 #[cfg(test)]
-use simulation::{chance, etcd};
+use simulation::{chance, digest, etcd};
 
 #[cfg(test)]
 #[path = "../tests/fixtures/samples.rs"]
@@ -58,6 +58,7 @@ mod sentences;
 )]
 mod simulation {
     pub(crate) mod chance;
+    pub(crate) mod digest;
     pub(crate) mod etcd;
     pub(crate) mod world;
 }

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod chance;
+mod digest;
 mod etcd;
 mod stored_states;
 mod world;
@@ -50,7 +51,11 @@ fn explained(
 ) -> Result<Ending, String> {
     let tracing = tracing();
     world.tracing = tracing;
+    world.digest = digest::Digest::if_requested();
     let result = live(&mut world);
+    if let Some(digest) = &world.digest {
+        digest.write(seed, result.is_err());
+    }
     if tracing {
         println!("{}", world.trace.join("\n"));
     }
@@ -143,7 +148,12 @@ const REGRESSIONS: [(&str, u64); 14] = [
     ("faults_without_a_name", 324),
 ];
 
-fn check_seeds(name: &str, count: u64, each: impl Fn(u64) -> Result<Ending, String>) {
+fn check_seeds(
+    name: &'static str,
+    count: u64,
+    each: impl Fn(u64) -> Result<Ending, String>,
+) {
+    digest::SUITE.set(name);
     if let Some(seed) = std::env::var("ETCD_SIMULATION_SEED")
         .ok()
         .and_then(|text| text.parse().ok())

@@ -74,6 +74,7 @@ mod wishes;
 mod year;
 
 use crate::chance::Chance;
+use crate::digest::Digest;
 use crate::etcd::{Disk, Etcd, Tls, Wal};
 
 pub(crate) use disturbed_view::ViewFault;
@@ -333,6 +334,8 @@ pub(crate) struct World {
     reasons: Option<status::Reasons>,
     /// The codes of all passes, if they are collected.
     pub(crate) codes: Option<BTreeSet<etcd_conditions::Code>>,
+    /// The summary of all decisions, if one is wanted.
+    pub(crate) digest: Option<Digest>,
     /// Whether the scheduler may be shut out, and an operator does what the status says.
     obeys: bool,
     /// Whether the operator does nothing else.
@@ -452,7 +455,8 @@ impl Shell for World {
 
     async fn store(&mut self, decision: &Decision) -> Result<(), Stop> {
         self.check(decision)?;
-        if self.faults.planned_until > 0 || self.codes.is_some() {
+        if self.faults.planned_until > 0 || self.codes.is_some() || self.digest.is_some()
+        {
             self.reasons =
                 Some((decision.waiting.clone(), decision.service_waiting.clone()));
         }
@@ -465,6 +469,9 @@ impl Shell for World {
             self.check_choices(&record)?;
             self.note_replaced(&record);
             self.stored = record.into_owned();
+            if let Some(digest) = &mut self.digest {
+                digest.add_state(&self.stored);
+            }
         }
         self.check_stored()?;
         if let Some(command) = command {
@@ -483,6 +490,9 @@ impl Shell for World {
     fn issue(&mut self, id: EffectId, effect: Effect) -> Result<(), Stop> {
         self.calls += 1;
         self.note(|| format!("effect: {effect}"));
+        if let Some(digest) = &mut self.digest {
+            digest.add_effect(self.tick, &effect);
+        }
         self.send(id, effect)
     }
 }
@@ -598,6 +608,7 @@ impl World {
             labels_tasks: true,
             reasons: None,
             codes: None,
+            digest: None,
             obeys,
             only_obeys,
             calls: 0,
@@ -659,6 +670,10 @@ impl World {
         self.sustain_permanent_faults()?;
         self.etcd.step(self.tick)?;
         self.check_lineage()?;
+        if let Some(digest) = &mut self.digest {
+            let mut clusters = self.etcd.clusters.values();
+            digest.add_second(clusters.any(|cluster| cluster.leader.is_some()));
+        }
         self.save_logs();
         self.copy_volumes();
         self.sources_step();
@@ -773,6 +788,9 @@ impl World {
                 && plan_commands::judge(&self.model, command).is_err()
             {
                 continue;
+            }
+            if let Some(digest) = &mut self.digest {
+                digest.add_event(&event);
             }
             self.apply_event(event);
             if command.is_some() {

@@ -57,6 +57,14 @@ impl World {
         false
     }
 
+    /// `backup create --retained`. Returns whether it is accepted.
+    pub(super) fn save_volumes(&mut self, pod: PodIndex) -> bool {
+        if let Some(digest) = &mut self.digest {
+            digest.add_command();
+        }
+        retained::save(&mut self.model, pod).is_ok()
+    }
+
     fn agent_at(&self, host: &str) -> Option<usize> {
         self.agents
             .iter()
@@ -132,7 +140,7 @@ impl World {
                 }
                 Action::SaveVolume { pod } => {
                     self.check_followed(action);
-                    return retained::save(&mut self.model, pod.0).is_ok();
+                    return self.save_volumes(pod.0);
                 }
                 Action::CancelUpdate => return self.cancel_update(),
                 Action::ReplaceCertificate { .. } => {

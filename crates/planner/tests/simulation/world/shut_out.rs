@@ -2,7 +2,6 @@
 
 use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
-use etcd_planner::changes::restore::retained;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::observed::{NewestBackup, NoAnswer};
@@ -189,7 +188,7 @@ impl World {
                     self.shut_out.deaf_until = 0;
                 }
                 Action::SaveVolume { pod } => {
-                    drop(retained::save(&mut self.model, pod.0))
+                    self.save_volumes(pod.0);
                 }
                 Action::Reseed { .. } | Action::Restore { .. }
                     if self.stored.cluster.is_formed() =>

@@ -59,6 +59,9 @@ impl World {
     /// No pass of a history with only planned work reports a fault.
     pub(super) fn check_pass(&mut self, reasons: &Reasons) -> Result<(), String> {
         let conditions = self.conditions_of(reasons);
+        if let Some(digest) = &mut self.digest {
+            digest.add_status(&conditions);
+        }
         if let Some(codes) = &mut self.codes {
             codes.extend(conditions.iter().map(|condition| condition.code));
         }
