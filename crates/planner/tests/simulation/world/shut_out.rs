@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
-use etcd_planner::observed::{NewestBackup, NoAnswer};
+use etcd_planner::observed::NoAnswer;
 
 use super::*;
 
@@ -133,7 +133,7 @@ impl World {
         let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
         let kept = match from {
             RestoreSource::Backup { .. } if is_protected && !is_advised => return Ok(()),
-            RestoreSource::Backup { .. } => backup.unwrap_or_default(),
+            RestoreSource::Backup { .. } => self.best_backup(replaced),
             RestoreSource::Member { identity, .. } => {
                 let is_source = |wal: &&Wal| wal.identity.member_id == identity.member_id;
                 // Its host may be off for a while.
@@ -203,7 +203,7 @@ impl World {
         }
     }
 
-    /// Takes the scheduled backups, and tells the planner of the newest one.
+    /// Takes the scheduled backups.
     pub(super) fn take_backups(&mut self) {
         let Some(id) = self
             .stored
@@ -229,15 +229,6 @@ impl World {
                 },
             );
         }
-        let newest =
-            self.shut_out
-                .backups
-                .get(&id)
-                .map_or(NewestBackup::None, |&position| NewestBackup::Read {
-                    id: "1".into(),
-                    position,
-                });
-        self.model.observed.newest_backup = newest;
     }
 
     /// Tells the planner of the best backup of each cluster, while the record knows none that serves.
@@ -259,9 +250,7 @@ impl World {
             backup
         });
         let listed = StoredBackups::Listed(all.collect());
-        if self.stored.adopted.is_some() || self.stored.restore.is_some() {
-            self.observe(Observation::Backups(listed));
-        }
+        self.observe(Observation::Backups(listed));
     }
 
     /// How many writes the best backup of a cluster has, a safety backup included.
