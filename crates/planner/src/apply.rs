@@ -11,6 +11,7 @@ use crate::changes::{
     verification,
 };
 use crate::commands::{client_impact, plan_commands};
+use crate::compat;
 use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
 use crate::health::{answers, history, quorum};
 use crate::members::reached;
@@ -123,7 +124,7 @@ impl Model {
             } => {
                 restore::saving::note_received(self, cluster_id, &secret, result);
             }
-            Event::NewestBackup(newest) => self.observed.newest_backup = newest,
+            Event::NewestBackup(newest) => compat::set_newest_backup(self, newest),
             Event::Hashed(round) => self.observed.hashes = Some(round),
             Event::CertificatesSeen { pod, seen } => {
                 self.see(pod, |it| it.certificates = Some(seen));
@@ -216,6 +217,7 @@ impl Model {
             Event::KeptDataDiscarded => restore::saving::discard(&mut self.record),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }
+        compat::list_newest_backup(self);
         comparison::record_clusters(self);
         client_impact::note_addresses(&mut self.record);
         self.give_up_fenced(now);

@@ -6,6 +6,8 @@ use etcd_launch::PodIndex;
 use crate::health::assess;
 use crate::health::quorum::count_without;
 use crate::model::Model;
+use crate::model::inventory::{StoredBackup, StoredBackups};
+use crate::model::observed::NewestBackup;
 use crate::model::record::Record;
 
 /// The number of healthy voters other than this one that reach each other, and the number of
@@ -15,4 +17,41 @@ use crate::model::record::Record;
 pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize, usize) {
     let count = count_without(&assess(model), record, index);
     (count.serving, count.voters)
+}
+
+/// Applies [`Event::NewestBackup`](crate::Event::NewestBackup), which the scheduler no longer sends.
+#[expect(deprecated, reason = "the event sets this field")]
+pub(crate) fn set_newest_backup(model: &mut Model, newest: NewestBackup) {
+    list_for_current_cluster(model, &newest);
+    model.observed.newest_backup = newest;
+}
+
+/// Copies a backup that a caller has put into the released field to the list that the ranking reads.
+#[expect(deprecated, reason = "callers may set this field")]
+pub(crate) fn list_newest_backup(model: &mut Model) {
+    if model.observed.newest_backup != NewestBackup::None {
+        list_for_current_cluster(model, &model.observed.newest_backup.clone());
+    }
+}
+
+fn list_for_current_cluster(model: &mut Model, newest: &NewestBackup) {
+    let Some(cluster) = model.record.known_cluster() else {
+        return;
+    };
+    let mut listed = match &model.inventory.backups {
+        StoredBackups::Listed(listed) => listed.clone(),
+        StoredBackups::Pending | StoredBackups::Unreadable(_) => Vec::new(),
+    };
+    listed.retain(|backup| backup.cluster_id != cluster);
+    model.inventory.backups = match newest {
+        NewestBackup::Pending => StoredBackups::Pending,
+        NewestBackup::Unreadable(why) => StoredBackups::Unreadable(why.clone()),
+        NewestBackup::None => StoredBackups::Listed(listed),
+        NewestBackup::Read { id, position } => {
+            let mut backup = StoredBackup::new(cluster, id.clone());
+            backup.position = Some(*position);
+            listed.push(backup);
+            StoredBackups::Listed(listed)
+        }
+    };
 }

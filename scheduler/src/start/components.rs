@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use etcd_config::{Options, Signer};
+use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::NewestBackup;
 use etcd_planner::programs::Programs;
 use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
@@ -123,6 +123,12 @@ pub(super) async fn build(
         .with_credentials(tls, secrets),
     );
     report_snapshot_target(&store, &beginning.model, &readers.client).await?;
+    // Nothing is chosen before the reader of the backups has started and reported.
+    let unlisted = Observation::Backups(StoredBackups::Pending);
+    readers
+        .client
+        .report(clock::monotonic_time(), unlisted)
+        .await;
     let mut context = Context::new(
         options,
         published.clone(),
@@ -217,7 +223,6 @@ async fn begin(
     }
     let mut beginning = options_in_use::begin(store, started, &served)?;
     look_for_programs(artifacts, &mut beginning.model);
-    beginning.model.observed.newest_backup = NewestBackup::Pending;
     teardown::replace_framework(store, &mut beginning)?;
     if marathon.removes_service {
         remove_service(&mut beginning.model);

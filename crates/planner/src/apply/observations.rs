@@ -31,7 +31,10 @@ impl Model {
             Observation::ClientCheck(pod, result) => {
                 history::record_client_check(self, pod, began, result)
             }
-            Observation::Backups(backups) => self.inventory.backups = backups,
+            Observation::Backups(backups) => {
+                self.inventory.backups = backups;
+                self.inventory.backups_reported_at = self.clock;
+            }
             Observation::Reservations(places) => adoption::take_in_late(self, places),
             Observation::SnapshotPrecedes(version) => {
                 self.inventory.snapshot_precedes = Some(version)

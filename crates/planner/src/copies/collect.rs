@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::KeptData;
-use etcd_launch::{ClusterId, LogPosition, Phase, PodIndex};
+use etcd_launch::{LogPosition, Phase, PodIndex};
 
 use super::idle::{self, IdleVolume};
 use super::{Access, KnownCopy, Location, Volume};
 use crate::health::{links, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::inventory::{Reader, StoredBackup, StoredBackups};
-use crate::model::observed::NewestBackup;
 use crate::model::offer::ReservationId;
 use crate::model::record::{Holds, Placement, PlacementStage, Seat, VolumeFault};
 use crate::model::time::Timestamp;
@@ -309,42 +308,37 @@ fn in_ledger(model: &Model) -> Vec<KnownCopy> {
 }
 
 fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
-    let backup = |cluster: ClusterId, id: &String, position| KnownCopy {
-        cluster: Some(cluster),
-        position,
-        ..unknown(Location::Backup(id.clone()), Access::Readable)
+    let StoredBackups::Listed(all) = &model.inventory.backups else {
+        return Vec::new();
     };
-    let current = model.record.known_cluster();
-    let mut copies = Vec::new();
-    if let (Some(cluster), NewestBackup::Read { id, position }) =
-        (current, &model.observed.newest_backup)
-    {
-        copies.push(backup(cluster, id, Some(*position)));
-    }
-    if let StoredBackups::Listed(all) = &model.inventory.backups {
-        let is_on_volume = |stored: &&StoredBackup| {
-            on_volumes
-                .iter()
-                .any(|copy| copy.cluster == Some(stored.cluster_id))
-        };
-        let own: Vec<&String> = all
-            .iter()
-            .filter(is_on_volume)
-            .flat_map(|stored| &stored.installation)
-            .collect();
-        // Another installation's cluster has replaced none of these volumes.
-        let is_foreign = |stored: &StoredBackup| {
-            stored.installation.as_ref().is_some_and(|installation| {
-                !own.is_empty() && !own.contains(&installation)
-            })
-        };
-        let of_others = all
-            .iter()
-            .filter(|stored| Some(stored.cluster_id) != current && !is_foreign(stored));
-        copies.extend(of_others.map(|stored| KnownCopy {
-            used_at_ms: stored.served_at_ms,
-            ..backup(stored.cluster_id, &stored.id, stored.position)
-        }));
-    }
-    copies
+    let is_ours = |stored: &&StoredBackup| {
+        let cluster = Some(stored.cluster_id);
+        cluster == model.record.known_cluster()
+            || on_volumes.iter().any(|copy| copy.cluster == cluster)
+    };
+    let own: Vec<&String> = all
+        .iter()
+        .filter(is_ours)
+        .flat_map(|stored| &stored.installation)
+        .collect();
+    // Another installation's cluster has replaced none of these volumes.
+    let is_foreign = |stored: &StoredBackup| {
+        stored
+            .installation
+            .as_ref()
+            .is_some_and(|installation| !own.is_empty() && !own.contains(&installation))
+    };
+    all.iter()
+        .filter(|stored| !is_foreign(stored))
+        .map(|stored| {
+            let error = stored.read_error.clone();
+            let access = error.map_or(Access::Readable, Access::Unreadable);
+            KnownCopy {
+                cluster: Some(stored.cluster_id),
+                position: stored.position,
+                used_at_ms: stored.served_at_ms,
+                ..unknown(Location::Backup(stored.id.clone()), access)
+            }
+        })
+        .collect()
 }

@@ -24,6 +24,10 @@ pub struct StoredBackup {
     pub position: Option<LogPosition>,
     /// Which installation has taken it. A drill or a migration may share the store and the service's name.
     pub installation: Option<String>,
+    /// Why its position cannot be read. The backup still shows that its cluster has existed.
+    pub read_error: Option<String>,
+    /// Why the store refuses the changes that the continuous backup has recorded after this point.
+    pub unstored_changes: Option<String>,
 }
 
 impl StoredBackup {
@@ -36,6 +40,8 @@ impl StoredBackup {
             served_at_ms: None,
             position: None,
             installation: None,
+            read_error: None,
+            unstored_changes: None,
         }
     }
 }
@@ -61,6 +67,8 @@ impl Default for StoredBackups {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inventory {
     pub(crate) backups: StoredBackups,
+    /// When the reader of the backups has last reported. A wait for it counts from then.
+    pub(crate) backups_reported_at: Timestamp,
     /// The etcd version of the update that the recorded snapshot precedes, if that is known.
     pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
     /// The volumes that are being read, or have been.

@@ -84,6 +84,7 @@ pub struct Observed {
     /// A backup that is to be verified. Not recorded: a new scheduler begins again.
     pub verification: Option<Verification>,
     /// The newest backup of the current cluster.
+    #[deprecated(note = "report `Observation::Backups` instead")]
     pub newest_backup: NewestBackup,
 }
 

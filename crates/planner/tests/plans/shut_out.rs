@@ -1,7 +1,11 @@
 //! The scheduler gets no answer from members that serve clients. It gives up nothing for that.
 
+use std::time::Duration;
+
 use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::changes::restore::{self, RestoreRefusal};
+use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::observed::{NewestBackup, NoAnswer};
 
 use super::resizing::Run;
@@ -217,4 +221,61 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
         let said = format!("{:?}", plan(&run.model, &turn_at(run.now)).service_waiting);
         assert_eq!(said.contains("for minutes"), is_deadlocked, "{said}");
     }
+}
+
+/// etcd-0 is the only member that is left, and the reader of the backups has reported this.
+fn sole_survivor_with(backups: StoredBackups) -> Run {
+    let mut run = Run::new(|_| {});
+    (0..3).for_each(|pod| silence(&mut run, pod, false));
+    for pod in [1, 2].map(PodIndex) {
+        let seat = run.model.record.seats.get_mut(pod).unwrap();
+        seat.launch = None;
+        seat.placement.as_mut().unwrap().notes.host_gone = true;
+    }
+    tell(&mut run, 0, false);
+    let now = MonotonicTime::new(run.now, Duration::ZERO);
+    run.model.observe(Observation::Backups(backups), now, now);
+    run.model.target.reseed_after_ms = Some(1000);
+    run
+}
+
+fn is_recovered_by_policy(run: &Run) -> bool {
+    let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
+    decision.record.restore.is_some()
+}
+
+fn backup_of_current_cluster() -> StoredBackup {
+    let run = Run::new(|_| {});
+    let cluster = run.model.record.cluster.incarnation().unwrap();
+    StoredBackup::new(cluster.cluster_id, "b".into())
+}
+
+#[test]
+fn the_wait_for_the_backups_ends_with_a_next_step_and_no_automatic_reseed() {
+    let unread = StoredBackups::Listed(vec![backup_of_current_cluster()]);
+    for backups in [StoredBackups::Pending, unread] {
+        let mut run = sole_survivor_with(backups);
+        for (seconds, has_next_step) in [(100, false), (30, true)] {
+            pass(&mut run, seconds);
+            silence(&mut run, 0, false);
+            tell(&mut run, 0, false);
+            let said = status(&run);
+            assert_eq!(said.contains("`reseed etcd-0`"), has_next_step, "{said}");
+            assert_eq!(said.contains("`backup list`"), has_next_step, "{said}");
+            assert!(!is_recovered_by_policy(&run));
+        }
+    }
+}
+
+#[test]
+fn a_full_store_is_ranked_and_its_repair_comes_first() {
+    let mut backup = backup_of_current_cluster();
+    backup.position = Some(LogPosition { term: 2, index: 12 });
+    backup.unstored_changes = Some("120 MB are free".into());
+    let mut run = sole_survivor_with(StoredBackups::Listed(vec![backup]));
+    pass(&mut run, 10);
+    let said = status(&run);
+    let (repair, restore) = (said.find("Free space"), said.find("`restore b "));
+    assert!(repair.is_some() && repair < restore, "{said}");
+    assert!(!is_recovered_by_policy(&run));
 }

@@ -1,18 +1,19 @@
-//! Tells the planner how far the newest backup goes, so that it can rank it with the members' volumes.
+//! Tells the planner how far the best backup of each cluster goes, so that it can rank them with the volumes.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_backup::catalog::{Latest, RecoveryPoint};
-use etcd_conditions::{Action, Code};
+use etcd_backup::catalog::{Catalog, Latest, RecoveryPoint};
+use etcd_conditions::Code;
 use etcd_launch::{ClusterId, LogPosition};
+use etcd_planner::Event;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::NewestBackup;
-use etcd_planner::{Event, WaitingReason};
 use futures_util::StreamExt;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::recorder::{Recorder, RecorderStatus};
@@ -21,44 +22,72 @@ use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
+use crate::state::observer::Observer;
 use crate::state::published::Published;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The clusters whose volumes an operator can choose, or `None` while no list of backups is needed.
-///
-/// That of a known cluster is read for [`Event::NewestBackup`]. An adoption that needs no operator reads no archive.
-fn clusters_to_compare(published: &Published) -> Option<BTreeSet<ClusterId>> {
-    let record = &published.record;
-    let mut conditions = published.conditions.iter();
-    let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
-    if outage.is_none() && !record.is_cluster_unknown() {
-        return None;
+/// An intact cluster serves within this time of its adoption, and so costs no download.
+const ADOPTION_TAKES: Duration = Duration::from_secs(10);
+
+/// What the planner needs to know while no cluster serves. A change of it makes the last report outdated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Request {
+    /// The recorded cluster, unless it is being adopted or has been stopped.
+    current: Option<ClusterId>,
+    /// The clusters whose archives have to be read: the current one, and those on volumes that can be read.
+    to_compare: BTreeSet<ClusterId>,
+    /// The recorder may still add segments of the current cluster.
+    recorder: RecorderStatus,
+}
+
+impl Request {
+    /// `None` while no list of backups is needed.
+    fn of(published: &Published, recorder: RecorderStatus) -> Option<Self> {
+        let record = &published.record;
+        let mut conditions = published.conditions.iter();
+        let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
+        let is_adopting = record.is_cluster_unknown();
+        if outage.is_none() && !is_adopting {
+            return None;
+        }
+        let current = match record.cluster.incarnation() {
+            Some(cluster) if record.cluster.is_formed() && !is_adopting => {
+                Some(cluster.cluster_id)
+            }
+            _ => None,
+        };
+        let mut to_compare = BTreeSet::from_iter(current);
+        let is_just_adopted = is_adopting
+            && record
+                .adopted
+                .is_some_and(|at| published.at.since(at) < ADOPTION_TAKES);
+        if !is_just_adopted {
+            let rows = outage.into_iter().flat_map(|outage| &outage.candidates);
+            let volumes = rows.filter(|row| row.pod.is_some() && row.obstacle.is_none());
+            // The first row is the newest. The others matter only if an operator has to choose.
+            let relevant = volumes
+                .enumerate()
+                .filter(|(position, row)| *position == 0 || row.action.is_some());
+            to_compare.extend(relevant.filter_map(|(_, row)| {
+                row.cluster_id.as_ref()?.parse::<ClusterId>().ok()
+            }));
+        }
+        Some(Request {
+            current,
+            to_compare,
+            recorder,
+        })
     }
-    let current = record
-        .cluster
-        .incarnation()
-        .map(|cluster| cluster.cluster_id);
-    let candidates = outage.into_iter().flat_map(|outage| &outage.candidates);
-    let choices = candidates.filter(|row| {
-        matches!(
-            row.action,
-            Some(Action::Reseed { .. } | Action::SaveVolume { .. })
-        )
-    });
-    let clusters = choices.filter_map(|row| row.cluster_id.as_ref()?.parse().ok());
-    Some(
-        clusters
-            .filter(|cluster| Some(*cluster) != current)
-            .collect(),
-    )
 }
 
 pub(crate) struct NewestFinder {
     context: Arc<Context>,
     repository: Arc<Repository>,
     recorder: Arc<Recorder>,
+    /// What the planner has been told.
+    reported: watch::Sender<StoredBackups>,
 }
 
 impl NewestFinder {
@@ -67,190 +96,143 @@ impl NewestFinder {
             context: Arc::clone(&repository.context),
             repository,
             recorder,
+            reported: watch::Sender::new(StoredBackups::Pending),
         }
     }
 
-    /// Runs as long as the event loop. An archive is read only while the cluster has no quorum.
+    /// Runs as long as the event loop, and reads the store only while no cluster serves. A scheduler without state starts
+    /// no volume before the first report, since a backup may be the only sign of a newer cluster.
     pub(crate) async fn watch_newest(&self) {
-        tokio::join!(self.watch_current(), self.watch_all_clusters());
-    }
-
-    /// Reports the best backup of each cluster while none serves. A scheduler without state starts no volume before
-    /// it has looked, since a backup may be the only sign of a newer cluster.
-    async fn watch_all_clusters(&self) {
-        let report = async |backups: &StoredBackups| {
-            let observation = Observation::Backups(backups.clone());
-            let client = &self.context.readers.client;
-            client.report(clock::monotonic_time(), observation).await;
-        };
-        let mut last = StoredBackups::Pending;
-        report(&last).await;
-        let mut last_look: Option<(Instant, BTreeSet<ClusterId>)> = None;
+        // After a restart of this task, the planner may still have an earlier result.
+        self.send(&StoredBackups::Pending).await;
+        let mut is_reading = false;
+        let mut answered: Option<(Instant, Request)> = None;
         while !self.context.results.is_closed() {
             sleep(POLL_INTERVAL).await;
-            let to_compare = clusters_to_compare(&self.context.published.borrow());
-            let backups = match to_compare {
-                None => {
-                    last_look = None;
-                    StoredBackups::Pending
-                }
-                Some(clusters) => {
-                    let is_fresh = last_look.as_ref().is_some_and(|(at, compared)| {
-                        at.elapsed() < REFRESH_INTERVAL && *compared == clusters
-                    });
-                    if is_fresh {
-                        continue;
-                    }
-                    let reading =
-                        |job| caught(self.read_all_clusters(&clusters, &last, job));
-                    let read = self
-                        .context
-                        .jobs
-                        .run(JobKind::NewestBackup, &Job::default(), reading)
-                        .await;
-                    last_look = Some((Instant::now(), clusters));
-                    match read.flatten() {
-                        Ok(backups) => backups,
-                        Err(why) => StoredBackups::Unreadable(why.to_string()),
-                    }
-                }
-            };
-            if backups != last {
-                last = backups;
-                report(&last).await;
+            let recorder = self.recorder.status();
+            let request = Request::of(&self.context.published.borrow(), recorder);
+            if std::mem::replace(&mut is_reading, request.is_some()) != request.is_some()
+            {
+                // The planner's deadline begins with this report, and no result outlasts its outage.
+                self.reported.send_replace(StoredBackups::Pending);
+                self.send(&StoredBackups::Pending).await;
+                answered = None;
             }
-        }
-    }
-
-    /// Reads the archives of `to_compare`, and only the manifests of the other clusters.
-    async fn read_all_clusters(
-        &self,
-        to_compare: &BTreeSet<ClusterId>,
-        last: &StoredBackups,
-        job: Job,
-    ) -> Result<StoredBackups, NoBackup> {
-        job.wait_for(self.repository.look()).await?;
-        self.repository.list_segments(REFRESH_INTERVAL).await?;
-        let catalog = self.repository.catalog();
-        if let Some((url, why)) = catalog.listing().unreadable_stores.first() {
-            return Ok(StoredBackups::Unreadable(format!("{url}: {why}")));
-        }
-        let known = match last {
-            StoredBackups::Listed(known) => known.as_slice(),
-            _ => &[],
-        };
-
-        let mut backups = Vec::new();
-        for (point, served_at_ms) in catalog.best_of_each_cluster() {
-            let Ok(cluster_id) = point.base.cluster_id.parse() else {
+            let Some(request) = request else {
                 continue;
             };
-            let mut backup = StoredBackup::new(cluster_id, point.to_string());
-            backup.served_at_ms = served_at_ms;
-            backup.installation = point
-                .base
-                .timeline
-                .as_ref()
-                .map(|timeline| timeline.installation.to_string());
-            let earlier = known.iter().find(|known| known.id == backup.id);
-            backup.position = earlier.and_then(|earlier| earlier.position);
-            if backup.position.is_none() && to_compare.contains(&cluster_id) {
-                match self.raft_position(point, &job).await {
-                    Ok(Some(position)) => backup.position = Some(position),
-                    // The catalog now knows of a damaged one, and the next look gets another point.
-                    Ok(None)
-                    | Err(NoBackup::Damaged { .. } | NoBackup::DamagedSegment { .. }) => {
-                        continue;
-                    }
-                    Err(error) => return Err(error),
+            let is_current = |(at, last): &(Instant, Request)| {
+                *last == request && at.elapsed() < REFRESH_INTERVAL
+            };
+            if answered.as_ref().is_some_and(is_current) {
+                continue;
+            }
+            let reading = |job| caught(self.read(&request, job));
+            let jobs = &self.context.jobs;
+            let result = jobs
+                .run(JobKind::NewestBackup, &Job::default(), reading)
+                .await;
+            match result.flatten() {
+                Ok(()) => {}
+                // The catalog now knows of the damage, so the next attempt gets another point.
+                Err(NoBackup::Damaged { .. } | NoBackup::DamagedSegment { .. }) => {
+                    continue;
+                }
+                Err(error) => {
+                    self.report(StoredBackups::Unreadable(error.to_string()))
+                        .await
                 }
             }
-            backups.push(backup);
+            answered = Some((Instant::now(), request));
         }
-        Ok(StoredBackups::Listed(backups))
     }
 
-    async fn watch_current(&self) {
-        let mut published = self.context.published.clone();
-        let has_no_quorum =
-            |it: &Option<_>| matches!(it, Some(WaitingReason::NoQuorum { .. }));
-        let mut last = NewestBackup::Pending;
-        // After a restart of this task, the planner may still have an earlier result.
-        let _ = self
-            .context
-            .results
-            .send(Event::NewestBackup(last.clone()))
-            .await;
-        while !self.context.results.is_closed() {
-            sleep(POLL_INTERVAL).await;
-            let is_needed = has_no_quorum(&published.borrow().service_waiting);
-            let newest = if is_needed {
-                let read = self
-                    .context
-                    .jobs
-                    .run(JobKind::NewestBackup, &Job::default(), |job| {
-                        caught(self.read_newest(&last, job))
-                    })
-                    .await
-                    .flatten();
-                read.unwrap_or_else(|why| NewestBackup::Unreadable(why.to_string()))
-            } else {
-                NewestBackup::Pending
-            };
-            if newest != last {
-                last = newest.clone();
-                let _ = self.context.results.send(Event::NewestBackup(newest)).await;
+    /// Tells the planner what has changed.
+    async fn report(&self, backups: StoredBackups) {
+        if self.reported.send_replace(backups.clone()) != backups {
+            self.send(&backups).await;
+        }
+    }
+
+    async fn send(&self, backups: &StoredBackups) {
+        match self.context.readers.client.observer(&self.context.results) {
+            Observer::Events(events) => {
+                let event = released_event(backups, &self.context.cluster_id());
+                // Fails only when the receiver is gone.
+                let _ = events.send(event).await;
             }
-            if last != NewestBackup::Pending {
-                let recovered =
-                    published.wait_for(|it| !has_no_quorum(&it.service_waiting));
-                let _ = tokio::time::timeout(REFRESH_INTERVAL, recovered).await;
+            observer => {
+                let observation = Observation::Backups(backups.clone());
+                observer.send(clock::monotonic_time(), observation).await;
             }
         }
     }
 
-    /// Reads every file of the newest recovery point, so that the advice names only what can be built.
-    async fn read_newest(
-        &self,
-        last: &NewestBackup,
-        job: Job,
-    ) -> Result<NewestBackup, NoBackup> {
-        match self.recorder.status() {
-            RecorderStatus::Blocked(why) => return Ok(NewestBackup::Unreadable(why)),
-            RecorderStatus::Recording => return Ok(NewestBackup::Pending),
-            RecorderStatus::Stopped(_) => {}
-        }
+    /// Reports the listing, and then the positions that are requested. Every file of such a recovery point is read, so
+    /// that the advice names only what can be built.
+    async fn read(&self, request: &Request, job: Job) -> Result<(), NoBackup> {
         job.wait_for(self.repository.look()).await?;
         self.repository.list_segments(REFRESH_INTERVAL).await?;
         let catalog = self.repository.catalog();
-        let Some(Latest {
-            mut point, skipped, ..
-        }) = catalog.newest_of_current()
-        else {
-            let unreadable = catalog.listing().unreadable_stores.first();
-            return Ok(unreadable.map_or(NewestBackup::None, |(url, why)| {
-                NewestBackup::Unreadable(format!("{url}: {why}"))
-            }));
+        let (mut backups, points): (Vec<_>, Vec<_>) =
+            best_points(&catalog, request.current).into_iter().unzip();
+        let is_current =
+            |backup: &StoredBackup| Some(backup.cluster_id) == request.current;
+        if let Some((url, why)) = catalog.listing().unreadable_stores.first()
+            && !backups.iter().any(is_current)
+        {
+            self.report(StoredBackups::Unreadable(format!("{url}: {why}")))
+                .await;
+            return Ok(());
+        }
+
+        let is_growing = |backup: &StoredBackup| {
+            is_current(backup) && request.recorder == RecorderStatus::Recording
         };
-        // Reading newer data that may still exist either names the obstacle or marks it as damaged.
-        if let Some((newer, _)) = Latest::obstacle(&skipped) {
-            point = newer.clone();
-        }
-        let id = point.to_string();
-        if matches!(last, NewestBackup::Read { id: known, .. } if *known == id) {
-            return Ok(last.clone());
-        }
-        match self.raft_position(point, &job).await {
-            Ok(Some(position)) => Ok(NewestBackup::Read { id, position }),
-            Ok(None) => Ok(NewestBackup::Unreadable(format!(
-                "the database in backup {id} cannot be parsed"
-            ))),
-            // The catalog now knows, and the next turn gets another point.
-            Err(NoBackup::Damaged { .. } | NoBackup::DamagedSegment { .. }) => {
-                Ok(NewestBackup::Pending)
+        for backup in &mut backups {
+            if let Some(known) = self.known(&backup.id).filter(|_| !is_growing(backup)) {
+                (backup.position, backup.read_error) = (known.position, known.read_error);
             }
-            Err(error) => Err(error),
+            if let RecorderStatus::Blocked(why) = &request.recorder
+                && is_current(backup)
+            {
+                backup.unstored_changes = Some(why.clone());
+            }
         }
+        self.report(StoredBackups::Listed(backups.clone())).await;
+
+        for (backup, point) in backups.iter_mut().zip(points) {
+            let is_wanted = request.to_compare.contains(&backup.cluster_id);
+            if !is_wanted || is_growing(backup) || backup.position.is_some() {
+                continue;
+            }
+            (backup.position, backup.read_error) =
+                match self.raft_position(point, &job).await {
+                    Ok(Some(position)) => (Some(position), None),
+                    Ok(None) => (
+                        None,
+                        Some(format!(
+                            "the database in backup {} cannot be parsed",
+                            backup.id
+                        )),
+                    ),
+                    Err(
+                        error @ (NoBackup::Damaged { .. }
+                        | NoBackup::DamagedSegment { .. }),
+                    ) => return Err(error),
+                    Err(error) => (None, Some(error.to_string())),
+                };
+        }
+        self.report(StoredBackups::Listed(backups)).await;
+        Ok(())
+    }
+
+    /// The last report about a recovery point.
+    fn known(&self, id: &str) -> Option<StoredBackup> {
+        let StoredBackups::Listed(backups) = &*self.reported.borrow() else {
+            return None;
+        };
+        backups.iter().find(|backup| backup.id == id).cloned()
     }
 
     /// A lower bound.
@@ -278,4 +260,64 @@ impl NewestFinder {
             index: contents.applied_index.max(index),
         }))
     }
+}
+
+/// The recovery point that goes furthest in each cluster.
+fn best_points(
+    catalog: &Catalog,
+    current: Option<ClusterId>,
+) -> Vec<(StoredBackup, RecoveryPoint)> {
+    let mut best = Vec::new();
+    let mut points = catalog.best_of_each_cluster();
+    if let Some(current) = current {
+        // The current cluster is ranked with what `restore latest` would restore.
+        let current = current.to_string();
+        points.retain(|(point, _)| point.base.cluster_id != current);
+    }
+    for (point, served_at_ms) in points {
+        if let Ok(cluster_id) = point.base.cluster_id.parse() {
+            best.push((describe(cluster_id, &point, served_at_ms), point));
+        }
+    }
+    if let Some((cluster_id, latest)) = current.zip(catalog.newest_of_current()) {
+        // Reading newer data that may still exist either names the obstacle or marks it as damaged.
+        let point = match Latest::obstacle(&latest.skipped) {
+            Some((newer, _)) => newer.clone(),
+            None => latest.point,
+        };
+        best.push((describe(cluster_id, &point, None), point));
+    }
+    best
+}
+
+fn describe(
+    cluster_id: ClusterId,
+    point: &RecoveryPoint,
+    served_at_ms: Option<u64>,
+) -> StoredBackup {
+    let mut backup = StoredBackup::new(cluster_id, point.to_string());
+    backup.served_at_ms = served_at_ms;
+    let timeline = point.base.timeline.as_ref();
+    backup.installation = timeline.map(|timeline| timeline.installation.to_string());
+    backup
+}
+
+/// For callers of the released `Backups::watch_newest`, which get events only.
+fn released_event(backups: &StoredBackups, current: &str) -> Event {
+    let is_current = |backup: &&StoredBackup| backup.cluster_id.to_string() == current;
+    Event::NewestBackup(match backups {
+        StoredBackups::Listed(listed) => match listed.iter().find(is_current) {
+            None => NewestBackup::None,
+            Some(backup) => match (&backup.read_error, backup.position) {
+                (Some(why), _) => NewestBackup::Unreadable(why.clone()),
+                (None, None) => NewestBackup::Pending,
+                (None, Some(position)) => NewestBackup::Read {
+                    id: backup.id.clone(),
+                    position,
+                },
+            },
+        },
+        StoredBackups::Unreadable(why) => NewestBackup::Unreadable(why.clone()),
+        _ => NewestBackup::Pending,
+    })
 }

@@ -60,6 +60,7 @@ pub(crate) struct Progress {
     skip: Option<backfill::Skip>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RecorderStatus {
     /// No watch runs, perhaps for this reason. All changes that it has received are stored.
     Stopped(Option<String>),

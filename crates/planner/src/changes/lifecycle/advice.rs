@@ -4,6 +4,7 @@
 use etcd_conditions::{Action, Pod, Precondition, Remedy};
 use etcd_launch::PodIndex;
 
+use super::backup_comparison::{self, Uncertainty};
 use super::reseed;
 use super::selection::{self, Doubt, Selection};
 use super::transition;
@@ -15,8 +16,6 @@ use crate::health::quorum_loss::{self, Outage};
 use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::inventory::StoredBackups;
-use crate::model::observed::NewestBackup;
 use crate::model::record::{Lifecycle, VolumeFault};
 
 const WAITING_FOR_MEMBERS: &str =
@@ -83,7 +82,7 @@ fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
 pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
     let ranking = copies::rank(model);
     let recovery = match newest(model, &ranking) {
-        Ok(copy) => recover(model, &ranking, copy),
+        Ok(copy) => recover_after_backups(model, &ranking, copy),
         Err(obstacle) => obstacle,
     };
     save_deleted_files(model)
@@ -148,78 +147,54 @@ fn newest<'r>(
         return Err(wait(WAITING_FOR_MEMBERS));
     }
 
-    match best {
-        Some(best) => {
-            compare_with_backups(model, ranking, best).map_err(|text| wait(&text))?
-        }
-        None if store_state(model) == StoreState::Pending => {
-            return Err(wait("Looking for the newest backup"));
-        }
-        None => {}
+    if best.is_some_and(|best| awaits_end_of_wal(model, ranking, best)) {
+        return Err(wait(WAITING_FOR_MEMBERS));
     }
     Ok(best)
 }
 
-#[derive(PartialEq)]
-enum StoreState<'m> {
-    Pending,
-    Unreadable(&'m str),
-    Read,
-}
-
-fn store_state(model: &Model) -> StoreState<'_> {
-    if model.record.known_cluster().is_some() {
-        return match &model.observed.newest_backup {
-            NewestBackup::Pending => StoreState::Pending,
-            NewestBackup::Unreadable(why) => StoreState::Unreadable(why),
-            NewestBackup::None | NewestBackup::Read { .. } => StoreState::Read,
-        };
-    }
-    match &model.inventory.backups {
-        StoredBackups::Pending => StoreState::Pending,
-        StoredBackups::Unreadable(why) => StoreState::Unreadable(why),
-        StoredBackups::Listed(_) => StoreState::Read,
-    }
-}
-
-/// Checks that the ranking of a volume's copy against the backups is certain. The error says what it waits for.
-pub(super) fn compare_with_backups(
+/// Whether a member has to report its WAL before it can be ranked with a backup. etcd's own answer names the commit
+/// index with the current term, and only the WAL tells the last entry.
+pub(super) fn awaits_end_of_wal(
     model: &Model,
     ranking: &Ranking,
     copy: &KnownCopy,
-) -> Result<(), String> {
+) -> bool {
     let Some(volume) = copy.volume() else {
-        return Ok(());
+        return false;
     };
-    let pod = volume.pod;
-    let reading =
-        || format!("Reading the newest backup, to compare it with the data of {pod}");
-    match store_state(model) {
-        StoreState::Pending => return Err(reading()),
-        StoreState::Unreadable(why) => {
-            return Err(format!(
-                "Bring back the backup store first, which may have newer data than {pod}: {why}"
-            ));
-        }
-        StoreState::Read => {}
-    }
-    let mut backups = ranking.iter().filter(|copy| copy.volume().is_none());
-    let Some(backup) = backups.find(|backup| backup.cluster == copy.cluster) else {
-        return Ok(());
-    };
-    // etcd's own answer names the commit index with the current term, and only the WAL tells the last entry.
-    let is_member = !volume.is_retained && model.runs(pod);
+    let has_backup = ranking
+        .iter()
+        .any(|backup| backup.volume().is_none() && backup.cluster == copy.cluster);
+    let is_member = !volume.is_retained && model.runs(volume.pod);
     let knows_wal = model
-        .seen(pod)
+        .seen(volume.pod)
         .disk_room
         .is_some_and(|report| report.log_end.is_some());
-    if backup.position.is_none() {
-        Err(reading())
-    } else if is_member && !knows_wal {
-        Err(WAITING_FOR_MEMBERS.to_owned())
-    } else {
-        Ok(())
+    has_backup && is_member && !knows_wal
+}
+
+/// The recovery from the best copy, after whatever keeps the backups from being ranked.
+fn recover_after_backups(
+    model: &Model,
+    ranking: &Ranking,
+    best: Option<&KnownCopy>,
+) -> Vec<Remedy> {
+    let Err(uncertainty) = backup_comparison::validate(model, best) else {
+        return recover(model, ranking, best);
+    };
+    let mut remedies = vec![uncertainty.remedy(best)];
+    match uncertainty {
+        // The advice to restore says what has to be repaired.
+        Uncertainty::Unreadable(_) if best.is_none() => {
+            return recover(model, ranking, best);
+        }
+        Uncertainty::Reading | Uncertainty::Unreadable(_) => {}
+        Uncertainty::Overdue | Uncertainty::UnstoredChanges(_) => {
+            remedies.extend(quorum_loss::as_last_resort(recover(model, ranking, best)));
+        }
     }
+    remedies
 }
 
 fn bring_back(model: &Model, volume: &Volume) -> Vec<Remedy> {
@@ -341,15 +316,18 @@ fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
         backup: backup.to_owned(),
         without_saving,
     };
-    Ok(match store_state(model) {
+    Ok(match backup_comparison::validate(model, None) {
         _ if model.record.lifecycle().lacks_source() => {
             Remedy::command("It waits for a backup. Start", restore(ANY_BACKUP))
         }
-        StoreState::Unreadable(why) => Remedy::command(
+        Err(Uncertainty::Unreadable(why)) => Remedy::command(
             format!("The newest backup cannot be read: {why}. Repair that, then run"),
             restore("latest"),
         ),
-        StoreState::Pending | StoreState::Read => Remedy::command(
+        Err(_) => {
+            Remedy::command("Choose a backup or a snapshot file:", restore(ANY_BACKUP))
+        }
+        Ok(()) => Remedy::command(
             "The store has no usable backup of this cluster, so choose another one or a snapshot file:",
             restore(ANY_BACKUP),
         ),

@@ -33,6 +33,7 @@
 
 pub(crate) mod adoption;
 pub(crate) mod advice;
+mod backup_comparison;
 pub(crate) mod bootstrap;
 pub(crate) mod candidates;
 pub(crate) mod comparison;

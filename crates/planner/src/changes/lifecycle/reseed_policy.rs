@@ -6,7 +6,7 @@ use etcd_launch::PodIndex;
 
 use super::selection::{self, Doubt, Selection};
 use super::transition::Request;
-use super::{advice, reseed, switching};
+use super::{advice, backup_comparison, reseed, switching};
 use crate::changes::restore::{judge_member, judge_unsaved};
 use crate::copies::{self, Access, KnownCopy, Location};
 use crate::health::quorum;
@@ -55,7 +55,9 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     else {
         return;
     };
-    if advice::compare_with_backups(model, &ranking, copy).is_err() {
+    if advice::awaits_end_of_wal(model, &ranking, copy)
+        || backup_comparison::validate(model, Some(copy)).is_err()
+    {
         return;
     }
 
