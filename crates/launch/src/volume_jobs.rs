@@ -15,6 +15,9 @@ pub const NEW_WAL_BYTES: u64 = 128 << 20;
 /// A job beside a member is cancelled with less free space: one WAL file.
 pub const HEADROOM_BYTES: u64 = 64 << 20;
 
+/// The revision in the URL of an [`Export`] whose WAL could not be applied. The scheduler reads it from the database.
+pub const DATABASE_ONLY: i64 = 0;
+
 /// The free space that the restore of a snapshot needs beside the current data. `copies` is 2 if the download is on the
 /// same disk.
 ///

@@ -30,6 +30,11 @@ pub(crate) enum JobError {
 }
 
 impl JobError {
+    /// Whether etcd has refused to run, because the data is of a member that was removed from its cluster.
+    pub(crate) fn is_of_removed_member(&self) -> bool {
+        matches!(self, JobError::Exited(.., cause) if cause.finding == Some(Finding::MemberRemoved))
+    }
+
     /// Only a proof blames the data. A wrong checksum may come from the host's memory or disk.
     pub(crate) fn fault(&self) -> Fault {
         match self {

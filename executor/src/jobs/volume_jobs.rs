@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use etcd_launch::room::TOLD_EVERY;
 use etcd_launch::volume_jobs::{
-    Export, Job, JobState, KeptData, Stage, VolumeReport, VolumeRequest, largest_staged,
+    DATABASE_ONLY, Export, Job, JobState, KeptData, Stage, VolumeReport, VolumeRequest,
+    largest_staged,
 };
 use etcd_launch::{ExecutorMessage, FORMAT, LaunchSpec};
 use mesos_v1::ExecutorHandle;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::{debug, info, warn};
 
+use crate::jobs::error::JobError;
 use crate::jobs::upload::upload;
 use crate::jobs::{download, headroom, restoring};
 use crate::process::container_limits::ContainerLimits;
@@ -219,11 +221,10 @@ impl Worker<'_> {
         }
         let revision = match self.applied.take() {
             Some((directory, revision)) if directory == former => revision,
-            // There is nothing to apply. With revision 0, the scheduler reads it from the database.
-            _ if kept_data::is_database_only(&former) => 0,
+            // There is nothing to apply.
+            _ if kept_data::is_database_only(&former) => DATABASE_ONLY,
             _ => {
-                let applying =
-                    restoring::finish(self.spec, &former, &self.directories.sandbox);
+                let applying = self.apply_wal(&former);
                 let applied = headroom::guarded(
                     Box::pin(applying),
                     &self.directories.data,
@@ -242,6 +243,22 @@ impl Worker<'_> {
         })
         .await;
         sent.map_err(|why| JobState::Failed(format!("cannot upload the data: {why:#}")))
+    }
+
+    /// Returns the revision of the database.
+    ///
+    /// etcd cannot run on the WAL of a member that knows of its own removal. A reader then exports the database alone,
+    /// and the result of the save says so. The safety backup of a restore must not, since it releases other copies.
+    async fn apply_wal(&self, former: &Path) -> Result<i64, JobError> {
+        match restoring::finish(self.spec, former, &self.directories.sandbox).await {
+            Err(error)
+                if error.is_of_removed_member() && self.spec.generation.is_reader() =>
+            {
+                warn!(%error, "the member was removed from its cluster; exporting its database alone");
+                Ok(DATABASE_ONLY)
+            }
+            applied => applied,
+        }
     }
 
     /// Reports after each request and each change. Without either, it reminds the scheduler of what takes

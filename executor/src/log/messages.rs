@@ -16,6 +16,8 @@ pub(crate) enum Finding {
     HostError,
     /// The leader knows of acknowledged entries that the WAL lacks.
     Behind,
+    /// The data is of a member that has been removed from its cluster, and etcd does not run on it.
+    MemberRemoved,
     /// Another member has other data at the same revision.
     Differs,
     /// The content of the database is wrong, wherever it is read.
@@ -36,6 +38,7 @@ const MESSAGES: &[(Finding, &[&str])] = &[
     (Finding::HostError, HOST_ERRORS),
     (Finding::PeerSilent, &["failed to reach the peer URL"]),
     (Finding::Behind, &[") is out of range [lastIndex("]),
+    (Finding::MemberRemoved, MEMBER_REMOVED),
     (Finding::Differs, &["found data inconsistency with peers"]),
     (Finding::WrongDatabase, WRONG_DATABASE),
     (Finding::Damaged, DAMAGED),
@@ -50,6 +53,12 @@ const HOST_ERRORS: &[&str] = &[
     "input/output error",
     "read-only file system",
     "out of memory",
+];
+
+const MEMBER_REMOVED: &[&str] = &[
+    // raft, when `--force-new-cluster` removes the other members and cannot add this one again.
+    "removed all voters",
+    "the member has been permanently removed from the cluster",
 ];
 
 const WRONG_DATABASE: &[&str] = &[
@@ -134,9 +143,10 @@ mod tests {
                 Some(Rejected | PeerRejected) => {
                     entry.client.is_some() && !entry.error.is_empty()
                 }
-                Some(Behind | Damaged | Differs | HostError | WrongDatabase) => {
-                    entry.is_fatal
-                }
+                Some(
+                    Behind | Damaged | Differs | HostError | MemberRemoved
+                    | WrongDatabase,
+                ) => entry.is_fatal,
                 Some(Serving | DatabaseLocked) | None => !entry.is_fatal,
             };
             assert!(has_its_fields, "{entry:?}");

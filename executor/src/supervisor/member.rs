@@ -29,7 +29,7 @@ use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
 use crate::volume::directories::Directories;
-use crate::volume::{self, aside_removal, data_gate, files, wal_reserve};
+use crate::volume::{self, aside_removal, data_gate, files, kept_data, wal_reserve};
 use error::MemberError;
 
 mod error;
@@ -166,7 +166,8 @@ async fn read_volume(
     }
     reporter.report(match volume::read_guard(data)? {
         Some(guard) => volume::held(data, &guard)?,
-        None => Phase::Paused,
+        // Files without an owner fail the task, which gives the scheduler the cause.
+        None => kept_data::owner_in_place(data).map(|_| Phase::Paused)?,
     });
     // Without a sender, the executor is ending anyway.
     let _ = stop.wait_for(Option::is_some).await;

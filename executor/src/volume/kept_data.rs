@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use etcd_admin::data_dir::{self, DataDir};
 use etcd_admin::pages::Pages;
 use etcd_launch::volume_jobs::KeptData;
-use etcd_launch::{LaunchSpec, LogPosition, SupersededIdentity};
+use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId, SupersededIdentity};
 
 use crate::volume;
 use crate::volume::files::{self, PathContext};
@@ -56,12 +56,8 @@ pub(crate) fn wanted(
 /// The data in place as a reader task reports it: as it would be marked if it were set aside now. Data that needs no
 /// saving is listed too, without a position, which tells the scheduler that this executor has looked.
 pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<KeptData>> {
-    let Some(guard) = volume::read_guard(data)? else {
+    let Some(owner) = owner_in_place(data)? else {
         return Ok(None);
-    };
-    let owner = SupersededIdentity {
-        cluster_id: guard.identity.cluster_id,
-        member_id: guard.identity.member_id,
     };
     let empty = KeptData {
         owner,
@@ -69,6 +65,30 @@ pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<Kept
         lacks_wal: false,
     };
     Ok(Some(wanted(spec, data, owner)?.unwrap_or(empty)))
+}
+
+/// Whose data is in place. Without a guard file the WAL says it, so that such a volume never looks empty.
+pub(crate) fn owner_in_place(data: &Path) -> io::Result<Option<SupersededIdentity>> {
+    if let Some(guard) = volume::read_guard(data)? {
+        return Ok(Some(SupersededIdentity {
+            cluster_id: guard.identity.cluster_id,
+            member_id: guard.identity.member_id,
+        }));
+    }
+    match data_dir::inspect(data).map_err(io::Error::other)? {
+        DataDir::Wal(wal) => Ok(Some(SupersededIdentity {
+            cluster_id: ClusterId(wal.cluster_id),
+            member_id: MemberId(wal.member_id),
+        })),
+        DataDir::Empty | DataDir::NoWal
+            if !files::exists(&data.join(volume::DATABASE))? =>
+        {
+            Ok(None)
+        }
+        _ => Err(io::Error::other(
+            "the volume has files of etcd, and neither a guard file nor a readable WAL says whose they are",
+        )),
+    }
 }
 
 /// Sets the data in place aside, if it is this copy. An export applies the WAL as a cluster of one member, so no member
